@@ -1,4 +1,5 @@
 import { type Test, test } from 'tap'
+import type { Subscription } from '../../src/core/channels/subscription.js'
 import type { Answer, Reader } from '../../src/core/protocol.js'
 import { draft, SingleNode, textsOf } from '../support/single-node.js'
 
@@ -64,5 +65,37 @@ test('a postponed stream gets no cursor beyond its messages', (t) => {
   lone.pass(100)
   t.equal(answersOf(lone, late).flatMap(textsOf).length, 299)
   t.equal(answersOf(lone, gone).length, 0)
+  t.end()
+})
+
+/** Starts 2,000 streams. Each has one channel of its own, and shares 20 quiet ones. */
+const startQuiet = (): { lone: SingleNode; last: Reader; publish: () => void } => {
+  const lone = new SingleNode()
+  const own = Array.from({ length: 2000 }, (_, i) => `own${i}`)
+  const readers = own.map((name) => lone.poll('now', [...names.slice(0, 20), name], { isStream: true }).reader)
+  return { lone, last: readers.at(-1) as Reader, publish: () => lone.publish(own.map((name) => draft(name, name))) }
+}
+
+test('a delivery does not look at the quiet channels of a reader, even if it is postponed', (t) => {
+  const { lone, last, publish } = startQuiet()
+  const { channels } = last.waiter as Subscription
+  const [, quiet] = channels
+  let reads = 0
+  Object.defineProperty(channels, 1, { get: () => ++reads && quiet })
+  publish()
+  t.same(answersOf(lone, last), [], 'it is postponed')
+  lone.publish([draft('c0', 'shared'), draft('own1999', 'again')])
+  lone.pass(100)
+  t.same(answersOf(lone, last).flatMap(textsOf), ['own1999', 'shared', 'again'])
+  t.equal(reads, 0)
+  t.end()
+})
+
+test('a postponed stream gets the messages of an added channel, and none of a removed one', (t) => {
+  const { lone, last, publish } = startQuiet()
+  publish()
+  lone.step({ type: 'resubscribe', reader: last, add: ['own0'], remove: ['own1999'] })
+  lone.pass(100)
+  t.same(answersOf(lone, last).flatMap(textsOf), ['own0'])
   t.end()
 })

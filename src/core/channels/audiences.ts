@@ -8,6 +8,9 @@ export interface Audience {
   readonly subscribers: readonly Subscription[]
 }
 
+/** Up to this many changed channels are listed for a reader. Longer lists would take memory for each subscription. */
+const listedMax = 16
+
 /** Subscribers of the same changed channels. */
 export class AudienceGroup implements Audience {
   readonly subscribers: Subscription[] = []
@@ -15,18 +18,26 @@ export class AudienceGroup implements Audience {
   /** Takes over the subscribers that also have this channel. */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
 
-  constructor(readonly changed: ReadonlySet<Channel>) {}
+  constructor(
+    private readonly changed: ReadonlySet<Channel>,
+    /** The changed channels of these subscribers. Undefined if they are too many to list. */
+    private listed: readonly Channel[] | undefined,
+  ) {}
 
   get channels(): readonly Channel[] {
-    return this.subscribers[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
+    return this.listed ?? this.subscribers[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
   }
 
   /** Returns the group of a subscriber of this one that also has `channel`. */
   with(channel: Channel): AudienceGroup {
     if (this.#next?.channel !== channel) {
+      const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
       // Most subscribers with many changed channels are soon alone.
-      if (this.size === 1) return this
-      this.#next = { channel, group: new AudienceGroup(this.changed) }
+      if (this.size === 1) {
+        this.listed = listed
+        return this
+      }
+      this.#next = { channel, group: new AudienceGroup(this.changed, listed) }
     }
     const { group } = this.#next
     this.size--
@@ -42,7 +53,7 @@ export class AudienceGroup implements Audience {
 export const audiencesOf = (changed: readonly Channel[]): readonly Audience[] => {
   const [only] = changed
   if (only && changed.length === 1) return [{ channels: changed, subscribers: only.subscribers.slice() }]
-  const start = new AudienceGroup(new Set(changed))
+  const start = new AudienceGroup(new Set(changed), [])
   const found: Subscription[] = []
   for (const channel of changed)
     for (const subscriber of channel.subscribers) {
@@ -72,9 +83,9 @@ const freeChannels = 16
 
 /**
  * Readers that the next steps will answer, because thousands of them may need different answers to one publish. Each is
- * at the position up to which it has been offered all messages.
+ * at the position up to which it has been offered all messages. The values are the channels that may have changed since.
  */
-export class PostponedReaders extends Set<Subscription> {
+export class PostponedReaders extends Map<Subscription, readonly Channel[]> {
   work = 0
 
   get isOver(): boolean {
@@ -85,9 +96,19 @@ export class PostponedReaders extends Set<Subscription> {
     this.work += channels.length + messages * messageWork + origins * originWork
   }
 
-  postpone(subscriber: Subscription, since: Position): void {
-    subscriber.since = since
-    this.add(subscriber)
+  /** A reader that is postponed again keeps its position and its turn. */
+  postpone(subscriber: Subscription, since: Position, changed: readonly Channel[]): void {
+    const all = subscriber.channels
+    const earlier = this.get(subscriber) ?? []
+    if (earlier === all) return
+    const isListed = all.length > listedMax && earlier.length + changed.length <= listedMax
+    subscriber.since ??= since
+    this.set(subscriber, isListed ? [...earlier, ...changed.filter((channel) => !earlier.includes(channel))] : all)
+  }
+
+  /** The stream has other channels now, so all of them must be read. */
+  resubscribed(stream: Subscription): void {
+    if (stream.since) this.set(stream, stream.channels)
   }
 
   /** Returns the position from which this reader goes on. */

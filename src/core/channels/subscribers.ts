@@ -148,6 +148,7 @@ export class Subscribers {
     const stream = reader.waiter
     if (!(stream instanceof Subscription)) return
     const added = this.#waiting.change(stream, change)
+    this.#postponed.resubscribed(stream)
     if (typeof added === 'string') this.#refuse(reader, added)
     else if (change.add.length > 0) {
       const cursor = stream.ahead ? formatCursor(stream.ahead) : this.builder.ofWaiter(stream, stream.since).text()
@@ -194,10 +195,10 @@ export class Subscribers {
   /** Answers readers that earlier steps have postponed. */
   catchUp(): void {
     this.#postponed.work = 0
-    for (const subscriber of this.#postponed) {
+    for (const [subscriber, channels] of this.#postponed) {
       if (this.#postponed.isOver) return
       const since = this.#postponed.resume(subscriber)
-      if (since) this.#wakeAudience({ channels: subscriber.channels, subscribers: [subscriber] }, since)
+      if (since) this.#wakeAudience({ channels, subscribers: [subscriber] }, since)
     }
   }
 
@@ -205,8 +206,8 @@ export class Subscribers {
     const streams: Reader[] = []
     const groups = new Map<number, Group>()
     for (const subscriber of subscribers) {
-      if (subscriber.isBehind || subscriber.since) continue
-      if (this.#postponed.isOver) this.#postponed.postpone(subscriber, before)
+      if (subscriber.isBehind) continue
+      if (subscriber.since || this.#postponed.isOver) this.#postponed.postpone(subscriber, before, channels)
       else if (subscriber.isStream) streams.push(subscriber.reader)
       else if (subscriber.ahead || subscriber.gap || subscribers.length === 1) {
         const answer = this.#offer(subscriber, channels, before)
