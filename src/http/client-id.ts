@@ -3,7 +3,7 @@ import type { Identity } from '../api/authenticator.js'
 
 /** Returns the first 64 bits of an IPv6 address: one customer has all addresses that begin so, and can change among them. */
 export const customerOf = (address: string): string => {
-  if (!isIPv6(address)) return address
+  if (!address.includes(':') || !isIPv6(address)) return address
   const [head = '', tail] = address.split('::')
   const groups = head === '' ? [] : head.split(':')
   const missing = tail === undefined ? 0 : 8 - groups.length - (tail === '' ? 0 : tail.split(':').length)

@@ -189,13 +189,13 @@ export class NodeHttpServer {
     request.heldBytes = heldBytesOf(request, isBehind)
     if (request.heldBytes === 0) return true
     requestMemory.claim(connection, request.heldBytes)
-    if (!requestMemory.isFull(isBehind)) return true
+    if (!requestMemory.isFull(connection, isBehind)) return true
     const events = isBehind ? undefined : eventRefusal(request, memoryFull, context)
     if (events) {
       context.counters.refuse(memoryFull, connection.address)
       connection.end(events)
     } else if (!connection.isFinishing) endWithError(context, request.socket, memoryFull, request.headers)
-    if (requestMemory.isOverfull(isBehind)) request.socket.destroy()
+    if (requestMemory.isOverfull(connection, isBehind)) request.socket.destroy()
     return false
   }
 

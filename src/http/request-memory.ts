@@ -1,5 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { HttpOptions } from '../api/limits.js'
+import { SharedLimit } from '../core/channels/usage.js'
+import { customerOf } from './client-id.js'
 import type { Connection } from './connection.js'
 import { headBytesOf } from './headers.js'
 
@@ -13,6 +15,8 @@ const freeHeadBytes = 2048
 const pipelinedShare = 0.75
 /** Refused requests stay until their connection has closed. They may use this part in addition. */
 const closingShare = 0.2
+/** One address may use this part of the room that other addresses leave. Its refused requests then still fit. */
+const addressShare = 0.8
 
 /** Returns the bytes that count for a request of node:http. `isBehind`: its connection holds an earlier request. */
 export const heldBytesOf = (request: IncomingMessage, isBehind: boolean): number => {
@@ -20,30 +24,31 @@ export const heldBytesOf = (request: IncomingMessage, isBehind: boolean): number
   return isBehind ? bytes + requestBytes : Math.max(0, bytes - freeHeadBytes)
 }
 
-/** Counts the heap of large heads, and of requests behind others. A client can make the node keep both for minutes. */
+/**
+ * Counts the heap of large heads, of requests behind others, and of incomplete WebSocket messages. A client can make the
+ * node keep these for minutes.
+ */
 export class RequestMemory {
-  #bytes = 0
+  readonly #byAddress = new SharedLimit(0, addressShare)
   readonly #byConnection = new WeakMap<Connection, number>()
 
   constructor(private readonly options: Pick<HttpOptions, 'requestMemoryBytes'>) {}
 
-  isFull(isBehind: boolean): boolean {
-    return this.#bytes > this.#max(isBehind)
+  /** True if the address of this connection holds more than its share. */
+  isFull({ address }: Connection, isBehind: boolean, factor = 1): boolean {
+    this.#byAddress.max = this.options.requestMemoryBytes * (isBehind ? pipelinedShare : 1) * factor
+    return this.#byAddress.roomFor(customerOf(address)) < 0
   }
 
   /** True if a refused connection must close at once. */
-  isOverfull(isBehind: boolean): boolean {
-    return this.#bytes > this.#max(isBehind) * (1 + closingShare)
-  }
-
-  #max(isBehind: boolean): number {
-    return this.options.requestMemoryBytes * (isBehind ? pipelinedShare : 1)
+  isOverfull(connection: Connection, isBehind: boolean): boolean {
+    return this.isFull(connection, isBehind, 1 + closingShare)
   }
 
   claim(connection: Connection, bytes: number): void {
     // A closed connection would never release them.
     if (connection.socket.destroyed) return
-    this.#bytes += bytes
+    this.#byAddress.add(customerOf(connection.address), bytes)
     this.#byConnection.set(connection, (this.#byConnection.get(connection) ?? 0) + bytes)
   }
 
@@ -52,7 +57,7 @@ export class RequestMemory {
     const held = bytes > 0 && this.#byConnection.get(connection)
     if (!held) return
     const released = Math.min(held, bytes)
-    this.#bytes -= released
+    this.#byAddress.add(customerOf(connection.address), -released)
     this.#byConnection.set(connection, held - released)
   }
 }

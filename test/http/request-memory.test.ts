@@ -1,5 +1,7 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
+import type { Connection } from '../../src/http/connection.js'
+import { RequestMemory } from '../../src/http/request-memory.js'
 import { upgrade } from '../live/raw-requests.js'
 import { until } from '../support/until.js'
 import { TestServer } from './test-server.js'
@@ -66,4 +68,15 @@ test('requests after the last response are not parsed', async (t) => {
   t.equal((await wire.reply()).status, 404)
   await until('it has closed', () => stage.server.counters().http_connections === 0)
   t.equal(parsed, 1)
+})
+
+test('one address leaves room for the others, even with its refused requests', (t) => {
+  const memory = new RequestMemory(limits)
+  const from = (address: string): Connection => ({ address, socket: {} }) as Connection
+  const [greedy, other] = [from('2001:db8::1'), from('192.0.2.1')]
+  while (!memory.isOverfull(greedy, true)) memory.claim(greedy, 100)
+  memory.claim(other, 500)
+  t.notOk(memory.isFull(other, true))
+  t.ok(memory.isFull(from('2001:db8::2'), true), 'an IPv6 network counts as one address')
+  t.end()
 })

@@ -43,6 +43,7 @@ const fill =
   }
 
 const requests = Buffer.from('GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'.repeat(4000))
+const fragments = Buffer.concat(Array.from({ length: 2000 }, (_, i) => frame(i === 0 ? 1 : 0, ' ', { fin: false })))
 
 /** Readers use the database of the normal client, so only the quota of their subject protects it. */
 export const limitAttacks = {
@@ -62,6 +63,14 @@ export const limitAttacks = {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
       const subscribe = { type: 'subscribe', id: 1, channels: ['normal', ...newNames(999)] }
       socket.once('data', () => socket.write(frame(1, JSON.stringify(subscribe))))
+    },
+  },
+  'incomplete WebSocket messages': {
+    limit: 'request_memory',
+    connections: 1000,
+    begin: (socket, header) => {
+      socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
+      socket.once('data', () => socket.write(fragments))
     },
   },
   'new channels and keys': { limit: 'memory', connections: 1, begin: fill((name) => ({ channel: name, key: name })) },

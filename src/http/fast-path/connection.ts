@@ -205,7 +205,7 @@ export class FastConnection {
   /** False if requests are refused at the moment. Node:http then sends the error. */
   #isOpen(): boolean {
     const { bus, connections, options } = this.context
-    if (this.connection.first && connections.requestMemory.isFull(true)) return false
+    if (this.connection.first && connections.requestMemory.isFull(this.connection, true)) return false
     return bus.serves && !bus.draining && !connections.isClosing && this.connection.waiting < options.pipelineMax
   }
 

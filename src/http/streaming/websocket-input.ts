@@ -13,7 +13,7 @@ const tooManyParts = errorResponseOf('overloaded', 'too many parts of messages a
   limit: 'request_memory',
 })
 
-/** Private fields of `ws`. It limits both lists for each socket, and has no public way to count them. */
+/** Private fields of `ws`, which has no public way to count them. `package.json` therefore names an exact version. */
 interface Receiver {
   readonly _fragments?: readonly Buffer[]
   readonly _buffers?: readonly Buffer[]
@@ -50,8 +50,8 @@ export class WebSocketInput {
     this.#heapBytes = Math.max(0, buffers - freeBuffers) * bufferBytes
     if (this.#heapBytes === 0) return
     requestMemory.claim(connection, this.#heapBytes)
-    if (requestMemory.isFull(true)) this.#stop(tooManyParts)
-    if (requestMemory.isOverfull(true)) ws.terminate()
+    if (requestMemory.isFull(connection, true)) this.#stop(tooManyParts)
+    if (requestMemory.isOverfull(connection, true)) ws.terminate()
   }
 
   /** The library would keep further input until the client answers the close frame. */
