@@ -151,8 +151,8 @@ export class JwtAuthenticator implements Authenticator {
     return generation === this.#generation
   }
 
-  /** True if the key that signed the token is still accepted, or if the keys are unavailable. */
-  async #isSigned({ source }: TokenPermissions): Promise<boolean> {
+  /** True if the key that signed the token is still accepted. Without keys, admitted clients stay, and new ones fail. */
+  async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
       const keys = await this.#keys.keysFor({
         alg: source.alg,
@@ -160,6 +160,7 @@ export class JwtAuthenticator implements Authenticator {
       })
       return keys.some((key) => fingerprintOf(key) === source.key)
     } catch (error) {
+      if (error instanceof KeysUnavailable && generation === 0) throw error
       return error instanceof KeysUnavailable
     }
   }
@@ -199,8 +200,10 @@ export class JwtAuthenticator implements Authenticator {
       const { jwtLeeway } = this.options
       const generation = this.#generation
       const permissions = isTicket ? await this.#tickets.read(token, jwtLeeway) : await this.#readToken(token)
-      this.#refuseRevoked(permissions)
-      if (!isTicket) permissions.generation = generation
+      if (!isTicket) {
+        this.#refuseRevoked(permissions)
+        permissions.generation = generation
+      }
       // The keys may have changed during the check, or since the ticket was issued.
       await this.confirm(permissions)
       // Tickets are not cached: they expire sooner than their token.

@@ -182,3 +182,17 @@ test('a node that has only seen tickets also watches the key set, and reports an
   body = '{"keys":[]}'
   t.equal((await socket.closed).code, 4401)
 })
+
+test('a node that never got the key set refuses tickets with 503', async (t) => {
+  const { publicKey, privateKey } = ec()
+  let body = JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: '1' }] })
+  const server = await FakeServer.listen(() => ({ body }))
+  t.teardown(() => server.close())
+  const options = { auth: 'jwt', jwksUrl: server.url, secret } as const
+  const [issuer, other] = [await StreamingNode.set(t, options), await StreamingNode.set(t, options)]
+  const ticket = await ticketFor(issuer, await mint(claims, { key: privateKey, alg: 'ES256', kid: '1' }))
+  body = 'out of order'
+  const response = await fetch(`${other.node.url}/main/bus/events?channel=a&ticket=${ticket}`)
+  await response.body?.cancel()
+  t.equal(response.status, 503)
+})
