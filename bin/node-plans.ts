@@ -82,13 +82,13 @@ export const environmentFor = (given: Partial<Options>): NodeJS.ProcessEnv => {
 
 /**
  * Keeps the young generation of the heap small. A waiting client then takes a third less memory. The systemd unit and
- * the Dockerfile set the same option.
+ * the Dockerfile set the same option. A size in `NODE_OPTIONS` replaces it.
  */
 export const heapOption = '--max-semi-space-size=2'
 
 /** Arguments with which Node.js runs this command line as a node: the source or the build, like this file. */
 export const nodeProgram: readonly string[] = [
-  heapOption,
+  ...(/--max.semi.space.size/.test(process.env['NODE_OPTIONS'] ?? '') ? [] : [heapOption]),
   ...process.execArgv,
   fileURLToPath(new URL(`./carillon${extname(import.meta.url)}`, import.meta.url)),
 ]
