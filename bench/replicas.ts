@@ -7,6 +7,7 @@ import { Command } from 'commander'
 import { about } from '../bin/bench/report.js'
 import { secondsFrom } from '../bin/flags.js'
 import { tableOf, whole } from '../bin/table.js'
+import { messageOf } from '../src/runtime/error-message.js'
 import { machine } from '../src/workload/machine.js'
 import { cpuMsOf } from '../src/workload/usage.js'
 import { host } from '../test/support/free-port.js'
@@ -94,7 +95,7 @@ const run = async (flags: Flags): Promise<void> => {
     try {
       rows.push(await measure(system, flags))
     } catch (error) {
-      rows.push([system.name, '-', '-', error instanceof Error ? error.message : String(error)])
+      rows.push([system.name, '-', '-', messageOf(error)])
     }
   const head = ['three servers', 'copies', 'CPU us a message', 'messages/s']
   process.stdout.write(`${[about(machine()), '', ...tableOf(head, rows)].join('\n')}\n`)

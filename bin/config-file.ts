@@ -3,6 +3,7 @@ import { parse as parseToml, TomlError } from 'smol-toml'
 import { parse as parseYaml } from 'yaml'
 import { didYouMean } from '../src/config/did-you-mean.js'
 import { brokenRule, isSensitive, type OptionName, type Options, optionNames, specOf } from '../src/config/options.js'
+import { messageOf } from '../src/runtime/error-message.js'
 import { readTextSync } from '../src/runtime/text-file.js'
 import { Failure, unreadableFile } from './failure.js'
 import { kebab, parseOption } from './flags.js'
@@ -16,7 +17,7 @@ const parsers = new Map<string, Parser>(
 
 /** Returns the first line of a parser's message, with the line number. */
 const parserMessage = (error: unknown): string => {
-  const message = String(error instanceof Error ? error.message : error).split('\n')[0] ?? ''
+  const message = messageOf(error).split('\n')[0] ?? ''
   return error instanceof TomlError ? `line ${error.line}: ${message}` : message
 }
 

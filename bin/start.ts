@@ -2,6 +2,7 @@ import { resolveOptions } from '../src/config/options.js'
 import { readSecrets } from '../src/config/secrets.js'
 import { createNode, EngineError, type Node, type Options } from '../src/index.js'
 import { startNode } from '../src/node/create-node.js'
+import { messageOf } from '../src/runtime/error-message.js'
 import { Failure, unreadableFile } from './failure.js'
 import { type GivenFlags, givenOptions } from './option-sources.js'
 import { goOnWithoutReader, say } from './terminal.js'
@@ -84,7 +85,7 @@ const reload = async ({ node, workers }: Running, flags: StartFlags): Promise<vo
     workers?.reload(options)
   } catch (error) {
     const why = inWords(error)
-    node.report({ event: 'reload_failed', detail: { why: why instanceof Error ? why.message : String(why) } })
+    node.report({ event: 'reload_failed', detail: { why: messageOf(why) } })
   }
 }
 

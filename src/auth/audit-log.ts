@@ -1,5 +1,6 @@
 import { appendFile, appendFileSync, closeSync, openSync } from 'node:fs'
 import type { Report } from '../core/protocol.js'
+import { messageOf } from '../runtime/error-message.js'
 
 /** One decision about a client. */
 export interface AuditEntry {
@@ -92,7 +93,7 @@ export class AuditLog {
   }
 
   #reportFailure(error: unknown): void {
-    const why = error instanceof Error ? error.message : String(error)
+    const why = messageOf(error)
     this.report({ event: 'audit_log_failed', detail: { why } })
   }
 }

@@ -1,5 +1,6 @@
 import { createLocalJWKSet, createRemoteJWKSet, errors, type JWTHeaderParameters } from 'jose'
 import type { Key, KeySource } from '../api/secrets.js'
+import { messageOf } from '../runtime/error-message.js'
 import { asymmetric, matchingKeys } from './jwt-keys.js'
 
 export interface RemoteOptions {
@@ -46,7 +47,7 @@ export class RemoteKeys implements KeySource {
     } catch (error) {
       if (isAboutToken(error)) throw error
       const known = this.#remote.jwks()
-      if (!known) throw new KeysUnavailable(error instanceof Error ? error.message : String(error), { cause: error })
+      if (!known) throw new KeysUnavailable(messageOf(error), { cause: error })
       return matchingKeys(createLocalJWKSet(known), header)
     } finally {
       this.#startRefresh()

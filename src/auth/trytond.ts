@@ -4,6 +4,7 @@ import { ErrorWithHeaders } from '../api/error-response.js'
 import { EngineError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
 import { bareAddress } from '../runtime/cidr.js'
+import { messageOf } from '../runtime/error-message.js'
 import { withOwnCookies } from './bearer.js'
 import { tokenNeeded } from './challenge.js'
 import type { AuthOptions } from './create-authenticator.js'
@@ -54,7 +55,7 @@ class Outage {
       return
     }
     this.#since = { database, lastMs }
-    const why = error instanceof Error ? error.message : String(error)
+    const why = messageOf(error)
     this.report({ event: 'trytond_unavailable', detail: { why, database } })
   }
 

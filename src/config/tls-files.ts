@@ -2,6 +2,7 @@ import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:cry
 import { createSecureContext } from 'node:tls'
 import { EngineError } from '../core/errors.js'
 import { certificatesIn } from '../runtime/certificates.js'
+import { messageOf } from '../runtime/error-message.js'
 import type { Tls } from '../runtime/tls.js'
 import type { Options } from './options.js'
 
@@ -40,7 +41,7 @@ export const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFi
   try {
     createSecureContext({ cert, key, ca })
   } catch (error) {
-    refuse(tlsCert, `can't be used: ${error instanceof Error ? error.message : error}`)
+    refuse(tlsCert, `can't be used: ${messageOf(error)}`)
   }
   return { cert, key, peerCa: ca }
 }

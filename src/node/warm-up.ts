@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Options } from '../config/options.js'
 import type { Report } from '../core/protocol.js'
+import { messageOf } from '../runtime/error-message.js'
 import { type Job, transports } from '../workload/plan.js'
 import { Publisher } from '../workload/publisher.js'
 import { createSubscriber } from '../workload/subscriber.js'
@@ -67,7 +68,7 @@ export const warmUp = async ({ warmUp: seconds, standardSockets }: Options, star
     for (let round = 0; round < rounds && leftMs() > 0; round++)
       messages += await runRound((own) => start({ ...common, ...own }), leftMs)
   } catch (error) {
-    return { event: 'warm_up_failed', detail: { why: error instanceof Error ? error.message : String(error) } }
+    return { event: 'warm_up_failed', detail: { why: messageOf(error) } }
   }
   const ms = Math.round(performance.now() - startMs)
   return { event: 'warmed_up', detail: { messages, ms, complete: messages >= rounds * messagesPerRound } }

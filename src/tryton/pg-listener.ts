@@ -1,5 +1,6 @@
 import { Socket } from 'node:net'
 import type pg from 'pg'
+import { messageOf } from '../runtime/error-message.js'
 import { loadPg } from './pg.js'
 
 /** Receives the events of one database connection. */
@@ -21,8 +22,6 @@ export const pgListenerDefaults = {
 
 /** The PostgreSQL channel on which trytond notifies. */
 const channel = 'bus'
-
-const reasonOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 /**
  * One connection that listens until it breaks.
@@ -55,7 +54,7 @@ export class PgListener {
       this.#timer = setInterval(() => void this.#checkConnection(client), this.#options.checkMs)
       return true
     } catch (error) {
-      this.#fail(reasonOf(error))
+      this.#fail(messageOf(error))
       return false
     }
   }
@@ -88,7 +87,7 @@ export class PgListener {
       await client.query('SELECT 1')
       this.#aliveMs = performance.now()
     } catch (error) {
-      this.#fail(reasonOf(error))
+      this.#fail(messageOf(error))
     }
   }
 

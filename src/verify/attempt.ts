@@ -1,8 +1,9 @@
 import { RefusedError } from '../client/errors.js'
 import { RetryableError } from '../client/retryable-error.js'
 import { subprotocol } from '../client/socket.js'
+import { messageOf } from '../runtime/error-message.js'
 import type { Told } from './checker/history.js'
-import { attemptMs, type RunContext, type Target, wordsOf } from './context.js'
+import { attemptMs, type RunContext, type Target } from './context.js'
 
 /** Result of one attempt to publish. `isUnfit` means that a retry would be refused, too. */
 export type Outcome = Pick<Told, 'outcome' | 'id' | 'copies' | 'duplicate' | 'why'> & { readonly isUnfit?: true }
@@ -27,7 +28,7 @@ export const byHttp = async (context: RunContext, { url }: Target, body: string)
     const { text } = await context.http.send(url, request, attemptMs, new AbortController().signal)
     return acknowledged(JSON.parse(text))
   } catch (error) {
-    const why = wordsOf(error)
+    const why = messageOf(error)
     if (error instanceof RefusedError) return { outcome: 'refused', why, isUnfit: true }
     if (error instanceof RetryableError && !error.inDoubt) return { outcome: 'refused', why }
     return { outcome: 'unknown', why }

@@ -40,5 +40,3 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => set
 
 /** Returns the name of the last message of a channel. A subscriber that received it is done. */
 export const lastOf = (channel: string): string => `last of ${channel}`
-
-export const wordsOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

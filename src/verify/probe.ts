@@ -2,7 +2,8 @@ import { RefusedError } from '../client/errors.js'
 import { Http } from '../client/http.js'
 import { nodePorts } from '../client/node-ports.js'
 import type { Status } from '../core/protocol.js'
-import { attemptMs, type Target, UnavailableError, wordsOf } from './context.js'
+import { messageOf } from '../runtime/error-message.js'
+import { attemptMs, type Target, UnavailableError } from './context.js'
 
 const never = new AbortController().signal
 
@@ -36,7 +37,7 @@ export const probe = (urls: readonly string[], database: string, token?: string)
       return { url, name: await nameOf(http, url) }
     } catch (error) {
       if (error instanceof RefusedError) throw error
-      throw new UnavailableError(wordsOf(error), { cause: error })
+      throw new UnavailableError(messageOf(error), { cause: error })
     }
   }
   return Promise.all(urls.map(target))

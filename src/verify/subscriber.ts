@@ -3,7 +3,8 @@ import { poll } from '../client/poll.js'
 import { socket } from '../client/socket.js'
 import { sse } from '../client/sse.js'
 import type { StreamRequest, Transport, TransportName } from '../client/transport.js'
-import { attemptMs, lastOf, type RunContext, sleep, sumOf, type Target, wordsOf } from './context.js'
+import { messageOf } from '../runtime/error-message.js'
+import { attemptMs, lastOf, type RunContext, sleep, sumOf, type Target } from './context.js'
 import type { Prng } from './prng.js'
 
 export const transports: { readonly [name in TransportName]: Transport } = { poll, sse, ws: socket }
@@ -95,7 +96,7 @@ export class Subscriber {
       }
     } catch (error) {
       if (current.signal.aborted) return
-      context.recorder.add({ type: 'failed', ...at, why: wordsOf(error) })
+      context.recorder.add({ type: 'failed', ...at, why: messageOf(error) })
       await sleep(random.between(pauseMs.least, pauseMs.most))
     } finally {
       clearTimeout(timer)

@@ -2,6 +2,7 @@ import type { JetStreamManager, StreamInfo } from '@nats-io/jetstream'
 import type { NatsConnection, NodeConnectionOptions } from '@nats-io/transport-node'
 import type { DatabaseEvent, LogEvent, LogRequest, Stream } from '../../core/jetstream/port.js'
 import type { Report } from '../../core/protocol.js'
+import { messageOf } from '../../runtime/error-message.js'
 import { decodePresence, encodePresence } from './codec.js'
 import { StreamConsumer } from './consumer.js'
 import { fetchPage } from './fetch-page.js'
@@ -21,8 +22,6 @@ interface JetStreamClientOptions {
   heard(event: LogEvent): void
   report(report: Report): void
 }
-
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 /** Sends the requests of the core to JetStream and reports their results. It makes no decisions. */
 export class JetStreamClient {

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { LogRequest } from '../../core/jetstream/port.js'
+import { messageOf } from '../../runtime/error-message.js'
 import type { DatabaseResult } from './client.js'
 import { encodeBatch } from './codec.js'
 import type { NatsAccess } from './nats.js'
@@ -50,7 +51,7 @@ export const store = async (
     return error?.err_code === tooLarge ? refused(reason) : { is: 'unstored', ticket, reason, sure: true }
   } catch (error) {
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
-    const reason = isNobody ? 'no server has the stream' : error instanceof Error ? error.message : String(error)
+    const reason = isNobody ? 'no server has the stream' : messageOf(error)
     return { is: 'unstored', ticket, reason, sure: isNobody }
   }
 }
