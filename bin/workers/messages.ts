@@ -9,8 +9,14 @@ export const silentReports = 3
 /** This variable passes the options of the member to a worker, as JSON. The config file may have changed since. */
 export const optionsVariable = 'OPTIONS_OF_MEMBER'
 
+/** Asks for the metrics of processes, or answers with their JSON texts. A worker sends its own, the member all. */
+export interface MetricsMessage {
+  readonly metrics: 'wanted' | readonly string[]
+}
+
 /** From a worker to the member. */
 export type WorkerMessage =
+  | MetricsMessage
   /** What the worker does. */
   | { readonly report: Snapshot }
   /** A user of the example page wants to stop this node. */
@@ -18,6 +24,7 @@ export type WorkerMessage =
 
 /** From the member to a worker. */
 export type MemberMessage =
+  | MetricsMessage
   /** A connection comes with this message. */
   | 'connection'
   | {

@@ -13,6 +13,7 @@ import { freePort, nodeProgram } from '../node-plans.js'
 import { say } from '../terminal.js'
 import { HandOver } from './hand-over.js'
 import { type MemberMessage, optionsVariable, reportMs, silentReports, type WorkerMessage } from './messages.js'
+import { ProcessMetrics } from './process-metrics.js'
 
 /** `auto` leaves one core to the member. */
 export const workerCount = (workers: Options['workers']): number =>
@@ -47,10 +48,12 @@ export class Workers {
   /** Missing reports of each running worker. They are counted, so that a pause of this process ends no worker. */
   readonly #missed = new Map<SupervisedProcess, number>()
   readonly #reports = new Map<SupervisedProcess, Snapshot>()
+  readonly #metrics = new Map<SupervisedProcess, ProcessMetrics>()
   readonly #processes: readonly SupervisedProcess[]
   readonly #handOver = new HandOver()
   /** What workers did that have ended. */
   #past: Snapshot | undefined
+  #lastConnections: readonly number[] = []
   #timer: NodeJS.Timeout | undefined
   #fail: (why: string) => void = () => {}
   /** Resolves with the reason if the workers can't be started. */
@@ -83,7 +86,8 @@ export class Workers {
 
   async #start(): Promise<void> {
     this.node.http.lacksWorkers = true
-    this.#timer = setInterval(() => void this.#report(), reportMs)
+    this.node.http.metrics.ofAllProcesses = this.#allMetrics
+    this.#timer = setInterval(() => this.#report(), reportMs)
     await Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
     if (!canSharePort) await this.#handOver.listen(this.#client.host, this.#client.port)
   }
@@ -115,7 +119,13 @@ export class Workers {
       onMessage: (message) => this.#received(worker, message as WorkerMessage),
       onCrash: (how, restartMs) => this.#ended(worker, how, restartMs),
     })
+    this.#metrics.set(worker, new ProcessMetrics((message) => worker.send(message), this.#allMetrics))
     return worker
+  }
+
+  readonly #allMetrics = async (): Promise<readonly string[]> => {
+    const ofWorkers = [...this.#missed.keys()].map((worker) => this.#metrics.get(worker)?.ask(reportMs) ?? [])
+    return (await Promise.all([this.node.http.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
   }
 
   #heard(worker: SupervisedProcess): void {
@@ -138,6 +148,7 @@ export class Workers {
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
     this.#heard(worker)
     if ('report' in message) this.#reports.set(worker, message.report)
+    else if ('metrics' in message) void this.#metrics.get(worker)?.receive(message)
     else process.send?.(message)
   }
 
@@ -152,17 +163,19 @@ export class Workers {
   }
 
   /** Adds up what all processes report, and tells it to each of them. */
-  async #report(): Promise<void> {
+  #report(): void {
     this.#checkSilence()
-    const { http, name } = this.node
-    const own = await http.report(name)
+    const { http } = this.node
+    const own = http.snapshot()
     const workers = [...this.#reports]
     const reports = [...workers.map(([, report]) => report), ...(this.#past ? [this.#past] : [])]
     const total = reports.reduce(plusWorker, own)
     const node = { ...total, status: { ...total.status, workers: workers.map(workerStatus) } }
     http.wholeNode = node
     http.lacksWorkers = this.#missed.size === 0
-    const moves = connectionsToMove(workers.map(([, { traffic }]) => traffic.connections))
+    const connections = workers.map(([, { traffic }]) => traffic.connections)
+    const moves = connectionsToMove(connections, this.#lastConnections)
+    this.#lastConnections = connections
     workers.forEach(([worker], i) => {
       const message: MemberMessage = { node, move: moves[i] ?? 0 }
       worker.send(message)

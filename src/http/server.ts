@@ -6,7 +6,7 @@ import type { Bus } from '../core/bus.js'
 import { EngineError } from '../core/errors.js'
 import { type Address, isLoopback } from '../runtime/address.js'
 import { addressesOf, canSharePort, listenToo, sharedPort } from '../runtime/listening.js'
-import { type AcceptedHandle, throttleAccept } from '../runtime/node-internals/accept-queue.js'
+import { type AcceptedHandle, replaceSocket, throttleAccept } from '../runtime/node-internals/accept-queue.js'
 import { inletOf, SocketReader } from '../runtime/node-internals/socket-reader.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
@@ -15,6 +15,7 @@ import { WriteBatch } from '../runtime/write-batch.js'
 import { recheckOnChange } from './access-recheck.js'
 import { AdminAccess } from './admin/access.js'
 import type { Snapshot, Traffic } from './admin/metrics/families.js'
+import type { Metrics } from './admin/metrics/metrics.js'
 import { AdminRoutes } from './admin/routes.js'
 import { AdminServer } from './admin/server.js'
 import { AllowedHosts } from './allowed-hosts.js'
@@ -65,7 +66,7 @@ export class HttpServer {
     const workQueue = new WorkQueue(options)
     const trustedProxies = new TrustedProxies(options)
     const connections = new Connections({ options, counters, workQueue, trustedProxies, isSecure: tls !== undefined })
-    const adminRoutes = new AdminRoutes(bus, options, () => this.wholeNode ?? this.#snapshot())
+    const adminRoutes = new AdminRoutes(bus, options, () => this.wholeNode ?? this.snapshot())
     const cors = new Cors(options.corsOrigins, bus)
     const allowedHosts = new AllowedHosts(options, (host) => cors.isNodeAt(host), authenticator !== undefined)
     this.#descriptors = new FileDescriptors((report) => bus.report(report))
@@ -146,7 +147,12 @@ export class HttpServer {
 
   /** Takes a connection that another process of this node has accepted. */
   take(socket: Socket): void {
-    this.#server.emit('connection', socket)
+    // The options of the server apply only to connections that it accepts itself.
+    socket.allowHalfOpen = true
+    socket.setKeepAlive(true, this.#context.options.keepAliveMs)
+    const own = this.#socketOf ? replaceSocket(socket, this.#socketOf) : socket
+    this.usesInternals ||= own !== socket
+    this.#server.emit('connection', own)
   }
 
   /** Lets this many clients connect again, because other processes of this node have fewer. */
@@ -207,12 +213,12 @@ export class HttpServer {
     return { ...counters.counters(), ...open, ...streams.counters(), ...authenticator?.counters() }
   }
 
-  /** Returns the state of this process, which is one of several. Rejects while the node is starting. */
-  async report(process: string): Promise<Snapshot> {
-    return { ...this.#snapshot(), processes: [await this.#context.adminRoutes.processMetrics(process)] }
+  get metrics(): Metrics {
+    return this.#context.adminRoutes.metrics
   }
 
-  #snapshot(): Snapshot {
+  /** Returns the state of this process. Throws EngineError while the node is starting. */
+  snapshot(): Snapshot {
     const status = this.#context.bus.status()
     const counters = { ...status.counters, ...this.counters() }
     return { version, status: { ...status, counters }, traffic: this.#traffic() }

@@ -1,5 +1,7 @@
 import { writeFile } from 'node:fs/promises'
+import { connect } from 'node:net'
 import { join } from 'node:path'
+import { text as textOf } from 'node:stream/consumers'
 import tap, { test } from 'tap'
 import { buildOfThis } from '../support/build.js'
 import { freePort, host } from '../support/free-port.js'
@@ -108,6 +110,11 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     },
     patienceMs,
   )
+  await until('the workers use fast sockets', async () => (await node.status())?.nodeInternals, patienceMs)
+  const body = '{"channel":"b","message":{}}'
+  const head = `Host: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
+  const socket = connect(port, host).end(`POST /main/bus/publish HTTP/1.1\r\n${head}\r\n\r\n${body}`)
+  t.match(await textOf(socket), /^HTTP\/1.1 200/, 'a client that has closed its sending side gets its response')
   t.match(await node.stop(), { code: 0 })
 })
 
@@ -130,6 +137,7 @@ test('a hung worker is replaced with the options of its node, and SIGHUP meanwhi
   node.start()
   const first = await workerAfter(0)
   process.kill(first, 'SIGSTOP')
+  t.match((await ask(node.url, 'GET', '/metrics')).text, 'process_cpu_seconds_total', 'the metrics do not hang')
   await until('the worker has ended', () => node.said.includes('worker 1 ended'), patienceMs)
   process.kill(node.pid, 'SIGHUP')
   const second = await workerAfter(first)

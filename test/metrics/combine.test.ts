@@ -74,6 +74,7 @@ test('workers pass connections on until none differs from the average by a fifth
   t.same(connectionsToMove([100, 100, 100, 80]), [0, 0, 0, 0])
   t.same(connectionsToMove([80, 80, 80, 80, 80, 80, 80, 0]), [3, 3, 3, 3, 3, 3, 3, 0], 'one of many was replaced')
   t.same(connectionsToMove([1, 5]), [0, 0], 'a few connections do not matter')
+  t.same(connectionsToMove([900, 400], [300, 0]), [0, 0], 'many clients arrive, and one count is older')
   // A worker was replaced, and its clients came back to all of them.
   let counts: readonly number[] = [333, 333, 333, 1]
   for (let round = 0; round < 40; round++) {

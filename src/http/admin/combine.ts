@@ -54,12 +54,12 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
     version,
     status: {
       ...status,
+      nodeInternals: status.nodeInternals === true || worker.status.nodeInternals === true,
       counters: plus(status.counters, counters, isOfClients),
       gauges: plus(status.gauges, gauges, (name) => clientGauges.has(name)),
       times: { ...status.times, delivery: plusSpread(status.times.delivery, times.delivery) },
     },
     traffic: plusTraffic(traffic, worker.traffic),
-    processes: [...(node.processes ?? []), ...(worker.processes ?? [])],
   }
 }
 
@@ -77,10 +77,14 @@ const connectionsMin = 8
 /** Only a part is moved at a time, because the clients come back to any of the processes. */
 const movedShare = 1 / 4
 
-/** Returns how many connections each process should pass on, given how many each has. */
-export const connectionsToMove = (connections: readonly number[]): readonly number[] => {
-  const average = connections.reduce((sum, count) => sum + count, 0) / connections.length
-  const tolerance = Math.max(connectionsMin, average * unevenness)
+const sumOf = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count, 0)
+
+/** Returns how many connections each process should pass on, given how many each has, and had at the last call. */
+export const connectionsToMove = (connections: readonly number[], before = connections): readonly number[] => {
+  const average = sumOf(connections) / connections.length
+  // Processes count at different times. So their counts differ while many clients come or go.
+  const change = Math.abs(sumOf(connections) - sumOf(before))
+  const tolerance = Math.max(connectionsMin, average * unevenness, change)
   const isUneven = connections.some((count) => Math.abs(count - average) > tolerance)
   return connections.map((count) => (isUneven && count > average ? Math.ceil((count - average) * movedShare) : 0))
 }

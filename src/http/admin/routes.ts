@@ -62,7 +62,7 @@ export class AdminRoutes {
   /** True if workers serve the clients of this node, and none runs. */
   lacksWorkers = false
   readonly #rates = new Rates()
-  readonly #metrics: Metrics
+  readonly metrics: Metrics
   readonly #surveys: ChannelLists
 
   /** `look` returns the state of the node, which may consist of several processes. */
@@ -72,7 +72,7 @@ export class AdminRoutes {
     private readonly look: () => Snapshot,
   ) {
     this.#surveys = new ChannelLists(bus)
-    this.#metrics = new Metrics(look)
+    this.metrics = new Metrics(look)
   }
 
   show(
@@ -110,11 +110,6 @@ export class AdminRoutes {
     }
   }
 
-  /** See `Metrics.ofProcess`. */
-  processMetrics(process: string): Promise<string> {
-    return this.#metrics.ofProcess(process)
-  }
-
   /** Takes a sample of all counters, from which `/cluster` gets their rates. Call it at regular intervals. */
   sample(atMs: number): void {
     this.#rates.sample({ atMs, counts: this.look().status.counters })
@@ -142,7 +137,7 @@ export class AdminRoutes {
   }
 
   async #told(): Promise<ViewResponse> {
-    const text = await this.#metrics.text()
-    return { headers: ['Content-Type', this.#metrics.contentType, 'Cache-Control', 'no-store'], body: bodyOf(text) }
+    const text = await this.metrics.text()
+    return { headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'], body: bodyOf(text) }
   }
 }

@@ -20,8 +20,6 @@ export interface Snapshot {
   readonly version: string
   readonly status: Status
   readonly traffic: Traffic
-  /** Metrics of each process of this node as JSON, if there are several. */
-  readonly processes?: readonly string[]
 }
 
 export interface Sample {

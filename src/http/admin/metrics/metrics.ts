@@ -32,9 +32,11 @@ export class Metrics {
   /** Processor time, memory and event loop. Created when needed, because these metrics need timers. */
   #process: Registry | undefined
   /** The last result of `ofProcess`, and when it was made. */
-  #processJson = '[]'
+  #processJson = Promise.resolve('[]')
   #processMs = Number.NEGATIVE_INFINITY
   #seen: Snapshot | undefined
+  /** Set if the node has several processes. Resolves with the result of `ofProcess` of each. */
+  ofAllProcesses: (() => Promise<readonly string[]>) | undefined
 
   constructor(private readonly look: () => Snapshot) {}
 
@@ -47,7 +49,7 @@ export class Metrics {
     const isFirst = this.#seen === undefined
     this.#seen = this.look()
     if (isFirst) this.#fill(this.#seen)
-    const { processes } = this.#seen
+    const processes = await this.ofAllProcesses?.()
     const ofProcesses = processes
       ? AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))
       : this.#ownProcess()
@@ -58,13 +60,13 @@ export class Metrics {
    * Returns the metrics of this process as JSON. `process` is their label, since a node may have several processes.
    * They are up to five seconds old, because counting open files takes long.
    */
-  async ofProcess(process: string): Promise<string> {
+  ofProcess(process: string): Promise<string> {
     const nowMs = performance.now()
     if (nowMs < this.#processMs + processMaxAgeMs) return this.#processJson
     this.#processMs = nowMs
     const registry = this.#ownProcess()
     registry.setDefaultLabels({ process })
-    this.#processJson = JSON.stringify(await registry.getMetricsAsJSON())
+    this.#processJson = registry.getMetricsAsJSON().then((metrics) => JSON.stringify(metrics))
     return this.#processJson
   }
 
