@@ -1,5 +1,5 @@
 import { parseCursor } from '../../src/core/log/cursor.js'
-import { ticksPerMs } from '../../src/core/log/lamport.js'
+import { ticksPerMs } from '../../src/core/log/lamport-order.js'
 import type { Rules } from '../../src/core/rule-switches.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 import { draft, textsOf } from '../support/single-node.js'

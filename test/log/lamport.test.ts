@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Lamport, ticksPerMs } from '../../src/core/log/lamport.js'
+import { Lamport, ticksPerMs } from '../../src/core/log/lamport-order.js'
 import { makeNodeId, parseNodeId } from '../../src/core/log/node-id.js'
 
 const hour = 3_600_000

@@ -1,4 +1,4 @@
-import { clockMostMs } from '../../core/log/lamport.js'
+import { clockMostMs } from '../../core/log/lamport-order.js'
 import { type NodeId, parseNodeId } from '../../core/log/node-id.js'
 import { badFrame, type Refusal } from '../mesh/close-codes.js'
 

@@ -1,4 +1,4 @@
-import { ticksPerMs } from '../log/lamport.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { OriginLog } from '../log/origin-log.js'
 import { type Entry, precedes as sooner } from '../log/store/entry.js'
 import type { CoreOptions } from '../options.js'

@@ -1,4 +1,4 @@
-import { ticksPerMs } from '../log/lamport.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { MeshLog } from './mesh-log.js'
 import type { MemberState } from './message.js'
 

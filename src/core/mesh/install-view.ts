@@ -1,4 +1,4 @@
-import { ticksPerMs } from '../log/lamport.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { OriginLog } from '../log/origin-log.js'

@@ -1,4 +1,4 @@
-import { ticksPerMs } from '../log/lamport.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { MeshLog } from './mesh-log.js'
 import type { LogEnd, MemberState, State, ViewId } from './message.js'

@@ -1,7 +1,7 @@
 import type { NodeId } from '../log/node-id.js'
 import type { Rules } from '../rule-switches.js'
+import type { Members } from './failure-detector.js'
 import { type Member, sameView } from './member.js'
-import type { Members } from './members.js'
 import type { LogEnd } from './message.js'
 import type { View } from './view-change.js'
 

@@ -1,5 +1,5 @@
 import type { Refusal } from '../errors.js'
-import { ticksPerMs } from '../log/lamport.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Entry } from '../log/store/entry.js'
 import { ClusterLog } from '../mesh/cluster-log.js'
