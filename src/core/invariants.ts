@@ -1,9 +1,9 @@
 import type { Channel } from './channels/channel.js'
 import type { Channels } from './channels/channels.js'
 import type { IdempotencyKeys } from './channels/idempotency-keys.js'
+import { precedes } from './log/lamport-order.js'
 import type { OrderedLog } from './log/ordered-log.js'
 import type { OriginLog } from './log/origin-log.js'
-import { precedes } from './log/store/entry.js'
 
 /** I1: the vector of committed records. */
 export const auditShown = (orderedLog: OrderedLog): string[] =>

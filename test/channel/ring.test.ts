@@ -1,7 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'tap'
+import { byOrder } from '../../src/core/log/lamport-order.js'
 import { OriginLog } from '../../src/core/log/origin-log.js'
-import { byKey, type Entry } from '../../src/core/log/store/entry.js'
+import type { Entry } from '../../src/core/log/store/entry.js'
 import { RecordStore } from '../../src/core/log/store/record-store.js'
 import { Ring } from '../../src/core/log/store/ring.js'
 import { entry, nodeId } from '../support/single-node.js'
@@ -33,7 +34,7 @@ test('a ring is a sorted list, however it is filled and emptied', (t) => {
           const each = entry(origin, seq, time)
           ring.insert(each)
           twin.push(each)
-          twin.sort(byKey)
+          twin.sort(byOrder)
         } else if (twin.length > 0) {
           const [gone] = twin.splice('shift' in move ? 0 : move.remove % twin.length, 1)
           if (gone) ring.remove(gone)

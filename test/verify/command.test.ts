@@ -47,6 +47,12 @@ test('nodes without a rule: status 1, with evidence', async (t) => {
   t.match(stderr, /guarantees were broken: .*another id/)
 })
 
+test('the guarantees hold with observers while processes are killed', async (t) => {
+  const args = ['--observers', '2', '--faults', 'kill', '--duration', '4']
+  const { code, stdout, stderr } = await start([command, 'verify', ...args])
+  t.equal(code, 0, stdout + stderr)
+})
+
 test('an interrupted run ends with status 130 and a verdict so far', async (t) => {
   const args = [command, 'verify', '--nodes', '1', '--duration', '600', '--json']
   const { code, stdout, stderr } = await start(args, /running .* [1-9]\d* published/)

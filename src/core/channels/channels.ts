@@ -1,8 +1,9 @@
 import type { Limit } from '../errors.js'
+import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { OriginLog } from '../log/origin-log.js'
 import type { NewMessage } from '../log/record.js'
-import { type Entry, precedes as sooner } from '../log/store/entry.js'
+import type { Entry } from '../log/store/entry.js'
 import type { Floor } from '../mesh/message.js'
 import type { CoreOptions } from '../options.js'
 import type { Poll } from '../protocol.js'
@@ -183,7 +184,7 @@ export class Channels extends ChannelMap {
     let least: Entry | undefined
     for (const origin of this.orderedLog.origins) {
       const entry = origin.oldest()
-      if (entry && (least === undefined || sooner(entry, least))) least = entry
+      if (entry && (least === undefined || precedes(entry, least))) least = entry
     }
     if (least === undefined) return false
     this.#evict(least)

@@ -1,6 +1,6 @@
-import { ticksPerMs } from '../log/lamport-order.js'
+import { precedes, ticksPerMs } from '../log/lamport-order.js'
 import type { OriginLog } from '../log/origin-log.js'
-import { type Entry, precedes as sooner } from '../log/store/entry.js'
+import type { Entry } from '../log/store/entry.js'
 import type { CoreOptions } from '../options.js'
 import { costs } from './usage.js'
 
@@ -75,7 +75,7 @@ export class IdempotencyKeys {
     const name = nameOf(entry)
     const table = this.#tableOf(entry.extra.key)
     const holder = table.get(name)
-    if (holder && !sooner(holder, entry)) return
+    if (holder && !precedes(holder, entry)) return
     if (holder) this.#release(name, holder)
     table.set(name, entry)
     this.count(entry.database, costs.key + name.length)

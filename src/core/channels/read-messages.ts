@@ -1,6 +1,7 @@
 import { idOf } from '../log/cursor.js'
+import { byOrder } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import { byKey, type Entry } from '../log/store/entry.js'
+import type { Entry } from '../log/store/entry.js'
 import type { Ring } from '../log/store/ring.js'
 import type { GapReason, Shown } from '../protocol.js'
 import type { Channel } from './channel.js'
@@ -107,7 +108,7 @@ export const recent = (
       if (entry) found.push(entry)
     }
   }
-  return first(found.sort(byKey), reading, limit, bytes)
+  return first(found.sort(byOrder), reading, limit, bytes)
 }
 
 /** The next unread message of one channel. */
@@ -135,9 +136,9 @@ const sink = (heap: Head[], from: number): void => {
     let child = 2 * at + 1
     const [left, right] = [heap[child], heap[child + 1]]
     if (!left) break
-    if (right && byKey(right.entry, left.entry) < 0) child++
+    if (right && byOrder(right.entry, left.entry) < 0) child++
     const least = heap[child] as Head
-    if (byKey(moved.entry, least.entry) <= 0) break
+    if (byOrder(moved.entry, least.entry) <= 0) break
     heap[at] = least
     at = child
   }
@@ -180,7 +181,7 @@ export const oldest = (channels: readonly Channel[]): Entry | undefined =>
   channels
     .map(({ ring }) => ring.at(0))
     .filter((entry) => entry !== undefined)
-    .sort(byKey)[0]
+    .sort(byOrder)[0]
 
 /** True if the id of this message is also the current position of this node. No other cursor is then needed. */
 export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {

@@ -1,4 +1,11 @@
 import type { Now } from '../protocol.js'
+import type { Entry } from './store/entry.js'
+
+/** The order of all records: by Lamport time, then by origin. Ties are broken only here (Lamport 1978). */
+export const precedes = (a: Entry, b: Entry): boolean =>
+  a.time < b.time || (a.time === b.time && a.origin.id < b.origin.id)
+
+export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)
 
 /** Lamport time has 1,024 ticks per millisecond. It stays a safe integer until the year 2248. */
 export const ticksPerMs = 1024

@@ -9,10 +9,10 @@ const gossipLives = 3
 const forgetMs = 60_000
 
 /**
- * All known nodes, which of them hear each other, and the route to each: its own link, or one neighbour. Views decide
- * about the order, not this list (R6, R9).
+ * Decides which nodes are alive, which hear each other, and the route to each: its own link, or one neighbour. The
+ * order depends only on views, so a wrong decision cannot break it (R6, R9).
  */
-export class Members {
+export class FailureDetector {
   readonly #peers = new Map<NodeId, Member>()
   /** A link may be up before its first heartbeat. */
   readonly #links = new Set<NodeId>()
@@ -21,6 +21,16 @@ export class Members {
     readonly self: NodeId,
     readonly options: CoreOptions,
   ) {}
+
+  /** False if the node is unknown, has restarted, or shows no life. */
+  isAlive(peer: Member | undefined, nowMs: number): boolean {
+    return peer !== undefined && !peer.superseded && this.showsLife(peer, nowMs)
+  }
+
+  /** False if the node leaves, refuses connections, or has been silent for `silenceMs`. */
+  showsLife(peer: Member, nowMs: number, silenceMs = this.options.suspectMs): boolean {
+    return !peer.claim.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
+  }
 
   get(id: NodeId): Member | undefined {
     return this.#peers.get(id)
@@ -121,7 +131,7 @@ export class Members {
    * living ones count.
    */
   #outranks(a: Member, b: Member, nowMs: number): boolean {
-    const [aLives, bLives] = [a, b].map((peer) => peer.showsLife(nowMs, this.options.suspectMs))
+    const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
     if (aLives !== bLives) return aLives === true
     return a.claim.ready === b.claim.ready ? a.id > b.id : a.claim.ready
   }
@@ -137,7 +147,7 @@ export class Members {
   }
 
   living(nowMs: number): Member[] {
-    return [...this.#peers.values()].filter((peer) => this.#alive(peer, nowMs))
+    return [...this.#peers.values()].filter((peer) => this.isAlive(peer, nowMs))
   }
 
   /** Returns the states that are worth passing on. */
@@ -157,18 +167,14 @@ export class Members {
     return peer.linked && nowMs - peer.heardMs < this.options.suspectMs
   }
 
-  #alive(peer: Member, nowMs: number): boolean {
-    return peer.alive(nowMs, this.options.suspectMs)
-  }
-
   /** A link counts only if both ends hear each other. Otherwise confirmations may never come back. */
   direct(peer: Member, nowMs: number): boolean {
-    return this.#alive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears.has(this.self)
+    return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears.has(this.self)
   }
 
   /** Returns a neighbour with links to both nodes, preferably one that was heard just now. */
   via(peer: Member, nowMs: number): Member | undefined {
-    if (!this.#alive(peer, nowMs)) return undefined
+    if (!this.isAlive(peer, nowMs)) return undefined
     let quiet: Member | undefined
     for (const other of this.#peers.values()) {
       if (other === peer || !other.hears.has(peer.id) || !peer.hears.has(other.id) || !this.direct(other, nowMs))
@@ -263,6 +269,6 @@ export class Members {
     const both = (id: NodeId, hears: ReadonlySet<NodeId>) =>
       a.hears.has(id) && b.hears.has(id) && hears.has(a.id) && hears.has(b.id)
     if (both(this.self, new Set(this.heard(nowMs)))) return true
-    return [...this.#peers.values()].some((other) => this.#alive(other, nowMs) && both(other.id, other.hears))
+    return [...this.#peers.values()].some((other) => this.isAlive(other, nowMs) && both(other.id, other.hears))
   }
 }

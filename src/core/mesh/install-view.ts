@@ -1,8 +1,8 @@
-import { ticksPerMs } from '../log/lamport-order.js'
+import { byOrder, ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { OriginLog } from '../log/origin-log.js'
-import { byKey, type Entry } from '../log/store/entry.js'
+import type { Entry } from '../log/store/entry.js'
 import { sameView } from './member.js'
 import type { MeshLog } from './mesh-log.js'
 import type { Sync, ViewId } from './message.js'
@@ -128,7 +128,7 @@ export const uncommitted = (origins: readonly OriginLog[], ends?: ReadonlyMap<No
       if (entry) entries.push(entry)
     }
   }
-  return entries.sort(byKey)
+  return entries.sort(byOrder)
 }
 
 /** Moves the order over records that were evicted elsewhere, as soon as it reaches them. */

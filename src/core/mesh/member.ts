@@ -63,14 +63,6 @@ export class Member {
     return true
   }
 
-  alive(nowMs: number, suspectMs: number): boolean {
-    return !this.superseded && this.showsLife(nowMs, suspectMs)
-  }
-
-  showsLife(nowMs: number, suspectMs: number): boolean {
-    return !this.claim.leaving && !this.refused && nowMs - this.aliveMs < suspectMs
-  }
-
   /** True if its process has ended: nothing listens at its address, and no other node hears it. */
   get refused(): boolean {
     return this.refusals >= 2 && !this.heardByOthers

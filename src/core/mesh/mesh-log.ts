@@ -12,7 +12,7 @@ import { CatchUp } from './catch-up.js'
 import { Clocks } from './clocks.js'
 import { ClusterLog } from './cluster-log.js'
 import { dispatch } from './dispatch.js'
-import { Members } from './failure-detector.js'
+import { FailureDetector } from './failure-detector.js'
 import { Gossip } from './gossip.js'
 import { type Decision, install } from './install-view.js'
 import { compareViews, viewText } from './member.js'
@@ -40,7 +40,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
   /** The log of this node. */
   readonly origin: OriginLog
   readonly lamport: Lamport
-  readonly members: Members
+  readonly members: FailureDetector
   readonly clocks: Clocks
   readonly readiness: Readiness
   readonly staging = new Staging()
@@ -60,7 +60,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     this.orderedLog.own = self
     this.origin = this.orderedLog.add(self)
     this.lamport = new Lamport(rules.wallFloor, now)
-    this.members = new Members(self, options)
+    this.members = new FailureDetector(self, options)
     this.clocks = new Clocks(this)
     this.readiness = new Readiness(this)
     this.viewChange = new ViewChange(this)

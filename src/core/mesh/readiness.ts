@@ -56,7 +56,7 @@ export class Readiness {
     const ready = alive.filter((peer) => peer.claim.ready)
     // A ready node that has fallen silent may still be alive. Starting without it could create a second cluster.
     const mayReturn = [...members.all()].some(
-      (peer) => peer.claim.ready && !peer.superseded && peer.showsLife(now.ms, silences * options.suspectMs),
+      (peer) => peer.claim.ready && !peer.superseded && members.showsLife(peer, now.ms, silences * options.suspectMs),
     )
     if (ready.length > 0 || mayReturn)
       this.#mesh.isCaughtUp = ready.some(({ id, claim }) => view.members.includes(id) && sameView(claim.view, view.id))

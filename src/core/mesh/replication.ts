@@ -1,6 +1,7 @@
+import { precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OriginLog } from '../log/origin-log.js'
-import { type Entry, entryOf, precedes as sooner } from '../log/store/entry.js'
+import { type Entry, entryOf } from '../log/store/entry.js'
 import { MatrixClock } from './matrix-clock.js'
 import type { MeshLog } from './mesh-log.js'
 import type { Batch, LogEnd } from './message.js'
@@ -104,7 +105,7 @@ export class Replication {
     for (const origin of this.#origins) {
       if (origin.committed >= origin.received) continue
       const entry = origin.at(origin.committed + 1)
-      if (entry && (least === undefined || sooner(entry, least))) least = entry
+      if (entry && (least === undefined || precedes(entry, least))) least = entry
     }
     return least && this.#mayCommit(least) ? least : undefined
   }

@@ -62,7 +62,7 @@ const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonl
   }
 }
 
-const stateOf = ({ options, viewChange }: MeshLog, peer: Member, nowMs: number): MemberStatus['state'] => {
-  if (peer.alive(nowMs, options.suspectMs)) return sameView(peer.claim.view, viewChange.view.id) ? 'alive' : 'apart'
+const stateOf = ({ members, viewChange }: MeshLog, peer: Member, nowMs: number): MemberStatus['state'] => {
+  if (members.isAlive(peer, nowMs)) return sameView(peer.claim.view, viewChange.view.id) ? 'alive' : 'apart'
   return peer.claim.leaving || peer.refused ? 'down' : 'suspect'
 }

@@ -1,6 +1,6 @@
 import type { NodeId } from '../log/node-id.js'
 import type { Rules } from '../rule-switches.js'
-import type { Members } from './failure-detector.js'
+import type { FailureDetector } from './failure-detector.js'
 import { type Member, sameView } from './member.js'
 import type { LogEnd } from './message.js'
 import type { View } from './view-change.js'
@@ -25,7 +25,7 @@ export class TargetView {
   readonly #closest = new Map<NodeId, { readonly behind: number; readonly sinceMs: number }>()
 
   constructor(
-    readonly members: Members,
+    readonly members: FailureDetector,
     readonly rules: Rules,
   ) {}
 
@@ -68,7 +68,7 @@ export class TargetView {
   misses(view: View, reached: readonly NodeId[], nowMs: number): boolean {
     return view.members.some((id) => {
       const peer = reached.includes(id) ? undefined : this.members.get(id)
-      return peer?.alive(nowMs, this.members.options.suspectMs) && peer.mayJoin(nowMs)
+      return peer && this.members.isAlive(peer, nowMs) && peer.mayJoin(nowMs)
     })
   }
 
@@ -76,7 +76,7 @@ export class TargetView {
   divided(view: View, nowMs: number): boolean {
     return view.members.some((id) => {
       const peer = this.members.get(id)
-      return peer?.alive(nowMs, this.members.options.suspectMs) === true && !sameView(peer.claim.view, view.id)
+      return peer !== undefined && this.members.isAlive(peer, nowMs) && !sameView(peer.claim.view, view.id)
     })
   }
 }

@@ -76,7 +76,7 @@ export class Tombstones {
     const nowMs = now.ms
     const atMs = nowMs - lives * this.options.retentionMs
     const isPresent = (id: NodeId): boolean =>
-      viewChange.view.members.includes(id) || members.get(id)?.alive(nowMs, this.options.suspectMs) === true
+      viewChange.view.members.includes(id) || members.isAlive(members.get(id), nowMs)
     // Other nodes served clients in another view, and may not have known the end of this origin.
     const missed = ({ id, touchedMs }: OriginLog): boolean => members.servedOtherViews(id, touchedMs)
     const dead = this.orderedLog.origins.filter(

@@ -262,7 +262,7 @@ export class ViewChange {
   #drive(proposal: Proposal): void {
     const { options, members, rules } = this.#mesh
     const isLivingMember = (id: NodeId): boolean =>
-      rules.waitForMembers && this.view.members.includes(id) && !!members.get(id)?.alive(this.#nowMs, options.suspectMs)
+      rules.waitForMembers && this.view.members.includes(id) && members.isAlive(members.get(id), this.#nowMs)
     const overdue = proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
       for (const id of overdue) members.get(id)?.exclude(this.#nowMs, excludeLeastMs, excludeLeastMs)
@@ -288,7 +288,7 @@ export class ViewChange {
     if (this.frozen) return
     for (const id of ids) {
       const peer = this.#mesh.members.get(id)
-      if (!peer?.alive(this.#nowMs, this.#mesh.options.suspectMs) || !peer.mayJoin(this.#nowMs)) continue
+      if (!peer?.mayJoin(this.#nowMs) || !this.#mesh.members.isAlive(peer, this.#nowMs)) continue
       if (!sameView(peer.claim.view, this.view.id)) continue
       peer.exclude(this.#nowMs, excludeLeastMs, excludeMostMs)
       this.#mesh.results.report('member_stalled', { node: id })

@@ -260,9 +260,3 @@ export const sizeOfAll = (drafts: readonly NewMessage[]): number => {
   for (const draft of drafts) sum += sizeOf(draft)
   return sum
 }
-
-/** The order of all records: by Lamport time, then by origin. Ties are broken only here. */
-export const precedes = (a: Entry, b: Entry): boolean =>
-  a.time < b.time || (a.time === b.time && a.origin.id < b.origin.id)
-
-export const byKey = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)

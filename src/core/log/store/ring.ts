@@ -1,4 +1,5 @@
-import { type Entry, precedes } from './entry.js'
+import { precedes } from '../lamport-order.js'
+import type { Entry } from './entry.js'
 import type { RecordStore } from './record-store.js'
 
 const none = new Int32Array(0)
