@@ -73,6 +73,12 @@ export const allRules = Object.freeze({
   namedForwards: true,
   /** An observer leaves a source through which it hears no member. */
   leaveSilentSource: true,
+  /** An origin is forgotten only after a later message, because observers forget it later than members. */
+  forgetAfterMessage: true,
+  /** An observer that drops an origin reports a gap to older cursors. */
+  gapAfterDrop: true,
+  /** An observer gives waiting readers their cursor before it drops an origin. */
+  cursorBeforeDrop: true,
 })
 
 export type Rules = { readonly [rule in keyof typeof allRules]: boolean }

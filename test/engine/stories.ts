@@ -486,3 +486,19 @@ export const outageMeetsViewChange: Story = (rules) => {
   }
   return undefined
 }
+
+/** An observer drops the origins of dead members. A cursor is older than one of them, and does not name it. */
+export const observerOutlivesMembers: Story = (rules) => {
+  const net = new SimulatedNetwork(rules)
+  const [a] = net.start(['a'], forgetful) as [SimulatedNode]
+  const observer = net.observe('o', [a], forgetful)
+  net.until(() => observer.engine.ready)
+  const cursor = tipOf(observer)
+  a.publish(draft('a', 'missed'))
+  net.pass(100)
+  net.kill(a)
+  const [again] = net.start(['a'], forgetful) as [SimulatedNode]
+  net.link(observer, again)
+  net.pass(10 * retentionMs)
+  return read(observer, cursor).gap ? undefined : 'a message is missing without a gap'
+}

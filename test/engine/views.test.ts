@@ -12,6 +12,7 @@ import {
   memberReturns,
   nodeIsHeardLate,
   nodeIsRefused,
+  observerOutlivesMembers,
   oldestNodeJoins,
   otherSideForgets,
   outageMeetsViewChange,
@@ -65,6 +66,11 @@ test('a forgotten node returns without a gap, and its messages are read once', (
 
 test('messages of a node that died on the other side of a long split are reported as a gap', (t) => {
   t.equal(otherSideForgets(), undefined)
+  t.end()
+})
+
+test('an observer that has dropped the origins of dead members reports a gap', (t) => {
+  t.equal(observerOutlivesMembers(), undefined)
   t.end()
 })
 

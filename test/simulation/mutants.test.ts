@@ -23,11 +23,15 @@ const told = {
   commonHistory: stories.readerHops,
   oldIsRead: stories.machineSleeps,
   aheadIsRead: stories.readerWaitsAhead,
+  gapAfterDrop: stories.observerOutlivesMembers,
   keysExpire: keyStories.useKeyAgain,
   keysAgreed: keyStories.useKeyAgain,
   sharedClock: stories.wrongClock,
   wholeBatches: killInBatch,
 } satisfies { readonly [rule in keyof Rules]?: stories.Story }
+
+/** A rule for a rare case names the seed that has it. */
+type Budget = readonly [profile: string, seeds: number, firstSeed?: number]
 
 /** Without any other rule the checkers must find something in a few seeds of the profile that provokes it. */
 const budgets = {
@@ -48,8 +52,10 @@ const budgets = {
   showBeforeAck: ['observers', 10],
   namedForwards: ['observers', 40],
   leaveSilentSource: ['observers', 80],
+  forgetAfterMessage: ['observers', 1, 11044],
+  cursorBeforeDrop: ['observers', 1, 15743],
   oneCluster: ['names', 40],
-} satisfies { readonly [rule in Exclude<keyof Rules, keyof typeof told>]: readonly [profile: string, seeds: number] }
+} satisfies { readonly [rule in Exclude<keyof Rules, keyof typeof told>]: Budget }
 
 test('every rule with a story is needed', { timeout: 600_000 }, (t) => {
   for (const [rule, story] of Object.entries(told)) {
@@ -61,8 +67,8 @@ test('every rule with a story is needed', { timeout: 600_000 }, (t) => {
 
 test('every other rule is needed', { timeout: 600_000 }, async (t) => {
   for (const rule of Object.keys(budgets) as (keyof typeof budgets)[]) {
-    const [profile, seeds] = budgets[rule]
-    const tasks = tasksFor(profile, 1, seeds, { rules: { [rule]: false } })
+    const [profile, seeds, firstSeed = 1]: Budget = budgets[rule]
+    const tasks = tasksFor(profile, firstSeed, seeds, { rules: { [rule]: false } })
     let runs = 0
     let found: string | undefined
     await runAll(

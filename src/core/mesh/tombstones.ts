@@ -85,7 +85,8 @@ export class Tombstones {
     const crowding = this.#crowding(dead)
     const mayForget = !members.mayLiveOutside(proposed, nowMs) || !this.rules.forgetWhole
     // Observers forget an origin later than members. Until then, a later record shows them that a cursor has read it.
-    const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
+    const isRead = (origin: OriginLog): boolean =>
+      !missed(origin) && (origin.received === 0 || this.#hasLater(origin) || !this.rules.forgetAfterMessage)
     const isOver = (origin: OriginLog): boolean =>
       crowding.has(origin)
         ? this.#hasLater(origin) || !missed(origin)

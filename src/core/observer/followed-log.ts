@@ -156,15 +156,15 @@ export class FollowedLog {
 
   /** Drops origins that no member knows, because all members have restarted. Older cursors then hear of a gap. */
   tidy(nowMs: number): void {
-    const { orderedLog, tombstones, store, options } = this.#log
+    const { orderedLog, tombstones, store, options, rules } = this.#log
     const atMs = nowMs - lives * options.retentionMs
     for (const origin of orderedLog.origins) {
       if ((this.#unnamed.get(origin.id) ?? nowMs) > atMs || origin.oldest()) continue
       // Waiting readers get a cursor that names the origin, because it may return after a split.
-      store.readers.end()
+      if (rules.cursorBeforeDrop) store.readers.end()
       store.channels.forget(origin)
       tombstones.discard(origin.id)
-      orderedLog.raiseHorizon(origin.time)
+      if (rules.gapAfterDrop) orderedLog.raiseHorizon(origin.time)
     }
   }
 }
