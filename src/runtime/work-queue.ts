@@ -6,7 +6,7 @@ type Work = () => void
 /** Maximum pipelined requests of one connection that are handled without a pause. */
 export const stretchMax = 8
 
-/** If other events take longer than the budget, deferred work gets as much time as they, up to this many budgets. */
+/** If other events take longer than the budget, new connections get as much time as they, up to this many budgets. */
 const budgetsMax = 20
 
 /**
@@ -81,13 +81,14 @@ export class WorkQueue {
     const { turnMs } = this.#options
     const startMs = this.#now()
     const othersMs = startMs - this.#endedMs
-    const untilMs = startMs + Math.max(turnMs, Math.min(othersMs, budgetsMax * turnMs))
+    const untilMs = startMs + turnMs
+    const latestMs = startMs + Math.max(turnMs, Math.min(othersMs, budgetsMax * turnMs))
     this.#untilMs = untilMs
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
     try {
       do this.#take()?.()
-      while (this.isBusy && this.#now() < untilMs)
+      while (this.isBusy && this.#now() < (this.#newConnections.length > 0 ? latestMs : untilMs))
     } finally {
       this.#untilMs = undefined
       this.#endedMs = this.isBusy ? this.#now() : Number.POSITIVE_INFINITY

@@ -31,7 +31,7 @@ test('much input takes several turns, and arrives whole before the end', async (
     const { stream, chunks } = await open()
     let hasRoom = true
     for (let at = 0; at < input.length; at += size) hasRoom = stream.push(input.subarray(at, at + size))
-    t.same([Buffer.concat(chunks).length, hasRoom], [1024, false])
+    t.same([Buffer.concat(chunks).length, hasRoom], [size <= 1024 ? 1024 : 0, false])
     stream.push(null)
     await once(stream, 'end')
     t.ok(Buffer.concat(chunks).equals(input))
@@ -43,7 +43,7 @@ test('a paused stream emits nothing until it is resumed', async (t) => {
   stream.push(input)
   stream.pause().push(null)
   await nextTurn()
-  t.equal(chunks.length, 1)
+  t.equal(chunks.length, 0)
   await once(stream.resume(), 'end')
   t.ok(Buffer.concat(chunks).equals(input))
 })

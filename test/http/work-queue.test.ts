@@ -45,24 +45,28 @@ test('runs as many tasks in order as the time budget allows', async (t) => {
   t.notOk(turns.isBusy)
 })
 
-test('tasks get as much time as other events that keep the node busy, up to 20 budgets', async (t) => {
-  let nowMs = 0
-  const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
-  let done = 0
-  for (let i = 0; i < 100; i++)
-    turns.later(() => {
-      done++
-      nowMs++
-    })
-  const counts: number[] = []
-  for (const othersMs of [0, 0, 7, 500]) {
-    const before = done
-    nowMs += othersMs
-    await nextTurn()
-    counts.push(done - before)
-  }
-  t.same(counts, [1, 1, 7, 20])
-})
+for (const [name, add, expected] of [
+  ['new connections get as much time as other events, up to 20 budgets', 'begin', [1, 1, 7, 20]],
+  ['other deferred work gets one budget, however busy the node is', 'later', [1, 1, 1, 1]],
+] as const)
+  test(name, async (t) => {
+    let nowMs = 0
+    const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
+    let done = 0
+    for (let i = 0; i < 100; i++)
+      turns[add](() => {
+        done++
+        nowMs++
+      })
+    const counts: number[] = []
+    for (const othersMs of [0, 0, 7, 500]) {
+      const before = done
+      nowMs += othersMs
+      await nextTurn()
+      counts.push(done - before)
+    }
+    t.same(counts, expected)
+  })
 
 test('runs many tasks in order and releases them', async (t) => {
   const turns = new WorkQueue({ turnMs: 0 }, () => 0)

@@ -19,9 +19,9 @@ export class Channel implements ChannelRef {
   readonly ring: Ring
   floors = noFloors
   /** In no order. Adding and removing one takes the same time, however many there are. */
-  readonly subscribers: Subscription[] = []
+  subscribers: Subscription[] = []
   /** For each of them, the index of this channel among the subscriber's channels. */
-  readonly #indexes: number[] = []
+  #indexes: number[] = []
   /** True if a message was added or evicted since subscribers were last checked. */
   dirty = false
   /** True if it counts as one of the channels of this node. */
@@ -46,6 +46,12 @@ export class Channel implements ChannelRef {
 
   /** Returns the place of the new subscriber. `index`: the index of this channel among the subscriber's channels. */
   join(subscriber: Subscription, index: number): number {
+    // Most channels have one subscriber, and V8 reserves 17 places when it pushes to an empty array.
+    if (this.subscribers.length === 0) {
+      this.subscribers = [subscriber]
+      this.#indexes = [index]
+      return 0
+    }
     this.#indexes.push(index)
     return this.subscribers.push(subscriber) - 1
   }

@@ -1,3 +1,4 @@
+import type { Readable } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { type ErrorResponse, errorResponseOf } from '../../api/error-response.js'
 import type { Connection } from '../connection.js'
@@ -17,6 +18,11 @@ const tooManyParts = errorResponseOf('overloaded', 'too many parts of messages a
 interface Receiver {
   readonly _fragments?: readonly Buffer[]
   readonly _buffers?: readonly Buffer[]
+}
+
+/** Listens to `close`. The library would parse all unread input at once, and its messages would be ignored. */
+export function discardInput(this: Readable): void {
+  this.removeAllListeners('data').read(this.readableLength)
 }
 
 /** Counts the memory of an incomplete message on a WebSocket: its bytes, and a Buffer for each fragment and chunk. */

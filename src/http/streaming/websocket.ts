@@ -15,7 +15,7 @@ import type { ServerContext } from '../context.js'
 import { headBytesOf } from '../headers.js'
 import { type End, Stream, type StreamTransport } from './stream.js'
 import { frameOf, frames, jsonFrame } from './websocket-format.js'
-import { WebSocketInput } from './websocket-input.js'
+import { discardInput, WebSocketInput } from './websocket-input.js'
 import { channelFields, checkCount, type RequestId, requestFields, WebSocketPublish } from './websocket-requests.js'
 
 /** Returns a frame with these members before those of the body. */
@@ -70,7 +70,7 @@ export class WebSocketSession implements StreamTransport {
     socket.on('drain', () => this.#drained())
     const input = new WebSocketInput(server, connection, ws, (refusal) => this.end(refusal))
     // Runs after the listener of the library, which has then handled all complete messages.
-    request.socket.on('data', input.received)
+    request.socket.on('data', input.received).prependListener('close', discardInput)
   }
 
   get isOpen(): boolean {

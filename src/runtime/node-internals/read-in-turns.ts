@@ -28,6 +28,8 @@ export const readInTurns = (stream: Readable, workQueue: WorkQueue): void => {
   /** Bytes that may pass in this turn although its time is over. So an ordinary request never waits. */
   let freeBytes = 0
   let isDeferred = false
+  /** True if the stream has waited in the work queue. Its next chunk then passes in any case. */
+  let hasWaited = false
 
   const freeNow = (): number => {
     const untilMs = workQueue.untilMs()
@@ -38,18 +40,20 @@ export const readInTurns = (stream: Readable, workQueue: WorkQueue): void => {
 
   const proceed = (): void => {
     isDeferred = false
-    freeBytes = chunkBytes
+    hasWaited = true
     flow(stream)
   }
 
   stream.read = (size) => {
     if (size !== undefined || stream.readableLength === 0 || stream.destroyed) return read.call(stream, size)
     if (isDeferred) return null
-    if (freeNow() <= 0 && workQueue.isOver(turnUntilMs)) {
+    // Longer input waits as a whole, because hundreds of sockets may have some in the same turn.
+    if (freeNow() < stream.readableLength && !hasWaited && workQueue.isOver(turnUntilMs)) {
       isDeferred = true
       workQueue.later(proceed)
       return null
     }
+    hasWaited = false
     const bytes = Math.min(chunkBytes, stream.readableLength)
     const startMs = performance.now()
     const chunk = read.call(stream, bytes)
