@@ -262,19 +262,24 @@ const badInput = ({ port, peerPort }: Target, counts: Counts): Assault => {
   }
 }
 
+/** Few requests that each take much time or memory. */
+const costlyRequests = (target: Target, counts: Counts): readonly Assault[] => [
+  greedyReaders(target, counts),
+  feeder(target, 'shared', '', 500),
+  requestsBehindStreams(target, counts),
+  commonDeadlines(target, counts),
+  greedyDatabase(target),
+]
+
 /** Runs all attacks at once. */
-export const assail = (target: Target, counts: Counts): Assault => {
+export const assail = (target: Target, counts: Counts, isFloodOnly: boolean): Assault => {
   const assaults = [
     ...flood(target, counts),
     socketFlood(target, counts),
     ...slowloris(target, counts),
     ...slowReaders(target),
     feeder(target, 'large', 'x'.repeat(16_384), 10),
-    greedyReaders(target, counts),
-    feeder(target, 'shared', '', 500),
-    requestsBehindStreams(target, counts),
-    commonDeadlines(target, counts),
-    greedyDatabase(target),
+    ...(isFloodOnly ? [] : costlyRequests(target, counts)),
     badInput(target, counts),
   ]
   return {

@@ -5,7 +5,7 @@ import { attackLimit, type LimitAttack, type SecureTarget } from './limit-attack
 
 /** The attackers run in a process of their own, so their load does not count as the node's. */
 export type Order =
-  | { readonly type: 'begin'; readonly target: Target; readonly polls: number }
+  | { readonly type: 'begin'; readonly target: Target; readonly polls: number; readonly isFloodOnly: boolean }
   | { readonly type: 'limit'; readonly name: LimitAttack; readonly target: SecureTarget }
   /** Asks for the counters. No more polls are abandoned, which leaves the node more time for the other attacks. */
   | { readonly type: 'report' }
@@ -25,10 +25,10 @@ const counts: Counts = new Map()
 let assault: Assault | undefined
 let isOver = false
 
-const begin = async ({ target, polls }: Extract<Order, { type: 'begin' }>): Promise<void> => {
+const begin = async ({ target, polls, isFloodOnly }: Extract<Order, { type: 'begin' }>): Promise<void> => {
   isOver = false
   counts.clear()
-  assault = assail(target, counts)
+  assault = assail(target, counts, isFloodOnly)
   while (!isOver) await abandon(target, polls, counts)
 }
 

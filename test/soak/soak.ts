@@ -28,6 +28,8 @@ export interface Plan {
   readonly isEnough?: (counts: AttackCounts, status: Status) => boolean
   /** The number of polls that wait together and are abandoned together. */
   readonly polls: number
+  /** Leaves out the attacks with costly requests. */
+  readonly isFloodOnly?: boolean
   /** Assigns cores (see `cores.ts`). Only useful when nothing else runs: attackers would starve beside other tests. */
   readonly isAlone: boolean
   readonly say: (line: string) => void
@@ -192,7 +194,7 @@ const drive = async (
     clients.takeLatencies()
     await pause(quietSeconds * 1000)
     const before = clients.takeLatencies()
-    order(attackers, { type: 'begin', target: { port, peerPort }, polls })
+    order(attackers, { type: 'begin', isFloodOnly: plan.isFloodOnly === true, target: { port, peerPort }, polls })
     await pause(attackSeconds * 1000)
     const attacked = clients.takeLatencies()
     const isEnough = async (): Promise<boolean> =>
