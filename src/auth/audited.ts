@@ -1,8 +1,8 @@
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../api/authenticator.js'
 import type { Secrets } from '../api/secrets.js'
+import { ServerTokenAuthenticator } from './api-key-authenticator.js'
 import type { AuditEntry, AuditLog } from './audit-log.js'
 import { refusedBy } from './challenge.js'
-import { ServerTokenAuthenticator } from './token.js'
 
 type Decision = Pick<AuditEntry, 'action' | 'channels'>
 

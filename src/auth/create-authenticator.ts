@@ -1,10 +1,10 @@
 import type { Authenticator } from '../api/authenticator.js'
 import type { Secrets } from '../api/secrets.js'
 import type { Report } from '../core/protocol.js'
+import { ServerTokenAuthenticator } from './api-key-authenticator.js'
 import { AuditLog } from './audit-log.js'
 import { AuditedAuthenticator } from './audited.js'
-import { JwtAuthenticator } from './jwt.js'
-import { ServerTokenAuthenticator } from './token.js'
+import { JwtAuthenticator } from './token-authenticator.js'
 import { TrytondAuthenticator } from './trytond.js'
 import { trytondOf } from './trytond-option.js'
 

@@ -1,7 +1,7 @@
 import type { Refusal } from './errors.js'
 import { Histogram } from './log/histogram.js'
 import type { NodeId } from './log/node-id.js'
-import { ForwardedPublisher } from './observer/forward.js'
+import { ForwardedPublisher } from './observer/forward-parts.js'
 import type { Answer, Effect, GapReason, Outcome, Poll, Publish, Publisher, Reader, Report, Shown } from './protocol.js'
 
 /** Sends the results of requests, and counts them. */

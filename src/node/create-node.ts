@@ -5,7 +5,7 @@ import { readSecrets } from '../config/secrets.js'
 import { EngineError } from '../core/errors.js'
 import { loadPg } from '../tryton/pg.js'
 import { Node } from './node.js'
-import type { Share } from './share.js'
+import type { Share } from './process-role.js'
 
 /** Loads the code for JetStream only if the options ask for it. */
 const backendFor = async (options: Options, share?: Share): Promise<CreateBackend> => {

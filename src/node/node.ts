@@ -21,9 +21,9 @@ import { endReaders } from './end-readers.js'
 import { InFlightPublishes, keepable } from './in-flight-publishes.js'
 import { createLogger, logReport } from './logger.js'
 import { fitToMemory } from './memory-budget.js'
+import { isTrue, type Share, workerPatienceMs } from './process-role.js'
 import { ResultDelivery } from './result-delivery.js'
 import { type NodeStatus, SelfCheck } from './self-check.js'
-import { isTrue, type Share, workerPatienceMs } from './share.js'
 
 /** How long a stopping node goes on confirming messages, until the others have a view without it. */
 const releaseMs = 2000

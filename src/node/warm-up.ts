@@ -6,7 +6,7 @@ import { type Job, transports } from '../workload/plan.js'
 import { Publisher } from '../workload/publisher.js'
 import { createSubscriber } from '../workload/subscriber.js'
 import type { Node } from './node.js'
-import { isTrue } from './share.js'
+import { isTrue } from './process-role.js'
 
 /** Each round has new nodes. V8 discards compiled code that has only seen one node, or never a starting one. */
 const rounds = 6

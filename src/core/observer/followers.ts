@@ -5,7 +5,7 @@ import type { Entry } from '../log/store/entry.js'
 import type { ClusterLog } from '../mesh/cluster-log.js'
 import type { LogEnd } from '../mesh/message.js'
 import { serve } from '../mesh/state-transfer.js'
-import { ForwardParts } from './forward.js'
+import { ForwardParts } from './forward-parts.js'
 import type { Committed, Follow, Following, ObserverMessage, ObserverState, Unfollowed } from './message.js'
 
 /** Observers have no keys: members decide them. */

@@ -5,7 +5,7 @@ import type { NodeId } from '../log/node-id.js'
 import type { OwnedMessage } from '../log/record.js'
 import { detachMessage, sizeOfAll } from '../log/store/entry.js'
 import type { Outcome, Publish, Publisher } from '../protocol.js'
-import { ForwardedPublisher, partsOf } from './forward.js'
+import { ForwardedPublisher, partsOf } from './forward-parts.js'
 import type { Forward, Forwarded, ForwardId } from './message.js'
 import type { ObserverLog } from './observer-log.js'
 
