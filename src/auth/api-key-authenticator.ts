@@ -6,7 +6,7 @@ import { bearerOf } from './bearer.js'
 import { insufficient, invalidToken } from './challenge.js'
 
 /** Accepts trusted backends by their API key. Other requests go to the next authenticator. */
-export class ServerTokenAuthenticator implements Authenticator {
+export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #changed = (): void => {}
 

@@ -1,6 +1,6 @@
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../api/authenticator.js'
 import type { Secrets } from '../api/secrets.js'
-import { ServerTokenAuthenticator } from './api-key-authenticator.js'
+import { ApiKeyAuthenticator } from './api-key-authenticator.js'
 import type { AuditEntry, AuditLog } from './audit-log.js'
 import { refusedBy } from './challenge.js'
 
@@ -71,7 +71,7 @@ class AuditedIdentity implements Identity {
 const plain = (identity: Identity): Identity => (identity instanceof AuditedIdentity ? identity.identity : identity)
 
 /** Writes each decision to the audit log. */
-export class AuditedAuthenticator extends ServerTokenAuthenticator {
+export class AuditedAuthenticator extends ApiKeyAuthenticator {
   constructor(
     tokens: readonly string[],
     users: Authenticator,

@@ -1,10 +1,10 @@
 import type { Authenticator } from '../api/authenticator.js'
 import type { Secrets } from '../api/secrets.js'
 import type { Report } from '../core/protocol.js'
-import { ServerTokenAuthenticator } from './api-key-authenticator.js'
+import { ApiKeyAuthenticator } from './api-key-authenticator.js'
 import { AuditLog } from './audit-log.js'
 import { AuditedAuthenticator } from './audited.js'
-import { JwtAuthenticator } from './token-authenticator.js'
+import { TokenAuthenticator } from './token-authenticator.js'
 import { TrytondAuthenticator } from './trytond.js'
 import { trytondOf } from './trytond-option.js'
 
@@ -33,10 +33,10 @@ export const createAuthenticator = (
   const url = trytondOf(options.auth)
   const users =
     url === undefined
-      ? jwt && new JwtAuthenticator(options, jwt, secrets, report)
+      ? jwt && new TokenAuthenticator(options, jwt, secrets, report)
       : new TrytondAuthenticator(url, options, tls !== undefined, report)
   if (!users) return undefined
   const { auditLog, logBufferBytes } = options
-  if (auditLog === '') return new ServerTokenAuthenticator(tokens, users)
+  if (auditLog === '') return new ApiKeyAuthenticator(tokens, users)
   return new AuditedAuthenticator(tokens, users, new AuditLog(auditLog, logBufferBytes, report))
 }

@@ -27,7 +27,7 @@ const messageFor = (error: unknown): string => {
 }
 
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
-export class JwtAuthenticator implements Authenticator {
+export class TokenAuthenticator implements Authenticator {
   /** Tokens name their expiry, so an open stream needs no further checks. */
   readonly validMs = Number.POSITIVE_INFINITY
   readonly #tickets: Tickets

@@ -5,11 +5,11 @@ import { readSecrets } from '../config/secrets.js'
 import { EngineError } from '../core/errors.js'
 import { loadPg } from '../tryton/pg.js'
 import { Node } from './node.js'
-import type { Share } from './process-role.js'
+import type { ProcessRole } from './process-role.js'
 
 /** Loads the code for JetStream only if the options ask for it. */
-const backendFor = async (options: Options, share?: Share): Promise<CreateBackend> => {
-  if (share?.part === 'worker') return workerBackend(options, share.member)
+const backendFor = async (options: Options, role?: ProcessRole): Promise<CreateBackend> => {
+  if (role?.part === 'worker') return workerBackend(options, role.member)
   if (options.jetstream === '') return (parts) => new Mesh(meshOptionsFor(options), parts)
   const { loadStreams } = await import('../backend/jetstream/streams.js')
   return loadStreams(options)
@@ -27,13 +27,13 @@ const workerBackend =
 const withoutMemberParts = (options: Options): Options => ({ ...options, adminListen: '', trytonListen: [] })
 
 /** Starts a node, or one process of a node. */
-export const startNode = async (given: Partial<Options>, share?: Share): Promise<Node> => {
+export const startNode = async (given: Partial<Options>, role?: ProcessRole): Promise<Node> => {
   const all = resolveOptions(given)
-  const options = share?.part === 'worker' ? withoutMemberParts(all) : all
+  const options = role?.part === 'worker' ? withoutMemberParts(all) : all
   if (options.trytonListen.length > 0) await loadPg()
-  const node = new Node(options, await readSecrets(options), await backendFor(options, share), share)
+  const node = new Node(options, await readSecrets(options), await backendFor(options, role), role)
   // A worker must replace a dead one at once.
-  if (options.warmUp > 0 && share?.part !== 'worker') {
+  if (options.warmUp > 0 && role?.part !== 'worker') {
     const { warmUp } = await import('./warm-up.js')
     node.report({ event: 'warming_up', detail: { max_seconds: options.warmUp } })
     node.report(await warmUp(options, startNode))

@@ -21,7 +21,7 @@ import { endReaders } from './end-readers.js'
 import { InFlightPublishes, keepable } from './in-flight-publishes.js'
 import { createLogger, logReport } from './logger.js'
 import { fitToMemory } from './memory-budget.js'
-import { isTrue, type Share, workerPatienceMs } from './process-role.js'
+import { isTrue, type ProcessRole, workerPatienceMs } from './process-role.js'
 import { ResultDelivery } from './result-delivery.js'
 import { type NodeStatus, SelfCheck } from './self-check.js'
 
@@ -50,7 +50,7 @@ export class Node implements Bus {
   #closed = false
   #url = ''
   readonly http: HttpServer
-  readonly #share: Share | undefined
+  readonly #role: ProcessRole | undefined
   readonly #selfCheck = new SelfCheck()
   readonly #inFlightPublishes = new InFlightPublishes()
   /** Secrets for peers. The backend keeps a reference to this array, so a reload changes it in place. */
@@ -62,15 +62,15 @@ export class Node implements Bus {
     this.#reportFailure = resolve
   })
 
-  constructor(options: Options, secrets: Secrets, createBackend: CreateBackend, share?: Share) {
+  constructor(options: Options, secrets: Secrets, createBackend: CreateBackend, role?: ProcessRole) {
     this.#options = options
-    this.#share = share
+    this.#role = role
     this.#secrets = [...secrets.secrets]
     this.#selfCheck.renew(secrets)
     this.#log = createLogger(options)
     const report = (report: Report): void => this.report(report)
     const authenticator = createAuthenticator(options, secrets, report)
-    const http = httpLimitsFor(fitToMemory(options, processMemory(share?.processes)).options)
+    const http = httpLimitsFor(fitToMemory(options, processMemory(role?.processes)).options)
     this.http = new HttpServer({
       bus: this,
       authenticator,
@@ -150,8 +150,8 @@ export class Node implements Bus {
     try {
       const client = addressOf(this.#options.listen)
       const addresses = await addressesOf(client.host)
-      const isWorker = this.#share?.part === 'worker'
-      const { port } = isWorker ? client : await this.http.listen(addresses, client.port, this.#share && 'none')
+      const isWorker = this.#role?.part === 'worker'
+      const { port } = isWorker ? client : await this.http.listen(addresses, client.port, this.#role && 'none')
       this.#setIdentity({ ...client, port }, await this.#backend.listen())
       this.#startEngine()
       if (!isWorker) return
@@ -171,7 +171,7 @@ export class Node implements Bus {
     this.#log.level = options.logLevel
     this.#secrets.splice(0, this.#secrets.length, ...secrets.secrets)
     this.#backend.renew(tls)
-    this.http.renew(httpLimitsFor(fitToMemory(options, processMemory(this.#share?.processes)).options), {
+    this.http.renew(httpLimitsFor(fitToMemory(options, processMemory(this.#role?.processes)).options), {
       ...secrets,
       tls,
     })
@@ -208,7 +208,7 @@ export class Node implements Bus {
   #startEngine(): void {
     const { name, address } = this.#self
     const own = { name, address, url: this.#url, founder: this.#backend.founds }
-    const { options, report } = fitToMemory(this.#options, processMemory(this.#share?.processes))
+    const { options, report } = fitToMemory(this.#options, processMemory(this.#role?.processes))
     const engine = this.#backend.engine({ ...limitsFor('core', coreDefaults, options), ...own })
     this.#engine = engine
     this.#self.id = engine.id

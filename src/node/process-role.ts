@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
  * One of several processes that make up a node (`--workers`). The member is a node as usual, but serves no clients. Each
  * worker follows it as an observer, and shares the client port with the other workers.
  */
-export type Share =
+export type ProcessRole =
   | { readonly part: 'member'; readonly processes: number }
   | {
       readonly part: 'worker'
