@@ -128,6 +128,7 @@ const commands = (): readonly Command[] => [
     .option('--databases <pattern...>', 'databases of the token; default: all', [])
     .option('--admin', 'the token may see the state of the nodes', false)
     .option('--subject <text>', 'user of the token (sub)')
+    .option('--id <text>', 'id by which the token can be revoked (jti)')
     .option('--issuer <text>', 'issuer (iss)')
     .option('--audience <text>', 'audience (aud)')
     .option('--expires <seconds>', 'lifetime of the token', secondsFrom(1, 31_536_000), 3600)

@@ -13,6 +13,7 @@ export interface TokenFlags {
   readonly databases: readonly string[]
   readonly admin: boolean
   readonly subject?: string
+  readonly id?: string
   readonly issuer?: string
   readonly audience?: string
   /** Lifetime in seconds. */
@@ -72,6 +73,7 @@ export const token = async (flags: TokenFlags): Promise<void> => {
     .setIssuedAt()
     .setExpirationTime(Math.floor(Date.now() / 1000) + expires)
   if (subject !== undefined) jwt.setSubject(subject)
+  if (flags.id !== undefined) jwt.setJti(flags.id)
   if (issuer !== undefined) jwt.setIssuer(issuer)
   if (audience !== undefined) jwt.setAudience(audience)
   await print(await jwt.sign(key))

@@ -202,3 +202,10 @@ test('carillon config', async (t) => {
   t.match(production, { code: 1, stdout: /^- .*--auth jwt/, stderr: /for production, 4 things are missing/ })
   t.match(unread, { code: 2, stderr: /\/nowhere can't be read \(ENOENT\)/ })
 })
+
+test('for production, workers with tokens need a secret, and an observer needs no --join', (t) => {
+  const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
+  t.match(missingForProduction(resolveOptions(given)).join(), '--secret-file')
+  t.notMatch(missingForProduction(resolveOptions({ ...given, secret: 'y'.repeat(32) })).join(), /--secret-file|--join/)
+  t.end()
+})

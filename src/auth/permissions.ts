@@ -58,20 +58,21 @@ export class Permissions implements Identity {
   /** Throws EngineError if no request of this kind is permitted in this database. */
   checkRequest({ kind, database }: AuthRequest): void {
     const action = kind === 'publish' || kind === 'notify' ? 'publish' : 'subscribe'
-    if (!requiredPermission[kind](this)) throw refusing(this, insufficient(`the token lets nobody ${action}`))
+    if (!requiredPermission[kind](this)) throw refusing(this, insufficient(`the token has no right to ${action}`))
     if (kind !== 'node' && !this.databases.allow(database))
       throw refusing(this, insufficient('the token is for other databases'))
   }
 
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
-      if (!this.subscribe.allow(channel)) throw insufficient(`the token lets nobody subscribe to ${quoted(channel)}`)
+      if (!this.subscribe.allow(channel))
+        throw insufficient(`the token has no right to subscribe to ${quoted(channel)}`)
     }
     return channels
   }
 
   checkPublish(channel: string): void {
-    if (!this.publish.allow(channel)) throw insufficient(`the token lets nobody publish to ${quoted(channel)}`)
+    if (!this.publish.allow(channel)) throw insufficient(`the token has no right to publish to ${quoted(channel)}`)
   }
 }
 

@@ -40,9 +40,14 @@ const checks: readonly Check[] = [
     remedy: 'give --tls-cert, --tls-key and --peer-ca, or use a private network between the nodes',
   },
   {
-    isMissing: ({ jetstream, join }) => jetstream === '' && join.length === 0,
+    isMissing: ({ jetstream, join, observe }) => jetstream === '' && join.length + observe.length === 0,
     problem: 'messages are lost if this node dies, unless others join it',
     remedy: 'start at least two nodes, and name their peer addresses in --join',
+  },
+  {
+    isMissing: ({ auth, workers, secret, secretFile }) => auth === 'jwt' && workers !== 0 && secret + secretFile === '',
+    problem: 'a ticket works only on the worker that issued it',
+    remedy: 'give --secret-file',
   },
   {
     isMissing: ({ name }) => name === '',
@@ -51,7 +56,7 @@ const checks: readonly Check[] = [
   },
   {
     isMissing: ({ jwksUrl }) => jwksUrl !== '' && isPlainRemote(jwksUrl),
-    problem: 'whoever controls the network can replace the keys that verify tokens',
+    problem: 'an attacker on the network can replace the keys that verify tokens',
     remedy: 'use https:// in --jwks-url',
   },
   {

@@ -46,7 +46,7 @@ test('the audit log tells who did what on which channel, from which address, on 
   const ann = { subject: 'ann', database: 'main', channels: ['a'], allowed: true }
   const entries = [
     { ...ann, action: 'publish', channels: ['a', 'c'], address: '10.0.0.7', time: /^\d{4}-.*Z$/ },
-    { ...ann, action: 'publish', channels: ['b'], allowed: false, reason: /lets nobody publish to "b"/ },
+    { ...ann, action: 'publish', channels: ['b'], allowed: false, reason: /has no right to publish to "b"/ },
     { ...ann, action: 'subscribe', address: '10.0.0.7' },
     { action: 'subscribe', address: '10.0.0.7', allowed: false },
     { ...ann, action: 'subscribe', address: '127.0.0.1' },
@@ -69,7 +69,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   const { node } = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, auditLog, revokedTokens })
   const events = '/main/bus/events?channel=a'
   const cases = [
-    [events, { sub: 'ann' }, /lets nobody subscribe/],
+    [events, { sub: 'ann' }, /has no right to subscribe/],
     [events, { sub: 'ben', subscribe: '*', databases: 'shop' }, /other databases/],
     [events, { sub: 'eve', subscribe: '*' }, /revoked/],
     ['/metrics', { sub: 'ann' }, /no admin/],

@@ -20,7 +20,7 @@ test('carillon token', async (t) => {
   }
   const all = ['--publish', 'a', 'b.*', '--subscribe', '*', '--databases', 'main', '--subject', 'me', '--expires', '60']
   const [signed, byRsa, byEc, admin, neither, empty, missing] = await Promise.all([
-    run(['token', '--secret-file', at('secret'), ...all]),
+    run(['token', '--secret-file', at('secret'), '--id', 'j', ...all]),
     run(['token', '--key-file', at('rsa'), '--issuer', 'i', '--audience', 'a']),
     run(['token', '--key-file', at('ec'), '--key-id', 'k']),
     run(['token', '--secret-file', at('secret'), '--admin']),
@@ -29,7 +29,7 @@ test('carillon token', async (t) => {
     run(['token', '--key-file', at('nowhere')]),
   ])
   const { payload } = await jwtVerify(signed.stdout.trim(), Buffer.from(secret))
-  t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], databases: ['main'], sub: 'me' })
+  t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], databases: ['main'], sub: 'me', jti: 'j' })
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
   t.equal((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload.admin, true)
   t.match(neither, { code: 2, stderr: /either --secret-file or --key-file/ })
