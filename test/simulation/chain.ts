@@ -73,6 +73,8 @@ export class Chain {
   readonly #leftOut = new Set<NodeId>()
   /** Skipped, as they repeat a key: then the one that has it must come. */
   readonly #repeats: Attempt[] = []
+  /** Skipped behind a gap, because the node had evicted them. The other side of a split may still keep them. */
+  readonly #evicted = new Set<Attempt>()
 
   constructor(
     facts: RunFacts,
@@ -100,6 +102,7 @@ export class Chain {
     const { vector, time } = vectorOf(cursor)
     const given = answer.messages.slice(0, taken).map((shown) => ({ shown, attempt: this.#facts.truth.of(shown) }))
     if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)
+    if (answer.gap && kept) this.#noteEvicted(vector, kept)
     const fresh = new Set(given.map(({ attempt }) => attempt))
     for (const { shown, attempt } of given) {
       if (!this.#channels.has(shown.channel) || attempt.payload.channel !== shown.channel)
@@ -112,6 +115,14 @@ export class Chain {
     this.#issuedMs = atMs
     this.#reach(time, atMs)
     if (!this.#based) this.#rebase()
+  }
+
+  #noteEvicted(vector: Vector, kept: ReadonlySet<Attempt>): void {
+    for (const [origin, to] of vector)
+      for (let seq = (this.#vector.get(origin) ?? 0) + 1; seq <= to; seq++) {
+        const attempt = this.#facts.truth.at(origin, seq)
+        if (attempt && !kept.has(attempt)) this.#evicted.add(attempt)
+      }
   }
 
   #reach(time: number, atMs: number): void {
@@ -288,7 +299,7 @@ export class Chain {
   finish(kept: readonly Attempt[], earliest: boolean): void {
     for (const attempt of kept) {
       if (!this.#channels.has(attempt.payload.channel) || this.seen.has(attempt)) continue
-      if (this.#hasRepeat(attempt)) continue
+      if (this.#hasRepeat(attempt) || (this.#evicted.has(attempt) && this.#facts.splitSince(attempt.sentMs))) continue
       if (earliest || (this.#based && !this.#isBefore(attempt))) this.#fail('C2', `never got ${attempt}, which is kept`)
     }
     if (this.gaps > 0) return

@@ -111,6 +111,7 @@ const regressions: readonly Regression[] = [
   { profile: 'observers', seed: 12784, was: 'the same, while a new member was alone' },
   { profile: 'observers', seed: 15743, was: 'a waiting reader lost the number of an origin that came back' },
   { profile: 'observers', seed: 11044, was: 'an observer still knew a forgotten origin, and reported a false gap' },
+  { profile: 'swarm', seed: 3000362, was: 'the checker expected a message that one side of a split had evicted' },
   { profile: 'observers', seed: 12897, was: 'the checker did not know the position of an evicted message' },
   { profile: 'observers', seed: 13134, was: 'the checker expected no late message from members with an earlier clock' },
 ]
