@@ -28,6 +28,9 @@ export class RemoteKeys implements KeySource {
   readonly algorithms = asymmetric
   readonly #remote: ReturnType<typeof createRemoteJWKSet>
   readonly #refreshMs: number
+  readonly #pauseMs: number
+  /** After a failed request, the last key set is used until this time. The library pauses only after a success. */
+  #fallback: { readonly keys: ReturnType<typeof createLocalJWKSet>; readonly untilMs: number } | undefined
   #changed = (): void => {}
   #failed = (_why: string): void => {}
   #timer: NodeJS.Timeout | undefined
@@ -38,17 +41,20 @@ export class RemoteKeys implements KeySource {
   constructor({ url, timeoutMs, cacheMs, pauseMs }: RemoteOptions) {
     const times = { timeoutDuration: timeoutMs, cacheMaxAge: cacheMs, cooldownDuration: pauseMs }
     this.#remote = createRemoteJWKSet(new URL(url), times)
+    this.#pauseMs = pauseMs
     this.#refreshMs = Math.max(cacheMs, refreshMsMin)
   }
 
   async keysFor(header: JWTHeaderParameters): Promise<readonly Key[]> {
+    if (this.#fallback && performance.now() < this.#fallback.untilMs) return matchingKeys(this.#fallback.keys, header)
     try {
       return await matchingKeys(this.#remote, header)
     } catch (error) {
       if (isAboutToken(error)) throw error
       const known = this.#remote.jwks()
       if (!known) throw new KeysUnavailable(messageOf(error), { cause: error })
-      return matchingKeys(createLocalJWKSet(known), header)
+      this.#fallback = { keys: createLocalJWKSet(known), untilMs: performance.now() + this.#pauseMs }
+      return matchingKeys(this.#fallback.keys, header)
     } finally {
       this.#startRefresh()
     }
@@ -76,6 +82,7 @@ export class RemoteKeys implements KeySource {
     const current = this.#text()
     if (current === this.#last || this.#isClosed) return
     this.#last = current
+    this.#fallback = undefined
     this.#changed()
   }
 

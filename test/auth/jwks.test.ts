@@ -64,3 +64,15 @@ test('without any keys so far, tokens are neither accepted nor refused', async (
   t.match(reports[1], { event: 'keys_available' })
   t.equal(reports.length, 2)
 })
+
+test('tokens cause no requests during the pause after a failure', async (t) => {
+  const keys = [{ ...ec().publicKey.export({ format: 'jwk' }), kid: '1' }]
+  let requests = 0
+  const server = await FakeServer.listen(() => ({ body: requests++ === 0 ? JSON.stringify({ keys }) : 'out of order' }))
+  t.teardown(() => server.close())
+  const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 0, pauseMs: 600_000 })
+  // A closed source has no timer that would send requests of its own.
+  source.close()
+  for (let i = 0; i < 5; i++) t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
+  t.equal(requests, 2)
+})
