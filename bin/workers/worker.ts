@@ -4,7 +4,8 @@ import { type MemberMessage, reportMs, silentReports, type WorkerMessage } from 
 import { ProcessMetrics } from './process-metrics.js'
 
 const send = (message: WorkerMessage): void => {
-  if (process.connected) process.send?.(message)
+  // Without a callback, a send to a member that has just died would be an uncaught error.
+  if (process.connected) process.send?.(message, () => {})
 }
 
 /** Reports to the member, and takes the connections that it passes on. */

@@ -147,8 +147,8 @@ export class HttpServer {
 
   /** Takes a connection that another process of this node has accepted. */
   take(socket: Socket): void {
-    // The options of the server apply only to connections that it accepts itself.
-    socket.allowHalfOpen = true
+    // The options of the server apply only to connections that it accepts itself. TLS allows a half-close later.
+    socket.allowHalfOpen = this.#nodeHttp.event === 'connection'
     socket.setKeepAlive(true, this.#context.options.keepAliveMs)
     const own = this.#socketOf ? replaceSocket(socket, this.#socketOf) : socket
     this.usesInternals ||= own !== socket
