@@ -1,6 +1,8 @@
 import { once } from 'node:events'
 import { test } from 'tap'
+import { Streams } from '../../src/http/streaming/streams.js'
 import { TestServer } from '../http/test-server.js'
+import { until } from '../support/until.js'
 import { frame, RawSocket } from './raw-socket.js'
 import { SocketReader } from './stream-readers.js'
 import { StreamingNode } from './streaming-node.js'
@@ -232,4 +234,22 @@ test('fragments of incomplete messages count by their memory, for all sockets to
   const third = await begin(20)
   await third.send(publish)
   t.match(await third.frames.nth(0), { type: 'published' }, 'the memory has returned')
+})
+
+test('a WebSocket without channels has a whole heartbeat for its pong', async (t) => {
+  const checks = t.capture(Streams.prototype, 'check', Streams.prototype.check)
+  const stage = await TestServer.set(t, { heartbeatMs: 600_000, streamCheckMs: 10 })
+  const client = new SocketReader(stage.port, '/main/bus/socket')
+  t.teardown(() => client.close())
+  await client.opened
+  const isOwn = (each: unknown): each is Streams => each instanceof Streams && each.options.heartbeatMs === 600_000
+  const streams = await until('a check', () =>
+    checks()
+      .map(({ receiver }) => receiver)
+      .find(isOwn),
+  )
+  for (const laterMs of [600_000, 601_000]) streams.check(performance.now() + laterMs)
+  const pinged = Promise.race([once(client.ws, 'pong').then(() => true), client.closed.then(() => false)])
+  client.ws.ping()
+  t.ok(await pinged, 'it is still open')
 })

@@ -124,6 +124,8 @@ export class WebSocketSession implements StreamTransport {
     if (!this.#isResponsive) this.ws.terminate()
     this.#isResponsive = false
     this.ws.ping()
+    // A stream without channels writes no heartbeat, so its next check would follow within a second.
+    this.#stream.writtenMs = this.server.streams.nowMs
   }
 
   published(id: RequestId, body: string): void {
