@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { connect } from 'node:net'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'tap'
@@ -106,4 +106,17 @@ test('a server that stops does not wait for handshakes', async (t) => {
   begun.write(Buffer.from([22]))
   await stage.ask('GET', '/livez')
   await t.resolves(Promise.all([stage.server.close(50), ...closed]))
+})
+
+test('a connection from another process closes when its client leaves the handshake', async (t) => {
+  const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
+  const other = createServer((socket) => stage.server.take(socket)).listen(0, '127.0.0.1')
+  t.teardown(() => other.close())
+  await once(other, 'listening')
+  const socket = connect((other.address() as AddressInfo).port, '127.0.0.1').resume()
+  const closed = new Promise((done) => socket.on('error', done).on('close', done))
+  socket.write(Buffer.from([22]))
+  await stage.ask('GET', '/livez')
+  socket.end()
+  await t.resolves(closed)
 })
