@@ -20,6 +20,7 @@ export const flow = (stream: Readable): void => {
 /**
  * Makes a flowing stream emit small chunks with pauses, as `BufferedSocket` does. Node:tls creates its own sockets, so
  * this replaces two methods. The rest of the input stays in the stream, which handles back-pressure and the end.
+ * Node.js 26 may emit a single buffered chunk whole (`findings/flowing-stream-skips-its-read-method.sh`).
  */
 export const readInTurns = (stream: Readable, workQueue: WorkQueue): void => {
   const { push, read } = stream
