@@ -175,10 +175,11 @@ export class Tombstones {
   /** Forgets an origin. From now on, a cursor without the later record hears of a gap, if a reader may have one. */
   forget(id: NodeId, seq: number, nowMs: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)
+    this.orderedLog.remove(id)
     const later = this.#ends.get(id)?.later
-    this.discard(id)
     const member = later && this.orderedLog.get(later.member)
     if (member && !this.#isMissedByNone(origin, nowMs)) member.evictedUpTo = Math.max(member.evictedUpTo, later.seq)
+    this.#ends.delete(id)
     this.#forgotten.set(id, Math.max(seq, this.#forgotten.get(id) ?? 0))
     const [first] = this.#forgotten.keys()
     if (this.#forgotten.size > forgottenMax && first) this.#forgotten.delete(first)
