@@ -83,3 +83,48 @@ test('a client that leaves before the stream is open does not cancel its publish
   t.same(node.texts(), [1])
   t.end()
 })
+
+/** A node whose first publish and poll wait for the stream of a new database. */
+const waitForStream = () => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const publisher = node.publish(draft('a', 1))
+  const reader = node.poll('earliest', ['a'], { waitMs: 60_000 })
+  const failToOpen = (): void => {
+    node.line.events.length = 0
+    node.hear({ type: 'log', event: { is: 'unopened', database: 'main', reason: 'no room' } })
+    node.hear({ type: 'tick' })
+  }
+  return { site, node, publisher, reader, failToOpen }
+}
+
+test('requests for a new stream outlast its first failure', (t) => {
+  const { site, node, publisher, reader, failToOpen } = waitForStream()
+  failToOpen()
+  site.pass(500)
+  t.match(node.outcomes.get(publisher), { ok: true })
+  t.equal(node.answers.get(reader)?.messages.length, 1)
+  t.end()
+})
+
+test('requests for a new stream are refused with the reason of its second failure', (t) => {
+  const { node, publisher, reader, failToOpen } = waitForStream()
+  failToOpen()
+  failToOpen()
+  t.match([node.outcomes.get(publisher), node.refusals.get(reader)], [{ reason: /no room/ }, { reason: /no room/ }])
+  t.end()
+})
+
+test('requests for a new stream go on waiting if its id changes before it is read', (t) => {
+  const { site, node, publisher } = waitForStream()
+  site.ms++
+  site.log.drop('main', [node.line])
+  while (node.line.events.length > 0) {
+    node.listen(1)
+    node.hear({ type: 'tick' })
+  }
+  site.pass(500)
+  t.same(node.reports, ['stream_replaced'])
+  t.match(node.outcomes.get(publisher), { ok: true })
+  t.end()
+})

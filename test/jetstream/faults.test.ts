@@ -10,7 +10,7 @@ import type { Page } from '../conformance/world.js'
 import { ask } from '../live/request.js'
 import { startNode } from '../live/test-nodes.js'
 import { until } from '../support/until.js'
-import { type NatsServer, natsSkip, startNats } from './nats.js'
+import { type NatsServer, natsSkip, startNats, urlsOf } from './nats.js'
 
 tap.setTimeout(120_000)
 
@@ -120,4 +120,14 @@ test('more than the servers take at a time', { skip: natsSkip }, async (t) => {
   const large = Array.from({ length: 3 }, (_, n) => ({ channel: 'a', text: `${n}`.repeat(500_000) }))
   t.match(await publishTo(node, 'main', large), { code: 'too_large', unknown: false })
   t.same((await read(node, 'earliest')).texts, [], 'none of it is stored')
+})
+
+test('three nodes begin a database at once on three servers', { skip: natsSkip }, async (t) => {
+  const options = { jetstream: urlsOf(await startNats(t, 3)), jetstreamReplicas: 3 }
+  const nodes = await Promise.all(['a', 'b', 'c'].map((name) => startNode(t, { ...options, name })))
+  await Promise.all(nodes.map(ready))
+  for (let i = 0; i < 10; i++) {
+    const published = await Promise.all(nodes.map((node) => publishTo(node, `new-${i}`, [{ channel: 'a', text: i }])))
+    t.match(published, [{ copies: 2 }, { copies: 2 }, { copies: 2 }])
+  }
 })

@@ -1,17 +1,17 @@
-import type { JetStreamManager, StreamInfo } from '@nats-io/jetstream'
+import type { JetStreamManager } from '@nats-io/jetstream'
 import type { NatsConnection, NodeConnectionOptions } from '@nats-io/transport-node'
-import type { DatabaseEvent, LogEvent, LogRequest, Stream } from '../../core/jetstream/port.js'
+import type { DatabaseEvent, LogEvent, LogRequest } from '../../core/jetstream/port.js'
 import type { Report } from '../../core/protocol.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { decodePresence, encodePresence } from './codec.js'
 import { StreamConsumer } from './consumer.js'
 import { fetchPage } from './fetch-page.js'
-import { databaseOf, describe, identityOf, presenceOf, streamOf, subjectOf, subjectsOf } from './names.js'
-import { type Nats, type NatsAccess, nanosPerMs } from './nats.js'
+import { databaseOf, presenceOf, streamOf, subjectOf, subjectsOf } from './names.js'
+import { type Nats, type NatsAccess, requestMs } from './nats.js'
+import { openStream, streamFrom } from './open-stream.js'
 import type { JetStreamOptions } from './settings.js'
 import { type StoreRequest, store } from './store.js'
 
-const requestMs = 3000
 /** Pause before the next attempt if the first connection fails. */
 const retryMs = 1000
 
@@ -171,45 +171,7 @@ export class JetStreamClient {
   }
 
   async #open(database: string): Promise<DatabaseResult> {
-    const name = streamOf(this.#prefix, database)
-    const info = (await this.#info(name)) ?? (await this.#create(database, name))
-    const subject = subjectOf(this.#prefix, database)
-    if (info.config.subjects?.join() !== subject) throw new Error(`the stream ${name} is not of the subject ${subject}`)
-    return { is: 'opened', stream: streamFrom(info) }
-  }
-
-  async #info(name: string): Promise<StreamInfo | undefined> {
-    const { JetStreamApiError, JetStreamApiCodes } = this.#dependencies.nats.jetstream
-    try {
-      return await this.#jetStream.streams.info(name)
-    } catch (error) {
-      if (error instanceof JetStreamApiError && error.code === JetStreamApiCodes.StreamNotFound) return undefined
-      throw error
-    }
-  }
-
-  /** Creates the stream. Several nodes may do so at once; their settings are equal, so the order does not matter. */
-  async #create(database: string, name: string): Promise<StreamInfo> {
-    const { options } = this.#dependencies
-    const maxAgeMs = (options.jetstreamRetentionSeconds || options.retentionSeconds) * 1000
-    try {
-      return await this.#jetStream.streams.add({
-        name,
-        description: describe(database),
-        subjects: [subjectOf(this.#prefix, database)],
-        retention: 'limits',
-        discard: 'old',
-        storage: options.jetstreamStorage,
-        num_replicas: options.jetstreamReplicas,
-        max_age: maxAgeMs * nanosPerMs,
-        max_bytes: options.jetstreamRetentionBytes,
-        duplicate_window: Math.min(maxAgeMs, options.jetstreamDuplicateWindow * 1000) * nanosPerMs,
-      })
-    } catch (error) {
-      const info = await this.#info(name)
-      if (info) return info
-      throw error
-    }
+    return { is: 'opened', stream: await openStream(this.#access, this.#dependencies.options, database) }
   }
 
   async #read({ database, epoch, from }: Extract<LogRequest, { is: 'read' }>): Promise<void> {
@@ -277,16 +239,3 @@ export class JetStreamClient {
 /** An event of a database without the database's name. */
 type WithoutDatabase<Event> = Event extends unknown ? Omit<Event, 'database'> : never
 export type DatabaseResult = WithoutDatabase<DatabaseEvent>
-
-const streamFrom = ({ config, created, state }: StreamInfo): Stream => ({
-  id: identityOf(config.name, String(created)),
-  name: config.name,
-  // A stream that never had a message reports 0.
-  first: Math.max(1, state.first_seq),
-  last: state.last_seq,
-  messages: state.messages,
-  bytes: state.bytes,
-  lastMs: Date.parse(state.last_ts),
-  replicas: config.num_replicas,
-  duplicateMs: config.duplicate_window / nanosPerMs,
-})

@@ -16,6 +16,8 @@ export interface NatsAccess {
 
 /** JetStream counts times in nanoseconds. */
 export const nanosPerMs = 1_000_000
+/** Time limit for a request to the API of JetStream. */
+export const requestMs = 3000
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 

@@ -28,6 +28,8 @@ export class StreamReader {
   isLoaded = false
   /** Why it cannot be read. */
   reason = 'it has not been opened yet'
+  /** True if a request has failed since the last successful start of a reading. */
+  #hasFailed = false
   #epoch = 0
   #delivery = 0
   #heardMs = 0
@@ -80,11 +82,25 @@ export class StreamReader {
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
   }
 
+  /** A new stream may still be electing its leader. So its first failure is no reason to refuse waiting requests. */
+  #failed(reason: string): void {
+    if (this.isLoaded || this.#hasFailed) this.lose(reason)
+    else this.#openAgain()
+    this.#hasFailed = true
+  }
+
+  /** Ends the reading. Requests for a stream that was never loaded go on waiting. */
+  #openAgain(): void {
+    this.#epoch++
+    this.state = this.isLoaded ? 'lost' : 'opening'
+    this.open()
+  }
+
   tick(): void {
     const nowMs = this.#nowMs
     if (this.#openingMs !== undefined) {
-      if (nowMs >= this.#openingMs + silentMs) this.lose('the log does not answer')
-    } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) this.lose('the log is silent')
+      if (nowMs >= this.#openingMs + silentMs) this.#failed('the log does not answer')
+    } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) this.#failed('the log is silent')
     else if (nowMs >= this.#lookAtMs) this.open()
   }
 
@@ -96,7 +112,7 @@ export class StreamReader {
         break
       case 'unopened':
       case 'broken':
-        this.lose(event.reason)
+        this.#failed(event.reason)
         break
       case 'reading':
         this.#begin(event)
@@ -158,9 +174,7 @@ export class StreamReader {
     this.#pending = pending
     this.#began = { serverMs, ms: this.#nowMs }
     if (stream !== this.stream?.id) {
-      this.#epoch++
-      this.state = 'lost'
-      this.open()
+      this.#openAgain()
       return
     }
     this.#heardMs = this.#nowMs
@@ -207,6 +221,7 @@ export class StreamReader {
     this.#pass(this.#lastBefore + 1)
     this.state = 'following'
     this.#pauseMs = pauseMs.first
+    this.#hasFailed = false
     if (this.isLoaded) return
     this.isLoaded = true
     this.database.loaded()
