@@ -128,3 +128,18 @@ test('requests for a new stream go on waiting if its id changes before it is rea
   t.match(node.outcomes.get(publisher), { ok: true })
   t.end()
 })
+
+test('a reading from a replica that lacks the last message skips nothing', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.start('one'), site.start('two')]
+  const reader = two.poll('now', ['a'], { waitMs: 60_000 })
+  two.cut()
+  one.publish(draft('a', 1))
+  two.mend()
+  while (two.line.events[0]?.is !== 'reading') two.listen(1)
+  two.line.events[0] = { ...two.line.events[0], pending: 0 }
+  two.listen()
+  t.match(two.answers.get(reader), { messages: [{ channel: 'a' }], gap: undefined })
+  t.equal(two.engine.status(two.now).counters.stream_holes, 0)
+  t.end()
+})

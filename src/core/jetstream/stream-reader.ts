@@ -12,6 +12,12 @@ const pauseMs = { first: 250, most: 4000 }
 const marginMs = 60_000
 
 /**
+ * Returns the last message that the stream may have deleted. A later one that does not come at once is only late: after
+ * an election, a replica may serve the reading before it has all messages.
+ */
+const deletedUpTo = ({ first, last, messages }: Stream): number => (messages > last - first ? first - 1 : last)
+
+/**
  * Reads a stream message by message. If a reading breaks off, a new one starts after the last message. A missing message
  * is either read again, if it was lost on the way, or reported as a gap, if the stream has deleted it.
  */
@@ -41,8 +47,8 @@ export class StreamReader {
   #pending = Number.POSITIVE_INFINITY
   /** The time at which the reading began, by the clock of the servers and by the monotonic clock of this node. */
   #began = { serverMs: 0, ms: 0 }
-  /** The last message of the stream before that. */
-  #lastBefore = 0
+  /** Messages up to this one were deleted, unless they are among those. */
+  #deletedUpTo = 0
   /** At the last check, this message was in the stream and not read yet. 0 if there was none. */
   #stuckAt = 0
 
@@ -157,7 +163,7 @@ export class StreamReader {
     this.#heardMs = this.#nowMs
     this.#epoch++
     this.#pending = Number.POSITIVE_INFINITY
-    this.#lastBefore = this.stream?.last ?? 0
+    this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const { name, parts } = this.database
     // This node's own clock may be wrong. The time of the last message is earlier than the servers' present time.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - parts.options.retentionMs - marginMs)
@@ -217,8 +223,7 @@ export class StreamReader {
 
   #settle(): void {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
-    // Messages from before the reading that have not arrived by now were deleted.
-    this.#pass(this.#lastBefore + 1)
+    this.#pass(this.#deletedUpTo + 1)
     this.state = 'following'
     this.#pauseMs = pauseMs.first
     this.#hasFailed = false
