@@ -35,7 +35,7 @@ test('one node: status 3 until it is ready, 1 where its port is taken, 0 or 130 
     run(['status', '--server', first.url]),
     run(['start', '--listen', host, '--peer-listen', '127.0.0.1:0']),
     run(['cluster', '--port', port, '--peer-port', '0']),
-    run(['publish', 'a', '{}', '--timeout', '0.5', '--server', first.url]),
+    run(['publish', 'a', '{}', '--timeout', '5', '--server', first.url]),
   ])
   t.match(status, { code: 3, stdout: /is joining: 1 node/, stderr: /is not ready \(joining\)/ })
   t.match(taken, { code: 1, stdout: '', stderr: new RegExp(`${host} is in use: end what listens there.*--listen`) })
