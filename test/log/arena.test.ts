@@ -134,7 +134,7 @@ test('a released text is not read again, and is released once', (t) => {
   t.end()
 })
 
-test('a very long text is kept as it is', (t) => {
+test('a very long text takes no region', (t) => {
   const store = new Store()
   const text = textOf(1, longMost + 1)
   const held = store.hold(text)

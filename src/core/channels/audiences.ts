@@ -93,7 +93,7 @@ export class PostponedReaders extends Map<Subscription, readonly Channel[]> {
   }
 
   answered(channels: readonly Channel[], messages: number, origins = 0): void {
-    this.work += channels.length + messages * messageWork + origins * originWork
+    this.work += channels.length + messages * messageWork + (messages + 1) * origins * originWork
   }
 
   /** A reader that is postponed again keeps its position and its turn. */

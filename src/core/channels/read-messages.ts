@@ -12,6 +12,9 @@ const lookahead = 32
 /** Rings up to this size are read from the start. It is small, because records lie in many places in memory. */
 const smallRing = 4
 
+/** Each id repeats the unknown origins of the reader's cursor. One answer may name this many of them. */
+const namedOriginsMax = 16_000
+
 const nothing: readonly Entry[] = []
 
 /** True if the reader has all messages of this node. */
@@ -35,17 +38,19 @@ const startIn = (channel: Channel, { time }: ReadPosition, enter: boolean): numb
   enter && isLarge(channel) ? channel.ring.since(time) : 0
 
 /**
- * Returns the first unread messages of the channels in their order: up to `limit`, and as many as fit into the bytes, but
+ * Returns the first unread messages of the channels in their order: up to `wanted`, and as many as fit into the bytes, but
  * at least one. `reading.hasMore` is then true if others may be left.
  */
 export const unread = (
   channels: readonly Channel[],
   reading: ReadPosition,
-  limit: number,
+  wanted: number,
   bytes: number,
 ): readonly Entry[] => {
   reading.hasMore = false
   if (atTip(reading)) return nothing
+  const { length } = reading.unknownOrigins
+  const limit = length === 0 ? wanted : Math.min(wanted, Math.ceil(namedOriginsMax / length))
   const enter = channels.some(isLarge) && settled(reading)
   const [only] = channels
   if (only && channels.length === 1) return uncovered(only, startIn(only, reading, enter), reading, limit, bytes)
@@ -191,7 +196,7 @@ export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: str
 }
 
 // Two literals save the field `traceparent` in most messages.
-export const shownOf = ({ channel, tail, extra }: Entry, id: string, late: boolean): Shown => {
-  const { head, traceparent } = extra
+export const shownOf = ({ channel, head, tail, extra }: Entry, id: string, late: boolean): Shown => {
+  const { traceparent } = extra
   return traceparent === undefined ? { channel, head, tail, id, late } : { channel, head, tail, id, late, traceparent }
 }

@@ -1,3 +1,5 @@
+import { detachString } from './store/entry.js'
+
 /**
  * Version, trace, parent and flags (W3C Trace Context). Trace and parent are not all zeros, and version ff is invalid.
  */
@@ -6,12 +8,12 @@ const sampled = 1
 
 /**
  * Returns the trace of a message, as 55 characters of version 00. A malformed trace is ignored and is no error. Of
- * later versions, only the part that version 00 defines is used.
+ * later versions, only the part that version 00 defines is used. The result does not keep `text` in memory.
  */
 export const traceparentOf = (text: unknown): string | undefined => {
   if (typeof text !== 'string' || text.length < 55) return undefined
   const [, version, ids, flags = '', more] = form.exec(text) ?? []
   if (ids === undefined) return undefined
-  if (version === '00') return more === undefined ? text : undefined
-  return `00-${ids}-0${Number.parseInt(flags, 16) & sampled}`
+  if (version === '00') return more === undefined ? detachString(text) : undefined
+  return detachString(`00-${ids}-0${Number.parseInt(flags, 16) & sampled}`)
 }

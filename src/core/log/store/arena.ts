@@ -6,7 +6,7 @@ import { Int32Ring } from './ring.js'
 export const noRegion = -1
 const ownRegion = -2
 
-/** Longer texts stay on the heap, because V8 never copies such large objects. */
+/** A longer text gets a buffer of its own, because it would leave too much of a region unused. */
 export const longMost = 2 ** 18
 
 const regionBytes = 2 ** 20
@@ -53,7 +53,7 @@ export class Arena {
   /** Copies of long texts that were read in this step, by cell. */
   readonly #fresh = new Map<number, string>()
   /** Texts that are too long for a region, by cell. */
-  readonly #own = new Map<number, string>()
+  readonly #own = new Map<number, Buffer>()
   /** Total size of the texts in regions. */
   bytes = 0
 
@@ -64,27 +64,32 @@ export class Arena {
     return (this.#regions.length - this.#numbers.length) * regionBytes
   }
 
-  hold(slab: Slab, index: number, text: string | Piece): void {
-    const { length } = text
+  /** Keeps `head` and `tail` as one text. */
+  hold(slab: Slab, index: number, tail: string | Piece, head = ''): void {
+    const length = head.length + tail.length
     slab.lengths[index] = length
-    if (length > longMost) {
-      slab.regions[index] = ownRegion
-      this.#own.set(slab.cellOf(index), text.toString())
-      return
-    }
-    const { bytes } = this.#place(slab, index, length)
+    const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
     const at = slab.ats[index] ?? 0
-    if (typeof text === 'string') bytes.write(text, at, length, 'latin1')
-    else bytes.set(text.bytes, at)
-    this.bytes += length
+    if (head !== '') bytes.write(head, at, head.length, 'latin1')
+    if (typeof tail === 'string') bytes.write(tail, at + head.length, tail.length, 'latin1')
+    else bytes.set(tail.bytes, at + head.length)
+    if (length <= longMost) this.bytes += length
+  }
+
+  #placeAlone(slab: Slab, index: number, length: number): Buffer {
+    const bytes = Buffer.allocUnsafeSlow(length)
+    slab.regions[index] = ownRegion
+    slab.ats[index] = 0
+    this.#own.set(slab.cellOf(index), bytes)
+    return bytes
   }
 
   read(slab: Slab, index: number): string {
     if ((slab.lengths[index] ?? 0) < sharedBytes) return this.#copy(slab, index)
     const cell = slab.cellOf(index)
-    const known = this.#fresh.get(cell) ?? this.#own.get(cell)
+    const known = this.#fresh.get(cell)
     if (known !== undefined) return known
-    const copy = this.#copy(slab, index)
+    const copy = this.#own.get(cell)?.toString('latin1') ?? this.#copy(slab, index)
     this.#fresh.set(cell, copy)
     return copy
   }

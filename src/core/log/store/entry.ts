@@ -26,20 +26,10 @@ export interface ChannelRef {
 }
 
 /** Returns the fields that most records do not have. */
-const extraOf = ({
+const extraOf = ({ key, digest, forwardId, traceparent, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
   key,
   digest,
   forwardId,
-  head = '',
-  traceparent,
-  seen,
-  holdMs,
-  more,
-}: Partial<NewMessage & Terms>) => ({
-  key,
-  digest,
-  forwardId,
-  head,
   traceparent,
   seen,
   holdMs,
@@ -56,6 +46,10 @@ const setExtra = (slab: Slab, index: number, extra: Extra): void => {
 }
 
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
+
+/** Returns a copy of the content. Readers of a long text in the same step share one copy. */
+const textOf = (entry: Entry): string =>
+  lengthOf(entry) === 0 ? '' : entry.origin.slabs.arena.read(entry.slab, entry.index)
 
 /**
  * A temporary view of a stored record, valid until the current step ends. The record itself lies in a cell of a slab
@@ -160,14 +154,20 @@ export class Entry {
     if (copy.tail === '') this.strip()
   }
 
-  /** A copy of the text. Readers of a long text in the same step share one copy. */
+  /** As in `MessageBody`. */
+  get head(): string {
+    const length = this.slab.headLengths[this.index] ?? 0
+    return length === 0 ? '' : textOf(this).slice(0, length)
+  }
+
   get tail(): string {
-    return lengthOf(this) === 0 ? '' : this.origin.slabs.arena.read(this.slab, this.index)
+    const from = this.slab.headLengths[this.index] ?? 0
+    return from === 0 ? textOf(this) : textOf(this).slice(from)
   }
 
   /** Size of the content in bytes. */
   get weight(): number {
-    return this.extra.head.length + lengthOf(this)
+    return lengthOf(this)
   }
 
   /** The part of it that is in an arena. */
@@ -177,12 +177,11 @@ export class Entry {
 
   strip(): void {
     this.origin.slabs.arena.release(this.slab, this.index)
-    this.extra.head = ''
   }
 
   record(): Record {
-    const { database, channel, tail, seq, time, extra } = this
-    const { key, digest = '', forwardId, head, traceparent, seen, holdMs, more } = extra
+    const { database, channel, head, tail, seq, time, extra } = this
+    const { key, digest = '', forwardId, traceparent, seen, holdMs, more } = extra
     const record: Unfinished<Record> = { database, channel, head, tail, seq, time }
     if (extra === noExtra) return record
     if (key !== undefined) {
@@ -225,10 +224,10 @@ export const entryOf = (
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(draft)
   slab.homes[index] = home
-  const { key, head, traceparent, more } = draft
-  if (key !== undefined || head !== '' || traceparent !== undefined || more !== undefined)
-    setExtra(slab, index, extraOf(draft))
-  if (draft.tail.length > 0) origin.slabs.arena.hold(slab, index, draft.tail)
+  const { key, head, tail, traceparent, more } = draft
+  slab.headLengths[index] = head.length
+  if (key !== undefined || traceparent !== undefined || more !== undefined) setExtra(slab, index, extraOf(draft))
+  if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
   return entry
 }
 

@@ -23,6 +23,8 @@ export class Slab {
   readonly regions = new Int32Array(slabCells).fill(noRegion)
   readonly ats = new Int32Array(slabCells)
   readonly lengths = new Int32Array(slabCells)
+  /** The length of `head`, with which each text begins. */
+  readonly headLengths = new Int32Array(slabCells)
   readonly ranks = new Int32Array(slabCells)
   /** 1 while a ring holds the record. */
   readonly kept = new Uint8Array(slabCells)
