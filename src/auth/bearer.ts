@@ -7,15 +7,19 @@ import { bareAddress } from '../runtime/cidr.js'
 export const bearerOf = ({ authorization = '' }: IncomingHttpHeaders): string | undefined =>
   /^bearer +(\S+) *$/i.exec(authorization)?.[1]
 
+/** Each cookie may cost the check of a signature, and a head has room for a thousand. */
+const cookiesMax = 8
+
 /**
- * Returns the values of all cookies with this name, without quotes.
+ * Returns the values of the first cookies with this name, without quotes.
  * Browsers send several if they were set for different paths or domains. An outdated one may come first.
  */
 export const cookiesOf = ({ cookie = '' }: IncomingHttpHeaders, name: string): readonly string[] => {
   if (name === '') return []
   const pairs = cookie.split(';').map((pair) => pair.trim())
   const values = pairs.filter((pair) => pair.startsWith(`${name}=`)).map((pair) => pair.slice(name.length + 1).trim())
-  return [...new Set(values.map((value) => value.replace(/^"(.*)"$/, '$1')))].filter((value) => value !== '')
+  const distinct = new Set(values.map((value) => value.replace(/^"(.*)"$/, '$1')))
+  return [...distinct].filter((value) => value !== '').slice(0, cookiesMax)
 }
 
 /** Returns the ticket from a query string. Tickets contain no characters that need decoding. */
