@@ -45,7 +45,7 @@ const message = heapOf(() => publish('a'))
 const reader = heapOf(() => poll(['a']))
 const rows = [
   ['channel', heapOf((i) => publish(`c${i}`)), costs.channel],
-  ['message', message, costs.message],
+  ['message, on one node', message, costs.message],
   ['key', heapOf((i) => publish('a', `k${i}`)) - message, costs.key],
   ['reader, without its connection', reader, costs.reader],
   ['subscription', Math.round((heapOf(() => poll([...hundred])) - reader) / 99), costs.subscription],

@@ -25,7 +25,7 @@ const reading = (what: string, action: Action, body: string): Case =>
     // Requests arrive in the shared read buffer. Short ones are also available as a string.
     const end = shared.write(body)
     const text = end > maxTextLength ? '' : body
-    return () => action(request, new JsonReader(shared, options.jsonDepth, 0, end, text))
+    return () => action(request, new JsonReader(shared, options, 0, end, text))
   })
 
 const one = (bytes: number): string => `{"channel":"news","message":{${payload(bytes)}}`

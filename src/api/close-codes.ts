@@ -21,6 +21,7 @@ const codes: { readonly [code in Code]?: number } = {
   auth_unavailable: closeCodes.tryLater,
   unauthorized: closeCodes.unauthorized,
   forbidden: closeCodes.forbidden,
+  timeout: closeCodes.slow,
   too_many_requests: closeCodes.tooMany,
 }
 

@@ -7,7 +7,7 @@ export const httpDefaults = {
   bodyBytes: 2 ** 20,
   /** The body of a publish: many messages, each of at most `bodyBytes`. 413 */
   batchBytes: 8 * 2 ** 20,
-  /** Bytes of all bodies that are being received. 503 */
+  /** Bytes of all bodies and WebSocket messages that are being received. 503 */
   inboundBytes: 128 * 2 ** 20,
   /** Heap for large heads and pipelined requests. A node takes a quarter of `--max-memory` if that is more. 503 */
   requestMemoryBytes: 16 * 2 ** 20,
@@ -27,6 +27,8 @@ export const httpDefaults = {
   keyBytes: 256,
   /** Levels of objects and arrays in a body, the outermost included. 400 */
   jsonDepth: 64,
+  /** Members, elements and escapes in a body. Any message of 1 MiB has fewer. 413 */
+  jsonValues: 600_000,
   /** Request line and headers together. 431 */
   headerBytes: 16 * 1024,
   /** Header lines. 431 */
@@ -35,7 +37,7 @@ export const httpDefaults = {
   urlBytes: 8 * 1024,
   /** Time for the headers, from the first byte or, without one, from connecting. 408 */
   headerTimeoutMs: 10_000,
-  /** Time for the whole request, from the first byte. 408 */
+  /** Time for a whole request or WebSocket message, from the first byte. 408 */
   bodyTimeoutMs: 30_000,
   /** How often time limits are checked. A limit may take effect this much later. */
   checkMs: 5000,
@@ -84,7 +86,7 @@ export const httpDefaults = {
   pollTimeoutMs: 30_000,
   /** Maximum messages in the response to a native poll without `limit`. */
   pollLimit: 100,
-  /** Percent of the streams that one database may use, of those that other databases leave. */
+  /** Percent of the streams and of `inboundBytes` that one database may use, of what other databases leave. */
   databaseShare: 90,
   /** The same for one subject within its database. */
   subjectShare: 90,

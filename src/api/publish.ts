@@ -164,7 +164,7 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
 /** Reads one message and its channel, without a request. */
 export const readDraft = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
   const source = { options, database }
-  return draftOf(itemFields.readBody(new JsonReader(body, options.jsonDepth), source), source)
+  return draftOf(itemFields.readBody(new JsonReader(body, options), source), source)
 }
 
 /** `POST /{database}/bus/publish`, and `publish` on a WebSocket. The response follows when the core has an outcome. */

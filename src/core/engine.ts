@@ -146,8 +146,8 @@ export class Engine {
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory } = this.#usage
-    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used }
+    const { subscriptions, memory, messageHeap } = this.#usage
+    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap }
     const gauges = { ...kept, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0, keys: 0 }
     for (const { readers, channels } of this.#log.stores) {
       gauges.streams += readers.streams

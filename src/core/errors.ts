@@ -82,3 +82,10 @@ export class EngineError extends Error {
     this.retryAfterSeconds = options.retryAfterSeconds
   }
 }
+
+/** For the errors of limits that have quotas. */
+export const shareHint = 'each database and each subject has a share of this limit'
+
+/** `reason` is for all limits but `memory`. */
+export const overQuota = (limit: Limit, reason: string): Refusal =>
+  overloaded(limit, `${limit === 'memory' ? 'the memory is full' : reason}; ${shareHint}`)

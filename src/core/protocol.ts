@@ -22,7 +22,7 @@ export type Publisher = object
 export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
-  /** The core accepts all messages or none. */
+  /** Messages of one database. The core accepts all or none. */
   readonly drafts: readonly NewMessage[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number
@@ -151,13 +151,9 @@ export type Effect =
   /** New messages for open streams. It may be empty, with a new cursor (`beat`). */
   | { readonly type: 'tell'; readonly readers: readonly Reader[]; readonly answer: Answer }
   /** The reader has all messages, and its stream is open at this cursor. */
-  | {
-      readonly type: 'stays'
-      readonly reader: Reader
-      readonly cursor: string
-      /** The names of its channels. Keep these names: others are pieces of a request, and keep all of it in memory. */
-      readonly channels: readonly string[]
-    }
+  | { readonly type: 'stays'; readonly reader: Reader; readonly cursor: string; readonly channels: readonly string[] }
+  /** The stream reads missed messages first. Keep these `channels`, and those of `stays`: they take no further memory. */
+  | { readonly type: 'behind'; readonly reader: Reader; readonly channels: readonly string[] }
   /** An open stream has these channels more, from this cursor on. */
   | {
       readonly type: 'resubscribed'

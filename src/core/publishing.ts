@@ -1,5 +1,5 @@
 import type { Channels } from './channels/channels.js'
-import { keyConflict, overloaded, type Refusal } from './errors.js'
+import { keyConflict, overloaded, overQuota, type Refusal } from './errors.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, sizeOfAll } from './log/store/entry.js'
 import type { CoreOptions } from './options.js'
@@ -71,11 +71,9 @@ export class Publishing {
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
     if (this.#parts.unconfirmedBytes() + sizeOfAll(drafts) > options.unstableBytes)
       return overloaded('unstable_bytes', 'too many messages wait for confirmation by the other nodes')
-    const added = new Set<string>()
-    for (const draft of drafts) {
-      const { database, key, digest } = draft
-      const limit = channels.limitFor(draft, results.nowMs, added)
-      if (limit) return overloaded(limit, limit === 'memory' ? 'the memory is full' : 'there are too many channels')
+    const limit = channels.limitFor(drafts, results.nowMs)
+    if (limit) return overQuota(limit, 'there are too many channels')
+    for (const { database, key, digest } of drafts) {
       const holder = key === undefined ? undefined : channels.keyed(database, key, results.nowMs)
       if (holder && holder.extra.digest !== digest) return keyConflict
     }

@@ -1,23 +1,51 @@
-import { EngineError } from '../core/errors.js'
+import type { Identity } from '../api/authenticator.js'
+import type { HttpOptions } from '../api/limits.js'
+import { Quota } from '../core/channels/usage.js'
+import { EngineError, shareHint } from '../core/errors.js'
+import type { WorkQueue } from '../runtime/work-queue.js'
+import { customerOf } from './client-id.js'
+import type { Connection } from './connection.js'
+
+/** Reading this much JSON may take a millisecond. */
+const costlyBytes = 32 * 1024
+
+/** True if a body of this size must wait for its turn. Hundreds of large bodies may be complete in the same moment. */
+export const mustWait = (bytes: number, workQueue: WorkQueue): boolean =>
+  bytes >= costlyBytes && workQueue.isOver(workQueue.untilMs())
+
+/** The owner of a quota: a database and a subject in it, or an address. */
+export interface Sender {
+  readonly tenant: string
+  readonly subject: string | undefined
+}
+
+/** A client without a subject counts by its address, because it could name any database. */
+export const senderOf = ({ address }: Connection, database = '', identity?: Identity): Sender => {
+  const subject = identity?.subject
+  return { tenant: subject === undefined ? `\0${customerOf(address)}` : database, subject }
+}
+
+export const inboundFull = `too many bodies are being received; ${shareHint}`
 
 /** Counts the bytes of all request bodies that are being received, so that many small ones cannot fill the memory. */
 export class Inbound {
-  bytes = 0
+  readonly #quota: Quota
 
-  constructor(private readonly max: number) {}
-
-  hasRoom(bytes: number): boolean {
-    return this.bytes + bytes <= this.max
+  constructor(private readonly options: HttpOptions) {
+    this.#quota = new Quota(options.inboundBytes, options)
   }
 
-  claim(bytes: number): void {
-    if (!this.hasRoom(bytes))
-      throw new EngineError('overloaded', 'too many bodies are being received', { limit: 'inbound_bytes' })
-    this.bytes += bytes
+  hasRoom({ tenant, subject }: Sender, bytes: number): boolean {
+    if (bytes <= this.#quota.roomFor(tenant, subject)) return true
+    // The largest request must fit, even if it is larger than a share.
+    const { byDatabase } = this.#quota
+    const { batchBytes, headerBytes } = this.options
+    return byDatabase.used + bytes <= byDatabase.max && byDatabase.usedBy(tenant) + bytes <= batchBytes + headerBytes
   }
 
-  release(bytes: number): void {
-    this.bytes -= bytes
+  /** `bytes` is negative for what is released. */
+  add({ tenant, subject }: Sender, bytes: number): void {
+    this.#quota.add(tenant, subject, bytes)
   }
 }
 
@@ -33,6 +61,7 @@ export class Body {
   constructor(
     private readonly max: number,
     private readonly inbound: Inbound,
+    private readonly sender: Sender,
   ) {}
 
   add(chunk: Buffer): void {
@@ -68,7 +97,7 @@ export class Body {
 
   /** Frees the body, or leaves it to its new owner. */
   release(): void {
-    this.inbound.release(this.#claimed)
+    this.inbound.add(this.sender, -this.#claimed)
     this.#claimed = 0
     this.#bytes = Buffer.alloc(0)
     this.#size = 0
@@ -87,7 +116,10 @@ export class Body {
   }
 
   #claim(bytes: number): void {
-    this.inbound.claim(bytes - this.#claimed)
+    const { inbound, sender } = this
+    const more = bytes - this.#claimed
+    if (!inbound.hasRoom(sender, more)) throw new EngineError('overloaded', inboundFull, { limit: 'inbound_bytes' })
+    inbound.add(sender, more)
     this.#claimed = bytes
   }
 }

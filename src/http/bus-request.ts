@@ -7,7 +7,7 @@ import type { ResultHandler } from '../core/bus.js'
 import { EngineError } from '../core/errors.js'
 import type { Answer, Effect } from '../core/protocol.js'
 import { JsonReader } from '../json/reader.js'
-import type { Body } from './body.js'
+import { Body, mustWait, senderOf } from './body.js'
 import type { Connection } from './connection.js'
 import type { ServerContext } from './context.js'
 
@@ -24,7 +24,7 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
   identity: Identity = anonymous
   answered = false
   protected isPolling = false
-  /** True for a poll that waits for its turn. */
+  /** True while it waits for its turn. */
   isQueued = false
   /** The received part of its body, or a copy of the whole while the client is being authenticated. */
   protected body: Body | undefined
@@ -47,7 +47,7 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
   protected abstract deliver(answer: Answer, format: PollFormat, readers: number): void
   /** Sends an error response. */
   abstract refuse(response: ErrorResponse): void
-  /** Stops reading requests while a poll waits for its turn. */
+  /** Stops reading requests while this one waits for its turn. */
   protected pauseReading(): void {}
   protected resumeReading(): void {}
 
@@ -75,11 +75,32 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     return { kind, database, headers, address: connection.address, clientAddress }
   }
 
+  protected newBody(maxBytes: number): Body {
+    return new Body(maxBytes, this.context.inbound, senderOf(this.connection, this.database, this.identity))
+  }
+
   /** Handles the request when the client is known and the whole body has arrived. */
   protected handle(action: Action): void {
+    const { connection, context } = this
+    if (connection.deferred === 0 && !mustWait(this.body?.size ?? 0, context.workQueue)) {
+      this.#run(action)
+      return
+    }
+    connection.deferred++
+    this.isQueued = true
+    this.pauseReading()
+    context.workQueue.later(() => {
+      connection.deferred--
+      this.isQueued = false
+      this.#run(action)
+      this.resumeReading()
+    })
+  }
+
+  #run(action: Action): void {
     if (!this.body || this.answered) return
     try {
-      action(this, new JsonReader(this.body.take(), this.context.options.jsonDepth))
+      action(this, new JsonReader(this.body.take(), this.context.options))
       this.connection.finishIfDue()
     } catch (error) {
       this.fail(error)

@@ -24,6 +24,8 @@ export interface PendingRequest {
 export class Connection implements Account {
   /** Channels for which polls on this connection wait. */
   subscriptions = 0
+  /** Requests that wait for their turn to be read. Later requests wait behind them. */
+  deferred = 0
   /** The oldest request. Nearly always there is only one. */
   first: PendingRequest | undefined
   /** When `Connections` closes it; see `fellBehind` and `linger`. */

@@ -14,7 +14,6 @@ import {
 import { EngineError } from '../core/errors.js'
 import type { Answer } from '../core/protocol.js'
 import { plain, type Rope } from '../runtime/rope.js'
-import { Body } from './body.js'
 import { BusRequest } from './bus-request.js'
 import type { Connection, PendingRequest } from './connection.js'
 import type { ServerContext } from './context.js'
@@ -101,7 +100,7 @@ export class RequestHandler extends BusRequest implements PendingRequest {
     else this.identity = identity
     checkPayload(this.request, route.bodyBytes)
     this.#route = route
-    this.body = new Body(bodyMax(this.request, route.bodyBytes), this.context.inbound)
+    this.body = this.newBody(bodyMax(this.request, route.bodyBytes))
   }
 
   #await(identity: Promise<Identity>): void {

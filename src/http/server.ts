@@ -90,7 +90,7 @@ export class HttpServer {
       allowedHosts,
       connections,
       streams: new Streams({ bus, options, connections, counters, workQueue, authenticator }),
-      inbound: new Inbound(options.inboundBytes),
+      inbound: new Inbound(options),
       responseQueue: new ResponseQueue(connections),
       writeBatch: new WriteBatch((error) => counters.mistake(error)),
       workQueue,

@@ -2,6 +2,8 @@ import { isUtf8 } from 'node:buffer'
 import { EngineError } from '../core/errors.js'
 import type { Piece } from '../core/log/record.js'
 import { ByteSlice } from './byte-slice.js'
+import { escapes, isDigit, isHex, isSpace, spells } from './characters.js'
+import { type JsonLimits, tooManyValues } from './limits.js'
 import { findUnfit, placeOf, userOf } from './string-end.js'
 
 const quote = 0x22
@@ -22,19 +24,10 @@ const closeBrace = 0x7d
 const windowMax = 2048
 const windowMin = 64
 
-/** Characters that may follow a backslash, except `u`. */
-const escapes = new Set(Buffer.from('"\\/bfnrt'))
-
-const isSpace = (code: number): boolean => code === 0x20 || code === 0x0a || code === 0x0d || code === 0x09
-
-const isDigit = (code: number): boolean => code >= zero && code <= 0x39
-
-const isHex = (code: number): boolean => isDigit(code) || ((code | 0x20) >= 0x61 && (code | 0x20) <= 0x66)
-
 /**
  * Reads a JSON text (RFC 8259, UTF-8, no byte order mark) from the received bytes, once and without building objects.
  * Payloads are checked and skipped. It throws EngineError `bad_json` at the first byte that JSON.parse would refuse,
- * and for nesting deeper than `depthMax`.
+ * and for deep nesting. It throws `too_large` for too many values.
  * The text is valid only after `end` has returned.
  *
  *     reader.open()
@@ -48,6 +41,7 @@ export class JsonReader {
   #to = 0
   #isEscaped = false
   #depth = 0
+  #valuesLeft: number
   /** True directly after an opening bracket, where no comma is expected. */
   #isFirst = false
   /** Number of this reader for `findUnfit`. */
@@ -64,13 +58,14 @@ export class JsonReader {
   /** Reads the bytes from `start` to `last`. `text` may pass their beginning as latin1 if the caller has it already. */
   constructor(
     private readonly bytes: Buffer,
-    private readonly depthMax: number,
+    private readonly limits: JsonLimits,
     private readonly start = 0,
     private readonly last = bytes.length,
     /** A section of the bytes as latin1 text. Slicing one string is faster than creating many. */
     private text = '',
   ) {
     this.#user = userOf(bytes)
+    this.#valuesLeft = limits.jsonValues
     this.at = start
     this.#skipSpace()
   }
@@ -96,9 +91,9 @@ export class JsonReader {
 
   /** Enters the object or array that starts here. */
   open(): void {
-    if (++this.#depth > this.depthMax) {
-      throw new EngineError('bad_json', `the body is nested deeper than ${this.depthMax} levels`)
-    }
+    const { jsonDepth } = this.limits
+    if (++this.#depth > jsonDepth)
+      throw new EngineError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
     this.at++
     this.#isFirst = true
   }
@@ -123,6 +118,7 @@ export class JsonReader {
       this.#isFirst = false
       return false
     }
+    if (--this.#valuesLeft < 0) throw tooManyValues(this.limits)
     if (!this.#isFirst) {
       if (this.#code(this.at) !== comma) this.#fail()
       this.at++
@@ -141,11 +137,11 @@ export class JsonReader {
   }
 
   /**
-   * True if the key of the current member is `name`, which must be ASCII. Faster than `key`. Escapes count:
+   * True if the key of the current member is `name`, as in `spells`. Faster than `key`. Escapes count:
    * `"\u0061"` is `a`.
    */
   keyIs(name: string): boolean {
-    if (this.#isEscaped) return this.key() === name
+    if (this.#isEscaped) return spells(this.bytes, this.from + 1, this.#to - 1, name)
     if (this.#to - this.from - 2 !== name.length) return false
     for (let i = 0; i < name.length; i++) if (this.bytes[this.from + 1 + i] !== name.charCodeAt(i)) return false
     return true
@@ -254,6 +250,7 @@ export class JsonReader {
   }
 
   #skipEscape(): number {
+    if (--this.#valuesLeft < 0) throw tooManyValues(this.limits)
     const letter = this.#code(++this.at)
     this.#isEscaped = true
     if (letter === 0x75) for (let i = 0; i < 4; i++) if (!isHex(this.#code(++this.at))) this.#fail()

@@ -7,8 +7,11 @@ const mib = 2 ** 20
 /** What a process without clients takes beside its heap. */
 const ownBytes = 64 * mib
 
-/** The largest part of the heap that each option may use. The rest is for requests in progress and for garbage. */
-const heapShares = { maxMemory: 0.6, maxOutboundTotalBytes: 0.15 } as const
+/**
+ * The largest part of the heap that each option may use. The rest is for requests in progress and for garbage.
+ * Unacknowledged messages are on the heap while they wait for a view, for JetStream or for the source of an observer.
+ */
+const heapShares = { maxMemory: 0.6, maxOutboundTotalBytes: 0.15, maxUnacknowledgedBytes: 0.15 } as const
 /** For connections on which nothing waits. */
 const connectionShare = 0.3
 /** One address keeps this part of a lowered connection limit, or the larger part that its option gives it. */
@@ -34,8 +37,9 @@ export const fitToMemory = (options: Options, { heapBytes, totalBytes }: Process
   const lowered: string[] = []
   const fit = (name: Name, bytes: number): void => {
     const most = Math.max(least, Math.floor(bytes))
-    fitted[name] = options[name] > 0 ? Math.min(options[name], most) : most
-    if (options[name] > most) lowered.push(`${name}: ${toMib(options[name])} to ${toMib(most)} MiB`)
+    const given = fitted[name] ?? options[name]
+    fitted[name] = given > 0 ? Math.min(given, most) : most
+    if (given > most) lowered.push(`${name}: ${toMib(given)} to ${toMib(most)} MiB`)
   }
   for (const [name, share] of Object.entries(heapShares)) fit(name as Name, heap * share)
   for (const [name, share] of Object.entries(outsideShares)) fit(name as Name, outside * share)

@@ -267,6 +267,7 @@ export class Node implements Bus {
         break
       case 'refuse':
       case 'stays':
+      case 'behind':
       case 'resubscribed':
         this.#results.deliver(effect.reader, effect)
         break

@@ -184,6 +184,17 @@ test('unstableBytes and queueMax limit unconfirmed messages', (t) => {
   t.end()
 })
 
+test('unconfirmed messages cannot bring more channels than the memory holds', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
+  net.cut(a, b)
+  const publishers = Array.from({ length: 500 }, (_, i) => a.publish(draft(`c${i}`, i)))
+  t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
+  net.until(() => a.view === 'a' && a.gauge('channels') > 0)
+  t.ok(a.gauge('memory_bytes') < 100_000)
+  t.end()
+})
+
 test('a publish during a view change waits for the view, as many as queueMax', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], { queueMax: 2 }) as [SimulatedNode, SimulatedNode, SimulatedNode]

@@ -204,7 +204,7 @@ test('memoryBytes: cursors and request heads of waiting readers count', (t) => {
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(i))
   const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
   const polls = Array.from({ length: 10 }, () => lone.poll({ cursor }, ['a']))
-  t.equal(polls.filter(({ refusal }) => refusal === undefined).length, 4)
+  t.equal(polls.filter(({ refusal }) => refusal === undefined).length, 3)
   for (const { reader } of polls) lone.step({ type: 'cancel', reader })
   const reader = { headBytes: 16_000 }
   lone.step({ type: 'poll', reader, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })

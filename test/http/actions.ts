@@ -29,6 +29,6 @@ export const commandOf = <Command extends PollCommand | PublishCommand>(
   headers: IncomingHttpHeaders = {},
 ): Command => {
   const request = new KeptRequest(headers)
-  action(request, new JsonReader(Buffer.from(body as string), options.jsonDepth))
+  action(request, new JsonReader(Buffer.from(body as string), options))
   return request.command as Command
 }

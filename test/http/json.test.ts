@@ -6,6 +6,7 @@ import { JsonReader } from '../../src/json/reader.js'
 import { shared } from '../../src/json/string-end.js'
 
 const depthMax = 64
+const limits = { jsonDepth: depthMax, jsonValues: 2 ** 30 }
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /** A simple reference: parses everything and counts the levels afterwards. */
@@ -51,7 +52,7 @@ const built = (scan: JsonReader): unknown => {
 
 type Begin = (bytes: Buffer) => JsonReader
 
-const begin: Begin = (bytes) => new JsonReader(bytes, depthMax)
+const begin: Begin = (bytes) => new JsonReader(bytes, limits)
 
 /** Places the text somewhere in a read buffer, between other bytes. */
 const beginShared: Begin = (bytes) => {
@@ -59,7 +60,7 @@ const beginShared: Begin = (bytes) => {
   shared.fill('"', 0, from + bytes.length + 20)
   bytes.copy(shared, from)
   const to = from + bytes.length
-  return new JsonReader(shared, depthMax, from, to, shared.toString('latin1', 0, to % 2 === 0 ? to : to >> 1))
+  return new JsonReader(shared, limits, from, to, shared.toString('latin1', 0, to % 2 === 0 ? to : to >> 1))
 }
 
 const scanned = (bytes: Buffer, by = begin): unknown => {
@@ -157,7 +158,7 @@ test('edges that chance may miss', (t) => {
 
 test('a key counts in any spelling, and values keep their bytes', (t) => {
   const bytes = Buffer.from('{ "\\u006dessage_id" : 1.50 , "b":[ 1 ]}')
-  const scan = new JsonReader(bytes, depthMax)
+  const scan = new JsonReader(bytes, limits)
   scan.open()
   t.ok(scan.nextMember())
   t.ok(scan.keyIs('message_id'))
@@ -256,7 +257,7 @@ test('keeps a slice of a large request that is mostly message, and copies from o
     ['', ' '.repeat(6000)],
   ]) {
     const bytes = Buffer.from(`${before}${large}${after}`)
-    const scan = new JsonReader(bytes, depthMax, before?.length)
+    const scan = new JsonReader(bytes, limits, before?.length)
     const from = scan.at
     scan.skip()
     t.equal(scan.own(from, scan.at), large)

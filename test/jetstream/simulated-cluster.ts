@@ -61,6 +61,8 @@ export class SimulatedNode {
       case 'stays':
         this.stays.set(effect.reader, effect.cursor)
         break
+      case 'behind':
+        break
       case 'refuse':
         this.refusals.set(effect.reader, effect)
         break

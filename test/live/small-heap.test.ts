@@ -63,7 +63,7 @@ test('subscriptions: readers on many channels are refused, and a message to all 
   const wires = await Promise.all(names(25).map(() => open(t)))
   for (const [i, wire] of wires.entries())
     for (const of of ['a', 'b', 'c', 'd', 'e'])
-      wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, i + of)]))
+      wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, (i % 5) + of)]))
   const taken = async (): Promise<number> => (await gauge('waiters')) + (await refusals('subscriptions'))
   await eventually('all are taken or refused', async () => (await taken()) === 5 * wires.length)
   t.ok((await refusals('subscriptions')) > 0)

@@ -17,6 +17,8 @@ const floorLives = 3
 /** Number of channels that are checked in each sweep. */
 const sweepCount = 4000
 
+const heapOf = ({ extra }: Entry): number => costs.message + (extra.traceparent === undefined ? 0 : costs.trace)
+
 /**
  * All channels with their messages. Each channel has a maximum number of messages. Age and total size are limited for
  * all channels together, and the oldest messages are evicted first. Only committed messages are here.
@@ -29,6 +31,7 @@ export class Channels extends ChannelMap {
   #sweep: IterableIterator<Channel> | undefined
   #nowMs = 0
   #heapBytes = 0
+  #messageHeap = 0
   bytes = 0
   count = 0
   /** Channels with messages, of which some may be evicted. */
@@ -48,18 +51,41 @@ export class Channels extends ChannelMap {
     this.keys = new IdempotencyKeys(options, released, this.#addHeap)
   }
 
-  /** Returns the limit that this message would exceed. `added`: new channels of the same publish so far. */
-  limitFor({ database, channel, key }: NewMessage, nowMs: number, added: Set<string>): Limit | undefined {
-    const isKnown = this.find(database, channel)?.isCounted === true
-    if (!isKnown && !this.usage.channels.hasRoom(database, added.add(channel).size)) return 'channels'
-    if (this.usage.memory.hasRoom(database)) return undefined
-    const isAdded = !isKnown || (key !== undefined && this.keyed(database, key, nowMs) === undefined)
-    return isAdded ? 'memory' : undefined
+  /** Returns the limit that the new channels and keys of a publish would exceed. Its messages have one database. */
+  limitFor(messages: readonly NewMessage[], nowMs: number): Limit | undefined {
+    let added: Set<string> | undefined
+    let keys = 0
+    for (const { database, channel, key } of messages) {
+      if (key !== undefined && this.keyed(database, key, nowMs) === undefined) keys++
+      if (this.find(database, channel)?.isCounted) continue
+      added ??= new Set()
+      added.add(channel)
+    }
+    if (!added && keys === 0) return undefined
+    const database = messages[0]?.database ?? ''
+    const channels = added?.size ?? 0
+    if (channels > 0 && !this.usage.channels.hasRoom(database, channels)) return 'channels'
+    // Uncommitted messages are not counted yet, and each may bring a channel and a key.
+    const coming = this.#uncommitted
+    const bytes = (channels + coming) * costs.channel + (keys + coming) * costs.key
+    return this.usage.memory.hasRoom(database, bytes) ? undefined : 'memory'
+  }
+
+  /** After a split, the numbers of an origin also cover messages that the other side has evicted. */
+  get #uncommitted(): number {
+    const { origins, slabs } = this.orderedLog
+    const numbers = origins.reduce((sum, { received, committed }) => sum + Math.max(0, received - committed), 0)
+    return Math.min(numbers, slabs.count - this.count)
   }
 
   readonly #addHeap = (database: string, bytes: number): void => {
     this.#heapBytes += bytes
     this.usage.memory.add(database, bytes)
+  }
+
+  #addMessageHeap(bytes: number): void {
+    this.#messageHeap += bytes
+    this.usage.messageHeap += bytes
   }
 
   open(database: string, name: string): Channel {
@@ -119,6 +145,7 @@ export class Channels extends ChannelMap {
   close(database: string): void {
     for (const channel of this.all()) if (channel.isCounted) this.usage.channels.add(channel.database, -1)
     this.#addHeap(database, -this.#heapBytes)
+    this.#addMessageHeap(-this.#messageHeap)
   }
 
   /** Returns the channels that have changed since the last call. */
@@ -168,15 +195,13 @@ export class Channels extends ChannelMap {
     entry.origin.keep(entry.seq)
     this.bytes += entry.size
     this.count++
-    this.#addHeap(channel.database, costs.message)
+    this.#addMessageHeap(heapOf(entry))
     this.#touch(channel)
     // The message comes from a node that was away for long. Others may have had and evicted it.
     if (this.#nowMs - entry.bornMs > this.options.retentionMs) this.#evict(entry)
     while (channel.ring.length > this.options.retentionCount) this.#evict(channel.ring.at(0) as Entry)
     while (this.bytes > this.options.retentionBytes && this.evictOldest());
-    const { memory } = this.usage
-    // Evicting messages makes space for messages only, not for other things in memory.
-    if (memory.used >= memory.max && this.count * costs.message > this.#heapBytes / 2) this.evictOldest()
+    while (this.#messageHeap > this.usage.messageHeapMax && this.evictOldest());
   }
 
   /** Returns false if no message is left. */
@@ -200,7 +225,7 @@ export class Channels extends ChannelMap {
     this.bytes -= entry.size
     this.count--
     this.counters.evicted++
-    this.#addHeap(channel.database, -costs.message)
+    this.#addMessageHeap(-heapOf(entry))
     this.#touch(channel)
     this.#discard(entry)
   }

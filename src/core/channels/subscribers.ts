@@ -1,4 +1,4 @@
-import type { Limit } from '../errors.js'
+import { type Limit, overQuota } from '../errors.js'
 import { type Cursor, formatCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Answer, GapReason, Poll, Reader, Resubscribe } from '../protocol.js'
@@ -113,13 +113,14 @@ export class Subscribers {
     this.#postponed.resume(stream)
     const found = this.builder.find(poll, start, stream.channels)
     const gap = gapOf(stream.channels, start)
+    const channels = stream.channels.map(({ name }) => name)
     if (found.length > 0 || gap) {
       stream.isBehind = true
+      this.#results.emit({ type: 'behind', reader, channels })
       this.#results.answer([reader], this.builder.make(stream.channels, start, found, gap), true)
       return
     }
     const ahead = this.#aheadOf(start, gap)
-    const channels = stream.channels.map(({ name }) => name)
     stream.isBehind = false
     this.#results.emit({ type: 'stays', reader, cursor: (ahead ?? this.builder.tip).text(), channels })
     if (!ahead) return
@@ -171,8 +172,7 @@ export class Subscribers {
   }
 
   #refuse(reader: Reader, limit: Limit): void {
-    const reason = limit === 'memory' ? 'the memory of this node is full' : 'too many are waiting here'
-    this.#results.emit({ type: 'refuse', reader, code: 'overloaded', reason, limit })
+    this.#results.emit({ type: 'refuse', reader, ...overQuota(limit, 'too many polls and streams wait') })
   }
 
   /** The node has changed, so the next poll may get another result. */

@@ -5,9 +5,23 @@ import type { Subscription } from './subscription.js'
 
 /**
  * Heap that each of these takes, in bytes, as `bench/memory.ts` measures it. The texts of names and keys are added. A
- * reader includes its connection.
+ * reader includes its connection. A message counts as in a cluster, where it may need a position of its own.
  */
-export const costs = { channel: 700, message: 20, key: 850, reader: 3000, subscription: 45, origin: 110 } as const
+export const costs = {
+  channel: 900,
+  message: 200,
+  trace: 200,
+  key: 850,
+  reader: 3000,
+  subscription: 45,
+  origin: 110,
+} as const
+
+/**
+ * The part of `memoryBytes` for kept messages. Beyond it, the oldest are evicted. It is fixed, so messages never take the
+ * room of readers, and readers never push out messages.
+ */
+const messageShare = 0.25
 
 /** Heap of a reader without its subscriptions. Its cursor counts if it names other origins than this node knows. */
 const bytesOf = ({ reader, ahead }: Subscription): number =>
@@ -38,6 +52,10 @@ export class SharedLimit {
     return Math.ceil(left * this.share) - own
   }
 
+  usedBy(tenant: string): number {
+    return this.#byTenant.get(tenant) ?? 0
+  }
+
   /** `count` is negative for what is given back. */
   add(tenant: string, count: number): void {
     if (count === 0) return
@@ -48,63 +66,65 @@ export class SharedLimit {
   }
 }
 
-/** What readers take, by database or by subject of their tokens. */
-class ReaderUsage {
-  readonly waiters: SharedLimit
-  readonly subscriptions: SharedLimit
-  /** Heap in bytes. Beyond this limit nothing is added. */
-  readonly memory: SharedLimit
+/** Equal subjects in different databases are different users. */
+const userOf = (database: string, subject: string): string => `${database}\0${subject}`
 
-  constructor({ waitersMax, subscriptionsMax, memoryBytes }: CoreOptions, percent: number) {
-    this.waiters = new SharedLimit(waitersMax, percent / 100)
-    this.subscriptions = new SharedLimit(subscriptionsMax, percent / 100)
-    this.memory = new SharedLimit(memoryBytes || Number.POSITIVE_INFINITY, percent / 100)
+/** A limit that databases share. The subjects of a database share its part in the same way. */
+export class Quota {
+  readonly byDatabase: SharedLimit
+  readonly #bySubject: SharedLimit
+
+  constructor(max: number, { databaseShare, subjectShare }: Pick<CoreOptions, 'databaseShare' | 'subjectShare'>) {
+    this.byDatabase = new SharedLimit(max, databaseShare / 100)
+    this.#bySubject = new SharedLimit(Number.POSITIVE_INFINITY, subjectShare / 100)
   }
 
-  exceeded(tenant: string, isNew: boolean, channels: number): Limit | undefined {
-    if (!this.memory.hasRoom(tenant)) return 'memory'
-    if (isNew && !this.waiters.hasRoom(tenant)) return 'waiters'
-    return this.subscriptions.hasRoom(tenant, channels) ? undefined : 'subscriptions'
+  roomFor(database: string, subject: string | undefined): number {
+    const room = this.byDatabase.roomFor(database)
+    return subject === undefined ? room : Math.min(room, this.#bySubject.roomFor(userOf(database, subject), room))
   }
 
-  add(tenant: string, waiters: number, subscriptions: number, bytes: number): void {
-    this.waiters.add(tenant, waiters)
-    this.subscriptions.add(tenant, subscriptions)
-    this.memory.add(tenant, bytes)
+  /** `count` is negative for what is given back. `subjectCount` is for things that the database counts elsewhere. */
+  add(database: string, subject: string | undefined, count: number, subjectCount = count): void {
+    this.byDatabase.add(database, count)
+    if (subject !== undefined) this.#bySubject.add(userOf(database, subject), subjectCount)
   }
 }
 
 /** What a node keeps, and whether there is room for more. On JetStream, all databases share one. */
-export class Usage extends ReaderUsage {
+export class Usage {
   readonly channels: SharedLimit
-  readonly #bySubject: ReaderUsage
+  readonly subscriptions: SharedLimit
+  /** Heap of channels, keys and readers, in bytes. Beyond this limit nothing is added. */
+  readonly memory: SharedLimit
+  /** Heap of kept messages, in bytes, and its limit. */
+  messageHeap = 0
+  readonly messageHeapMax: number
+  readonly #waiters: Quota
+  readonly #subscriptions: Quota
+  readonly #memory: Quota
   readonly #perConnection: number
 
   constructor(options: CoreOptions) {
-    super(options, options.databaseShare)
-    this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
-    this.#bySubject = new ReaderUsage(options, options.subjectShare)
+    const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
+    this.messageHeapMax = memoryBytes * messageShare
+    this.#waiters = new Quota(options.waitersMax, options)
+    this.#subscriptions = new Quota(options.subscriptionsMax, options)
+    this.#memory = new Quota(memoryBytes * (1 - messageShare), options)
     this.#perConnection = options.subscriptionsPerConnectionMax
+    this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
+    this.subscriptions = this.#subscriptions.byDatabase
+    this.memory = this.#memory.byDatabase
   }
 
   /** Returns the limit that a reader would exceed with this many more channels. */
   limitFor({ account, identity, waiter }: Reader, database: string, channels: number): Limit | undefined {
-    const isNew = waiter === undefined
     const subject = identity?.subject
-    const limit =
-      this.exceeded(database, isNew, channels) ??
-      (subject === undefined ? undefined : this.#exceededBy(subject, database, isNew, channels))
-    if (limit) return limit
+    if (this.#memory.roomFor(database, subject) < 1) return 'memory'
+    if (waiter === undefined && this.#waiters.roomFor(database, subject) < 1) return 'waiters'
+    if (this.#subscriptions.roomFor(database, subject) < channels) return 'subscriptions'
     const onConnection = (account?.subscriptions ?? 0) + channels
     return onConnection > this.#perConnection ? 'subscriptions_per_connection' : undefined
-  }
-
-  /** A subject gets a share of the room of its database. Otherwise it could take all of that room. */
-  #exceededBy(subject: string, database: string, isNew: boolean, channels: number): Limit | undefined {
-    const { memory, waiters, subscriptions } = this.#bySubject
-    if (memory.roomFor(subject, this.memory.roomFor(database)) < 1) return 'memory'
-    if (isNew && waiters.roomFor(subject, this.waiters.roomFor(database)) < 1) return 'waiters'
-    return subscriptions.roomFor(subject, this.subscriptions.roomFor(database)) < channels ? 'subscriptions' : undefined
   }
 
   /** `count` is 1 for a reader that begins to wait, and -1 for one that ends. */
@@ -115,10 +135,12 @@ export class Usage extends ReaderUsage {
   }
 
   countSubscriptions({ account, identity }: Reader, database: string, count: number, readers = 0, bytes = 0): void {
-    this.add(database, readers, count, bytes + count * costs.subscription)
+    const subject = identity?.subject
+    const heap = bytes + count * costs.subscription
     if (account) account.subscriptions += count
-    // Its channels may exist only because it waits for them.
-    const subjectBytes = bytes + count * (costs.subscription + costs.channel)
-    if (identity?.subject !== undefined) this.#bySubject.add(identity.subject, readers, count, subjectBytes)
+    this.#waiters.add(database, subject, readers)
+    this.#subscriptions.add(database, subject, count)
+    // The channels of a subject may exist only because it waits for them.
+    this.#memory.add(database, subject, heap, heap + count * costs.channel)
   }
 }

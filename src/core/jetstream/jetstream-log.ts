@@ -147,13 +147,15 @@ export class JetStreamLog implements ReplicatedLog {
     }
   }
 
-  /** All databases together keep at most `retentionBytes`. The largest loses its oldest messages. */
+  /** The limits for kept messages hold for all databases together. The largest loses its oldest messages. */
   #evict(): void {
+    const { options, usage } = this.parts
     for (;;) {
       const all = this.stores.map(({ channels }) => channels)
       const bytes = all.reduce((sum, channels) => sum + channels.bytes, 0)
-      if (all.length < 2 || bytes <= this.parts.options.retentionBytes) return
-      const largest = all.reduce((a, b) => (a.bytes < b.bytes ? b : a))
+      const measure = bytes > options.retentionBytes ? 'bytes' : 'count'
+      if (all.length < 2 || (measure === 'count' && usage.messageHeap <= usage.messageHeapMax)) return
+      const largest = all.reduce((a, b) => (a[measure] < b[measure] ? b : a))
       if (!largest.evictOldest()) return
     }
   }

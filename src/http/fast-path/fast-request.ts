@@ -7,7 +7,7 @@ import { JsonReader } from '../../json/reader.js'
 import { isEmpty, put } from '../../runtime/node-internals/write-socket.js'
 import type { Body as ResponseBody } from '../../runtime/rope.js'
 import type { PendingWrite } from '../../runtime/write-batch.js'
-import { Body } from '../body.js'
+import { mustWait } from '../body.js'
 import { BusRequest } from '../bus-request.js'
 import type { PendingRequest } from '../connection.js'
 import type { ServerContext } from '../context.js'
@@ -44,8 +44,12 @@ export class FastRequest extends BusRequest implements PendingRequest, PendingWr
       const identity = this.authenticate(kind)
       if (identity instanceof Promise) this.#await(identity, bytes.subarray(from, end))
       else {
+        const { options, workQueue } = this.context
         this.identity = identity
-        return action(this, new JsonReader(bytes, this.context.options.jsonDepth, from, end, text)) ?? undefined
+        if (!mustWait(end - from, workQueue))
+          return action(this, new JsonReader(bytes, options, from, end, text)) ?? undefined
+        this.#keep(bytes.subarray(from, end))
+        this.handle(action)
       }
     } catch (error) {
       this.fail(error)
@@ -62,9 +66,7 @@ export class FastRequest extends BusRequest implements PendingRequest, PendingWr
     }
   }
 
-  /** Copies the body, since the next request is read into the same buffer. */
   #await(identity: Promise<Identity>, bytes: Buffer): void {
-    this.body = new Body(bytes.length, this.context.inbound)
     // Handle a rejection even if adding the body throws.
     identity.then(
       (known) => {
@@ -73,6 +75,12 @@ export class FastRequest extends BusRequest implements PendingRequest, PendingWr
       },
       (error) => this.fail(error),
     )
+    this.#keep(bytes)
+  }
+
+  /** Copies the body, since the next request is read into the same buffer. */
+  #keep(bytes: Buffer): void {
+    this.body = this.newBody(bytes.length)
     this.body.add(Buffer.from(bytes))
   }
 

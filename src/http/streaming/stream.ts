@@ -157,6 +157,9 @@ export class Stream implements ResultHandler {
         this.channels = effect.channels
         this.#start(this.#isBehind ? this.#cursor : effect.cursor)
         break
+      case 'behind':
+        this.channels = effect.channels
+        break
       case 'resubscribed':
         this.channels = [...this.channels, ...effect.added]
         this.owner.started(effect.cursor, effect.added)

@@ -3,8 +3,8 @@ import type { Authenticator } from '../../api/authenticator.js'
 import { errorResponseFor, errorResponseOf } from '../../api/error-response.js'
 import type { HttpOptions } from '../../api/limits.js'
 import type { Bus } from '../../core/bus.js'
-import { SharedLimit } from '../../core/channels/usage.js'
-import { EngineError } from '../../core/errors.js'
+import { Quota } from '../../core/channels/usage.js'
+import { EngineError, shareHint } from '../../core/errors.js'
 import type { WorkQueue } from '../../runtime/work-queue.js'
 import type { Connections } from '../connections.js'
 import type { Counters } from '../counters.js'
@@ -25,6 +25,8 @@ const expired = errorResponseOf('unauthorized', 'the token has expired')
 
 /** Maximum number of streams that read missed messages in one turn of the event loop. */
 const resumedMax = 32
+/** Streams that are checked or ended without a pause. Thousands of tokens may expire in the same second. */
+const checkedMax = 32
 
 /** All streams of a node, with their limits, heartbeats and access checks. */
 export class Streams {
@@ -38,8 +40,7 @@ export class Streams {
   readonly delivered = { sse: 0, ws: 0 }
   slow = 0
   readonly #all = new Set<Stream>()
-  readonly #limit: SharedLimit
-  readonly #bySubject: SharedLimit
+  readonly #quota: Quota
   #waiting = new Set<Stream>()
   #immediate: NodeJS.Immediate | undefined
   #timer: NodeJS.Timeout | undefined
@@ -47,8 +48,7 @@ export class Streams {
   constructor(private readonly parts: StreamsOptions) {
     this.bus = parts.bus
     this.options = parts.options
-    this.#limit = new SharedLimit(parts.options.streamsMax, parts.options.databaseShare / 100)
-    this.#bySubject = new SharedLimit(Number.POSITIVE_INFINITY, parts.options.subjectShare / 100)
+    this.#quota = new Quota(parts.options.streamsMax, parts.options)
   }
 
   get all(): Iterable<Stream> {
@@ -61,17 +61,16 @@ export class Streams {
 
   /** Throws EngineError if this database or this subject has too many streams. */
   checkRoom(database: string, subject?: string): void {
-    this.#limit.max = this.options.streamsMax
-    const room = this.#limit.roomFor(database)
-    if (room < 1 || (subject !== undefined && this.#bySubject.roomFor(subject, room) < 1))
-      throw new EngineError('overloaded', 'too many streams are open here', { limit: 'streams' })
+    this.#quota.byDatabase.max = this.options.streamsMax
+    if (this.#quota.roomFor(database, subject) < 1)
+      throw new EngineError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
   }
 
   /** Throws EngineError if there are too many streams. */
   add(stream: Stream): void {
     this.checkRoom(stream.database, stream.identity.subject)
     this.#all.add(stream)
-    this.#count(stream, 1)
+    this.#quota.add(stream.database, stream.identity.subject, 1)
     this.opened++
     this.open[stream.owner.transport]++
     // Spread the heartbeats of streams that got the same message.
@@ -83,16 +82,11 @@ export class Streams {
     this.countUnsent(stream, 0)
     this.#waiting.delete(stream)
     if (!this.#all.delete(stream)) return
-    this.#count(stream, -1)
+    this.#quota.add(stream.database, stream.identity.subject, -1)
     this.open[stream.owner.transport]--
     if (this.#all.size > 0) return
     clearInterval(this.#timer)
     this.#timer = undefined
-  }
-
-  #count({ database, identity: { subject } }: Stream, count: 1 | -1): void {
-    this.#limit.add(database, count)
-    if (subject !== undefined) this.#bySubject.add(subject, count)
   }
 
   /** Counts the unsent bytes of the stream. */
@@ -108,22 +102,33 @@ export class Streams {
   }
 
   check(ms: number): void {
-    const nowMs = Math.floor(ms)
-    this.nowMs = nowMs
-    const due = nowMs - this.options.heartbeatMs + this.options.streamCheckMs
-    const staying: Stream[] = []
+    const { workQueue } = this.parts
+    this.nowMs = Math.floor(ms)
+    const due: Stream[] = []
     for (const stream of this.#all) {
-      if (this.#isSlow(stream)) this.parts.workQueue.later(() => this.#endSlow(stream))
-      else if (nowMs >= (stream.untilMs ?? Number.POSITIVE_INFINITY)) stream.owner.end(expired)
+      if (this.#isSlow(stream)) workQueue.later(() => this.#endSlow(stream))
+      else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream)) due.push(stream)
+    }
+    this.#attend(due.slice(0, checkedMax))
+    for (let at = checkedMax; at < due.length; at += checkedMax)
+      workQueue.later(() => this.#attend(due.slice(at, at + checkedMax)))
+    if (this.#waiting.size > 0) this.#immediate ??= setImmediate(() => this.#run())
+  }
+
+  /** Asks each stream again, because an earlier check may have dealt with it since. */
+  #attend(streams: readonly Stream[]): void {
+    const staying: Stream[] = []
+    for (const stream of streams) {
+      if (stream.isClosed) continue
+      if (this.#hasExpired(stream)) stream.owner.end(expired)
       else if (this.#isStale(stream)) this.#recheck(stream)
-      else if (stream.writtenMs <= due) {
+      else if (this.#isIdle(stream)) {
         stream.owner.checkClient()
         if (stream.isCurrent) staying.push(stream)
         else stream.heartbeat()
       }
     }
     if (staying.length > 0) this.bus.step({ type: 'beat', readers: staying })
-    if (this.#waiting.size > 0) this.#immediate ??= setImmediate(() => this.#run())
   }
 
   /** Ends all streams, also those without a subscription. */
@@ -166,6 +171,14 @@ export class Streams {
   /** Checks again, because the stream may have ended since. */
   #endSlow(stream: Stream): void {
     if (!stream.isClosed) stream.owner.end('slow')
+  }
+
+  #hasExpired({ untilMs }: Stream): boolean {
+    return untilMs !== undefined && this.nowMs >= untilMs
+  }
+
+  #isIdle({ writtenMs }: Stream): boolean {
+    return writtenMs <= this.nowMs - this.options.heartbeatMs + this.options.streamCheckMs
   }
 
   #isStale({ checkedMs }: Stream): boolean {

@@ -1,6 +1,8 @@
 import type { Readable } from 'node:stream'
 import type { WebSocket } from 'ws'
+import type { Identity } from '../../api/authenticator.js'
 import { type ErrorResponse, errorResponseOf } from '../../api/error-response.js'
+import { inboundFull, mustWait, type Sender, senderOf } from '../body.js'
 import type { Connection } from '../connection.js'
 import type { ServerContext } from '../context.js'
 
@@ -9,7 +11,8 @@ const bufferBytes = 256
 /** The limit for streams covers this many on each WebSocket. */
 const freeBuffers = 4
 
-const tooManyBytes = errorResponseOf('overloaded', 'too much is being received', { limit: 'inbound_bytes' })
+const tooSlow = errorResponseOf('timeout', 'a message did not arrive in time')
+const tooManyBytes = errorResponseOf('overloaded', inboundFull, { limit: 'inbound_bytes' })
 const tooManyParts = errorResponseOf('overloaded', 'too many parts of messages are being received', {
   limit: 'request_memory',
 })
@@ -25,49 +28,113 @@ export function discardInput(this: Readable): void {
   this.removeAllListeners('data').read(this.readableLength)
 }
 
-/** Counts the memory of an incomplete message on a WebSocket: its bytes, and a Buffer for each fragment and chunk. */
+/** The session to which the input belongs. */
+interface Owner {
+  readonly server: ServerContext
+  readonly connection: Connection
+  readonly database: string
+  readonly identity: Identity
+  readonly isOpen: boolean
+  received(data: Buffer, isBinary: boolean): void
+  /** Reads on, unless the session has a reason of its own to pause. */
+  resumeReading(): void
+  end(refusal: ErrorResponse): void
+}
+
+/**
+ * Passes the messages of a WebSocket on, large ones in turns. It counts the memory of incomplete and waiting messages:
+ * their bytes, and a Buffer for each fragment and chunk.
+ */
 export class WebSocketInput {
+  /** Bytes of the incomplete message, and the end of its time. */
   #bytes = 0
+  #timer: NodeJS.Timeout | undefined
   #heapBytes = 0
+  /** Complete messages that wait for their turn. */
+  #waiting = 0
 
   constructor(
-    private readonly server: ServerContext,
-    private readonly connection: Connection,
+    private readonly owner: Owner,
     private readonly ws: WebSocket,
-    private readonly refuse: (refusal: ErrorResponse) => void,
   ) {
-    ws.on('message', this.#releaseBytes).on('close', this.#releaseBytes)
+    ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary)).on('close', () => this.#release())
+  }
+
+  #pass(data: Buffer, isBinary: boolean): void {
+    const { owner } = this
+    const { inbound, workQueue } = owner.server
+    this.#release()
+    if (!owner.isOpen) return
+    if (this.#waiting === 0 && !mustWait(data.length, workQueue)) {
+      owner.received(data, isBinary)
+      return
+    }
+    if (!this.#claim(data.length)) return
+    this.#waiting++
+    this.ws.pause()
+    workQueue.later(() => {
+      inbound.add(this.#sender, -data.length)
+      this.#waiting--
+      this.#countBuffers()
+      owner.received(data, isBinary)
+      if (this.#waiting === 0) owner.resumeReading()
+    })
   }
 
   readonly received = (chunk: Buffer): void => {
-    const { ws, connection } = this
-    const { inbound, connections } = this.server
-    const { requestMemory } = connections
-    const receiver = (ws as { _receiver?: Receiver })._receiver
-    const buffers = (receiver?._fragments?.length ?? 0) + (receiver?._buffers?.length ?? 0)
+    const { ws } = this
     // A fragment keeps its whole chunk alive, so control frames between fragments count, too.
-    if (buffers === 0 || ws.readyState === ws.CLOSED) this.#releaseBytes()
-    else if (inbound.hasRoom(chunk.length)) {
-      inbound.claim(chunk.length)
+    if (this.#incompleteBuffers === 0 || ws.readyState === ws.CLOSED) this.#release()
+    else if (this.#claim(chunk.length)) {
       this.#bytes += chunk.length
-    } else this.#stop(tooManyBytes)
+      this.#timer ??= setTimeout(() => this.#stop(tooSlow), this.owner.server.options.bodyTimeoutMs).unref()
+    }
+    this.#countBuffers()
+  }
 
+  get #incompleteBuffers(): number {
+    const receiver = (this.ws as { _receiver?: Receiver })._receiver
+    return (receiver?._fragments?.length ?? 0) + (receiver?._buffers?.length ?? 0)
+  }
+
+  get #sender(): Sender {
+    const { connection, database, identity } = this.owner
+    return senderOf(connection, database, identity)
+  }
+
+  /** Returns false and ends the session if there is no room. */
+  #claim(bytes: number): boolean {
+    const { inbound } = this.owner.server
+    const sender = this.#sender
+    const hasRoom = inbound.hasRoom(sender, bytes)
+    if (hasRoom) inbound.add(sender, bytes)
+    else this.#stop(tooManyBytes)
+    return hasRoom
+  }
+
+  /** Stops counting the incomplete message. */
+  #release(): void {
+    if (this.#bytes === 0) return
+    this.owner.server.inbound.add(this.#sender, -this.#bytes)
+    this.#bytes = 0
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+  }
+
+  #countBuffers(): void {
+    const { connection, server } = this.owner
+    const { requestMemory } = server.connections
     requestMemory.release(connection, this.#heapBytes)
-    this.#heapBytes = Math.max(0, buffers - freeBuffers) * bufferBytes
+    this.#heapBytes = Math.max(0, this.#incompleteBuffers + this.#waiting - freeBuffers) * bufferBytes
     if (this.#heapBytes === 0) return
     requestMemory.claim(connection, this.#heapBytes)
     if (requestMemory.isFull(connection, true)) this.#stop(tooManyParts)
-    if (requestMemory.isOverfull(connection, true)) ws.terminate()
+    if (requestMemory.isOverfull(connection, true)) this.ws.terminate()
   }
 
   /** The library would keep further input until the client answers the close frame. */
   #stop(refusal: ErrorResponse): void {
-    if (this.ws.readyState === this.ws.OPEN) this.refuse(refusal)
+    if (this.owner.isOpen) this.owner.end(refusal)
     this.ws.pause()
-  }
-
-  readonly #releaseBytes = (): void => {
-    this.server.inbound.release(this.#bytes)
-    this.#bytes = 0
   }
 }

@@ -72,7 +72,7 @@ export class WebSocketPublish extends BusRequest {
 
   #publish(data: Buffer, identity: Identity): void {
     this.identity = identity
-    publish(this, new JsonReader(data, this.context.options.jsonDepth))
+    publish(this, new JsonReader(data, this.context.options))
   }
 
   protected succeed(body: string): void {

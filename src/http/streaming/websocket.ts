@@ -23,6 +23,10 @@ const withHead = (head: string, body: string): string => frameOf(`{${head},${bod
 
 const idText = (id: RequestId | undefined): string => (id === undefined ? '' : `,"id":${bodyOf(JSON.stringify(id))}`)
 
+/** A reason has at most 123 bytes (RFC 6455, section 5.5). The error frame before it has the whole message. */
+const closeReasonOf = (body: ErrorResponse['body']): string =>
+  (JSON.parse(String(body) || '{}').error?.message ?? '').replace(/[^ -~]/g, '?').slice(0, 100)
+
 /** `GET /{database}/bus/socket`: one WebSocket, with its subscription and its requests. Responses carry the id of the request. */
 export class WebSocketSession implements StreamTransport {
   readonly transport = 'ws'
@@ -61,14 +65,13 @@ export class WebSocketSession implements StreamTransport {
     this.headBytes = headBytesOf(request)
     this.#stream = new Stream(server.streams, database, this)
     this.#stream.untilMs = identity.untilMs
-    ws.on('message', (data, isBinary) => this.#received(data as Buffer, isBinary))
     ws.on('close', () => this.#stream.close())
     ws.on('pong', () => {
       this.#isResponsive = true
     })
     ws.on('error', () => {})
     socket.on('drain', () => this.#drained())
-    const input = new WebSocketInput(server, connection, ws, (refusal) => this.end(refusal))
+    const input = new WebSocketInput(this, ws)
     // Runs after the listener of the library, which has then handled all complete messages.
     request.socket.on('data', input.received).prependListener('close', discardInput)
   }
@@ -138,8 +141,8 @@ export class WebSocketSession implements StreamTransport {
     this.#refuse(response, id)
   }
 
-  #received(data: Buffer, isBinary: boolean): void {
-    if (!this.isOpen) return
+  /** A message may have waited for its turn while its client closed the WebSocket. A publish then still counts. */
+  received(data: Buffer, isBinary: boolean): void {
     if (isBinary) {
       this.ws.close(closeCodes.unsupported, 'frames are JSON, as text')
       return
@@ -155,7 +158,7 @@ export class WebSocketSession implements StreamTransport {
       return
     }
     const { type, id } = fields
-    if (type === undefined || id === undefined) return
+    if (type === undefined || id === undefined || (type !== 'publish' && !this.isOpen)) return
     try {
       if (type === 'publish') this.#publish(id, data)
       else if (type === 'subscribe') this.#subscribe(id, data)
@@ -178,7 +181,7 @@ export class WebSocketSession implements StreamTransport {
   }
 
   #read(data: Buffer): JsonReader {
-    return new JsonReader(data, this.#options.jsonDepth)
+    return new JsonReader(data, this.#options)
   }
 
   #subscribe(id: RequestId, data: Buffer): void {
@@ -246,6 +249,10 @@ export class WebSocketSession implements StreamTransport {
     if (this.socket.writableNeedDrain && this.isOpen) this.ws.pause()
   }
 
+  resumeReading(): void {
+    if (this.isOpen && !this.#rateError && !this.socket.writableNeedDrain) this.ws.resume()
+  }
+
   #drained(): void {
     if (this.ws.isPaused && !this.#rateError) this.ws.resume()
     this.#stream.drained()
@@ -253,6 +260,6 @@ export class WebSocketSession implements StreamTransport {
 
   #close(code: number, { body }: ErrorResponse): void {
     this.#stream.close()
-    this.ws.close(code, JSON.parse(String(body) || '{}').error?.message.slice(0, 100))
+    this.ws.close(code, closeReasonOf(body))
   }
 }

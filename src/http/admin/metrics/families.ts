@@ -136,7 +136,7 @@ export const families: readonly Family[] = [
     help: 'Waiting polls and open streams at this node.' },
   measured('carillon_poll_waiters', 'waiters', 'Waiting polls.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
-  measured('carillon_memory_bytes', 'memory_bytes', 'Memory for channels, keys, polls and streams; see --max-memory.'),
+  measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages, keys and readers; see --max-memory.'),
   { type: 'histogram', name: 'carillon_publish_duration_seconds', spread: ({ status }) => status.times.publish,
     help: 'Time from a publish until all members of the view hold the message.' },
   { type: 'histogram', name: 'carillon_delivery_lag_seconds', spread: ({ status }) => status.times.delivery,

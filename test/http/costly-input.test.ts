@@ -1,0 +1,131 @@
+import { type Test, test } from 'tap'
+import { anonymous } from '../../src/api/authenticator.js'
+import { httpDefaults } from '../../src/api/limits.js'
+import { cookiesOf } from '../../src/auth/bearer.js'
+import { EngineError } from '../../src/core/errors.js'
+import { Inbound } from '../../src/http/body.js'
+import type { Stream } from '../../src/http/streaming/stream.js'
+import { Streams } from '../../src/http/streaming/streams.js'
+import { JsonReader } from '../../src/json/reader.js'
+import { WorkQueue } from '../../src/runtime/work-queue.js'
+import { SocketReader } from '../stream/stream-readers.js'
+import { until } from '../support/until.js'
+import { TestServer } from './test-server.js'
+
+const socketTo = async (t: Test, { port }: TestServer, query = ''): Promise<SocketReader> => {
+  const client = new SocketReader(port, `/main/bus/socket${query}`)
+  t.teardown(() => client.close())
+  await client.opened
+  return client
+}
+
+test('members, elements and escapes count towards jsonValues', async (t) => {
+  const server = await TestServer.set(t, { jsonValues: 100 })
+  const values = (count: number) => [
+    `[${Array(count).fill(1)}]`,
+    `{${Array(count).fill('"":1')}}`,
+    `"${'\\n'.repeat(count)}"`,
+  ]
+  const publish = (value: string) => server.post('/main/bus/publish', `{"channel":"a","message":{"v":${value}}}`)
+  for (const value of values(97)) t.equal((await publish(value)).status, 200)
+  for (const value of values(98)) t.match(await publish(value), { status: 413, body: /--max-json-values/ })
+  t.ok(httpDefaults.jsonValues > httpDefaults.bodyBytes / 2 + 10, 'by default, every single message fits')
+})
+
+test('escaped keys are compared without decoding them', (t) => {
+  t.capture(JsonReader.prototype, 'key', () => t.fail('decoded'))
+  const keyIs = (key: string): boolean => {
+    const reader = new JsonReader(Buffer.from(`{"${key}":1}`), httpDefaults)
+    reader.open()
+    return reader.nextMember() && reader.keyIs('on')
+  }
+  t.same(['\\u006fn', '\\u006F\\u006e', 'o\\n', '\\u006f', '\\u006fnn', '\\u016fn'].filter(keyIs).length, 2)
+  t.end()
+})
+
+test('only the first cookies of one name are tried', (t) => {
+  const cookie = Array.from({ length: 1000 }, (_, i) => `a=${i}`).join('; ')
+  t.same(cookiesOf({ cookie }, 'a'), [...'01234567'])
+  t.end()
+})
+
+test('a database and a subject leave inbound bytes to others, but the largest request fits', (t) => {
+  const options = { ...httpDefaults, inboundBytes: 1000, batchBytes: 100, headerBytes: 0 }
+  const inbound = new Inbound(options)
+  const take = (tenant: string, subject: string): number => {
+    let bytes = 0
+    for (; inbound.hasRoom({ tenant, subject }, 1); bytes++) inbound.add({ tenant, subject }, 1)
+    return bytes
+  }
+  t.same([take('one', 'alice'), take('one', 'bob')], [810, 81])
+  t.ok(take('two', 'alice') > 0)
+  t.ok(new Inbound({ ...options, batchBytes: 1000 }).hasRoom({ tenant: 'one', subject: 'alice' }, 1000))
+  t.end()
+})
+
+test('an incomplete WebSocket message ends with the body timeout', async (t) => {
+  const client = await socketTo(t, await TestServer.set(t, { bodyTimeoutMs: 200, headerTimeoutMs: 200 }))
+  client.ws.send('{"type":', { fin: false })
+  t.match(await client.frames.nth(0), { type: 'error', error: { code: 'timeout' } })
+  t.equal((await client.closed).code, 4408)
+})
+
+/** With a budget of 0, every turn is over at once. Returns the channels of publishes, and whether each has waited. */
+const recordPublishes = async (t: Test, quick = true) => {
+  const server = await TestServer.set(t, { turnMs: 0, quick })
+  const seen: string[] = []
+  const { outcome } = server.bus
+  server.bus.outcome = (publish) => {
+    const hasWaited = /work-queue/.test(String(new Error().stack))
+    seen.push(`${publish.drafts[0]?.channel}${hasWaited ? ' waited' : ''}`)
+    return outcome(publish)
+  }
+  return { server, seen }
+}
+
+const large = { channel: 'large', message: { text: 'x'.repeat(40_000) } }
+const small = { channel: 'small', message: {} }
+Error.stackTraceLimit = 50
+
+for (const quick of [true, false])
+  test(`large bodies wait for their turn, and keep their order (fast path: ${quick})`, async (t) => {
+    const { server, seen } = await recordPublishes(t, quick)
+    const wire = await server.open()
+    for (const body of [large, small]) wire.send('POST', '/main/bus/publish', JSON.stringify(body))
+    t.same([(await wire.reply()).status, (await wire.reply()).status], [200, 200])
+    t.match(seen, ['large waited', /^small/])
+  })
+
+test('large WebSocket messages keep their order, also if the client closes at once', async (t) => {
+  const { server, seen } = await recordPublishes(t)
+  const client = await socketTo(t, server)
+  for (const [id, body] of [large, small, large].entries())
+    client.ws.send(JSON.stringify({ type: 'publish', id, ...body }))
+  client.ws.close()
+  await until('all are published', () => seen.length === 3)
+  t.match(seen, ['large waited', /^small/, 'large waited'])
+})
+
+test('streams whose tokens expire together end in several turns', async (t) => {
+  const parts = { options: httpDefaults, connections: { unsentBytes: 0 }, workQueue: new WorkQueue(httpDefaults) }
+  const streams = new Streams(parts as never)
+  for (let i = 0; i < 100; i++) {
+    const owner = { transport: 'ws', end: () => streams.remove(stream) }
+    const fields = { owner, database: 'main', identity: anonymous, socket: { writableLength: 0 }, untilMs: 0 }
+    const stream = fields as unknown as Stream
+    streams.add(stream)
+  }
+  streams.check(performance.now())
+  t.equal(streams.size, 68)
+  await until('all have ended', () => streams.size === 0)
+})
+
+test('the reason of a close frame fits, whatever the error says', async (t) => {
+  const reads = (): never => {
+    throw new EngineError('forbidden', 'é'.repeat(100))
+  }
+  const admit = () => ({ ...anonymous, reads })
+  const authenticator = { validMs: Number.POSITIVE_INFINITY, admit, close: () => {}, counters: () => ({}) }
+  const client = await socketTo(t, await TestServer.set(t, {}, authenticator), '?channel=a')
+  t.equal((await client.closed).code, 4403)
+})
