@@ -1,4 +1,11 @@
-import { createLocalJWKSet, createRemoteJWKSet, errors, type JWTHeaderParameters } from 'jose'
+import {
+  createLocalJWKSet,
+  createRemoteJWKSet,
+  errors,
+  type JSONWebKeySet,
+  type JWTHeaderParameters,
+  jwksCache,
+} from 'jose'
 import type { Key, KeySource } from '../api/secrets.js'
 import { messageOf } from '../runtime/error-message.js'
 import { asymmetric, matchingKeys } from './jwt-keys.js'
@@ -35,12 +42,20 @@ export class RemoteKeys implements KeySource {
   #failed = (_why: string): void => {}
   #timer: NodeJS.Timeout | undefined
   #isClosed = false
-  /** The key set as of the last change. */
+  /** The key set of the last successful request. */
   #last = ''
 
   constructor({ url, timeoutMs, cacheMs, pauseMs }: RemoteOptions) {
     const times = { timeoutDuration: timeoutMs, cacheMaxAge: cacheMs, cooldownDuration: pauseMs }
-    this.#remote = createRemoteJWKSet(new URL(url), times)
+    const fetched = (keys: JSONWebKeySet): void => this.#fetched(keys)
+    // The library writes each key set to this object, also one that it has fetched for a token.
+    const cache = {
+      uat: 0,
+      set jwks(keys: JSONWebKeySet) {
+        fetched(keys)
+      },
+    }
+    this.#remote = createRemoteJWKSet(new URL(url), { ...times, [jwksCache]: cache })
     this.#pauseMs = pauseMs
     this.#refreshMs = Math.max(cacheMs, refreshMsMin)
   }
@@ -72,21 +87,20 @@ export class RemoteKeys implements KeySource {
 
   #startRefresh(): void {
     if (this.#timer || this.#isClosed) return
-    this.#last = this.#text()
     this.#timer = setInterval(() => void this.#refresh(), this.#refreshMs).unref()
   }
 
   async #refresh(): Promise<void> {
     // An unreachable URL changes nothing. Without any keys so far, requests report it.
     await this.#remote.reload().catch((error) => this.#remote.jwks() && this.#failed(String(error)))
-    const current = this.#text()
-    if (current === this.#last || this.#isClosed) return
-    this.#last = current
-    this.#fallback = undefined
-    this.#changed()
   }
 
-  #text(): string {
-    return JSON.stringify(this.#remote.jwks()) ?? ''
+  #fetched(keys: JSONWebKeySet): void {
+    const current = JSON.stringify(keys)
+    if (current === this.#last) return
+    this.#last = current
+    this.#fallback = undefined
+    // Without the timer, the first token is still being checked.
+    if (this.#timer && !this.#isClosed) this.#changed()
   }
 }

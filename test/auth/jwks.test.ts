@@ -76,3 +76,20 @@ test('tokens cause no requests during the pause after a failure', async (t) => {
   for (let i = 0; i < 5; i++) t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
   t.equal(requests, 2)
 })
+
+test('a key that was fetched for a token stops counting, although no periodic refresh has seen it', async (t) => {
+  let keys = [jwk(first, '1')]
+  const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
+  t.teardown(() => server.close())
+  const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 600_000, pauseMs: 0 })
+  const { stage } = await door(t, { keys: source })
+  const statusOf = async (token: string): Promise<number> =>
+    (await stage.post('/main/bus/poll', body, [bearer(token)])).status
+  t.equal(await statusOf(await tokenBy(first, '1')), 200)
+  keys = [jwk(first, '1'), jwk(second, '2')]
+  const token = await tokenBy(second, '2')
+  t.equal(await statusOf(token), 200)
+  keys = [jwk(first, '1')]
+  t.equal(await statusOf(await tokenBy(second, 'unknown')), 401, 'this token causes the next request for the keys')
+  t.equal(await statusOf(token), 401, 'the cached token is refused')
+})
