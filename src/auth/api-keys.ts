@@ -24,6 +24,9 @@ export class ApiKey extends Permissions {
 
 const lists = ['databases', 'publish', 'subscribe'] as const
 
+/** A setting inside a value would not count, and a key without settings may do everything. */
+const hiddenSetting = /[,;#=](?:databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
+
 const refuse = (rule: string): never => {
   throw new EngineError('bad_option', rule)
 }
@@ -38,6 +41,7 @@ const claimsOf = (settings: readonly string[]): Claims => {
       refuse(
         'may name databases=LIST, publish=LIST, subscribe=LIST, admin and name=TEXT after the key, and nothing else',
       )
+    if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
     claims[name] = isList ? value?.split(',') : (value ?? true)
   }

@@ -4,6 +4,26 @@ import { EngineError } from '../core/errors.js'
 const forms =
   '"jti ID", "sub SUBJECT", "sub SUBJECT before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
 
+const syntax =
+  'Put an ID or SUBJECT in double quotes if it has spaces or signs other than "_.:@|+/=~$%-". Begin a comment with " # "'
+
+/** Other text needs quotes: it is more likely a remark, a list or a pattern, which would match no token. */
+const bareValue = /[\p{L}\p{M}\p{N}_.:@|+/=~$%-]+/u.source
+const quotedValue = /"(?:[^"\\]|\\.)+"/.source
+const rulePattern = new RegExp(
+  String.raw`^(?:(jti|sub)\s+(${bareValue}|${quotedValue})(?:\s+|$))?(?:before\s+(\S+)(?:\s+|$))?(?:#(?:\s.*)?)?$`,
+  'u',
+)
+
+/** Reads a value in quotes as a JSON string. Returns undefined if it is none. */
+const unquoted = (value: string): string | undefined => {
+  try {
+    return value.startsWith('"') ? JSON.parse(value) : value
+  } catch {
+    return undefined
+  }
+}
+
 /** Converts an ISO 8601 time with a time zone to calendar seconds. Returns undefined for other text. */
 const secondsOf = (text: string): number | undefined => {
   if (!/^\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)$/.test(text)) return undefined
@@ -20,13 +40,13 @@ class RevokedTokenList implements RevokedTokens {
 
   /** Adds one line of the file. Returns false if it has none of the known forms. */
   add(line: string): boolean {
-    const [rule = '', time, ...more] = line.split(/(?:^| +)before(?: +|$)/)
+    const [, claim, written = '', time] = rulePattern.exec(line) ?? []
     const before = time === undefined ? Number.POSITIVE_INFINITY : secondsOf(time)
-    const [, claim, value = ''] = /^(jti|sub) +(.+)$/.exec(rule) ?? []
-    if (before === undefined || more.length > 0) return false
+    const value = unquoted(written)
+    if (before === undefined || value === undefined) return false
     if (claim === 'jti' && time === undefined) this.#ids.add(value)
     else if (claim === 'sub') this.#subjects.set(value, Math.max(before, this.#subjects.get(value) ?? before))
-    else if (rule === '' && time !== undefined) this.#before = Math.max(before, this.#before)
+    else if (claim === undefined && time !== undefined) this.#before = Math.max(before, this.#before)
     else return false
     return true
   }
@@ -47,10 +67,13 @@ export const readRevokedTokens = (text: string, file: string): RevokedTokens => 
   if (text.trim() === '')
     throw new EngineError('bad_option', `${file} is empty: if no token is revoked, write "# none" into it`)
   const revoked = new RevokedTokenList()
-  for (const [i, line] of text.split('\n').entries()) {
+  for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     const rule = line.trim()
+    const place = `line ${i + 1} of ${file}`
+    if (/^sub\s+"?api-key(?:[:"\s]|$)/.test(rule))
+      throw new EngineError('bad_option', `${place} names an API key: remove the key from --token-file instead`)
     if (rule === '' || rule.startsWith('#') || revoked.add(rule)) continue
-    throw new EngineError('bad_option', `line ${i + 1} of ${file} must be ${forms}`)
+    throw new EngineError('bad_option', `${place} must be ${forms}. ${syntax}`)
   }
   return revoked
 }

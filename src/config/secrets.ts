@@ -16,13 +16,26 @@ const refuse = (name: Secret, file: string, rule: string): never => {
   throw new EngineError('bad_option', `the ${name} in ${file} ${rule}: ${advice}`)
 }
 
+const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
+
 const checkApiKey = (line: string, place: string): void => {
-  const rule = brokenRule('token', line.split(/\s/, 1)[0])
+  const rule = brokenRule('token', keyOf(line))
   if (rule) throw new EngineError('bad_option', `${place}: the key ${rule}`)
   try {
     readApiKey(line)
   } catch (error) {
     throw error instanceof EngineError ? new EngineError(error.code, `${place} ${error.message}`) : error
+  }
+}
+
+/** Only the first line of a key would count, so a later line could not limit it. */
+const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
+  const numbers = new Map<string, number>()
+  for (const [i, key] of lines.map(keyOf).entries()) {
+    const first = numbers.get(key)
+    if (first !== undefined)
+      throw new EngineError('bad_option', `line ${i + 1} of ${file} repeats the key of line ${first}: keep one of them`)
+    if (key !== '') numbers.set(key, i + 1)
   }
 }
 
@@ -37,11 +50,11 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   const lines = (await read(file)).split('\n').map((line) => line.trim())
   const found = lines.filter((line) => line !== '')
   if (found.length === 0) refuse(name, file, 'is missing')
-  // A long comment would count as a secret that others can guess.
-  if (found.some((line) => line.startsWith('#')))
+  // A long comment would count as a secret that others can guess. A comment after a secret would change it.
+  if (found.some((line) => /(?:^|\s)#/.test(line)))
     throw new EngineError(
       'bad_option',
-      `${file} has a comment, but each line counts as a secret: no line may begin with #`,
+      `${file} has a comment, but each line counts as a secret: no line may begin with #, or have # after a space`,
     )
   if (found.some(isPem)) refuse(name, file, 'must not be a certificate or a key')
   for (const each of found) {
@@ -49,6 +62,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
     if (rule) refuse(name, file, rule)
     if (name === 'token') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
   }
+  if (name === 'token') refuseRepeatedKeys(lines, file)
   return found
 }
 

@@ -49,3 +49,21 @@ test('a line of the file that can not be understood is named by its number', asy
     message: /^line 1 of .*: the key must be text, from 16 to 4096 characters long$/,
   })
 })
+
+test('a line that would leave a key more rights than it seems to say is refused', async (t) => {
+  const file = join(t.testdir({}), 'keys')
+  const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, tokenFile: file })
+  const cases = [
+    [`${key} name=shop,publish=orders`, /^line 1 .* separate settings by spaces/],
+    [`${key} databases=shop;subscribe=news`, /^line 1 .* separate settings by spaces/],
+    [`${key} name=prometheus,admin`, /^line 1 .* separate settings by spaces/],
+    [`${key}\n\n${key} subscribe=news`, /^line 3 .* repeats the key of line 1/],
+    [`${key} # removed`, /has a comment/],
+  ] as const
+  for (const [text, message] of cases) {
+    writeFileSync(file, text)
+    await t.rejects(readSecrets(options), { code: 'bad_option', message }, text)
+  }
+  writeFileSync(file, `${secret} # old`)
+  await t.rejects(readSecrets(resolveOptions({ secretFile: file })), { message: /has a comment/ })
+})
