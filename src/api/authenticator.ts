@@ -67,6 +67,8 @@ export interface Authenticator {
   watch?(changed: () => void): void
   /** Exchanges a token for a ticket. Rejects with an EngineError. */
   ticketFor?(visitor: Identity): Promise<Ticket>
+  /** Records a request for the state of the node at `--admin-listen`, which needs no token. `error`: it was refused. */
+  recordAdminPort?(clientAddress: string, error?: Error): void
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
   close(): void

@@ -108,6 +108,10 @@ export class AuditedAuthenticator extends ApiKeyAuthenticator {
     return super.ticketFor(plain(identity))
   }
 
+  recordAdminPort(address: string, error?: Error): void {
+    this.log.add({ subject: undefined, address, action: 'admin', allowed: !error, reason: error?.message })
+  }
+
   override renew(secrets: Secrets): void {
     this.log.reopen()
     super.renew(secrets)

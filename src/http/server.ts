@@ -76,6 +76,7 @@ export class HttpServer {
       allowedHosts,
       options,
       refused: (refusal, address) => counters.refuse(refusal, address),
+      audit: (origin, error) => authenticator?.recordAdminPort?.(trustedProxies.clientOf(origin), error),
       // On the same machine, TLS would only be in the way of scripts.
       tls: adminListen && isLoopback(adminListen.host) ? undefined : tls,
     })

@@ -100,6 +100,7 @@ test('a second port for other machines uses the certificate of the node', async 
     allowedHosts: new AllowedHosts(httpDefaults, () => false, false),
     options: httpDefaults,
     refused: () => {},
+    audit: () => {},
     tls: { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') },
   })
   const { port } = await server.listen(['127.0.0.1'], 0)

@@ -3,8 +3,10 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { AuditLog } from '../../src/auth/audit-log.js'
 import type { Report } from '../../src/core/protocol.js'
+import { talk } from '../live/raw-requests.js'
 import { reload } from '../live/test-nodes.js'
 import { StreamingNode } from '../stream/streaming-node.js'
+import { freePort, host } from '../support/free-port.js'
 import { until } from '../support/until.js'
 import { bearer, mint, secret } from './door.js'
 
@@ -81,6 +83,22 @@ test('a refusal names the client if its token is genuine, and always a reason', 
     linesOf(auditLog),
     cases.map(([, { sub }, reason]) => ({ subject: sub, allowed: false, reason })),
   )
+})
+
+test('requests for the state of the node at --admin-listen are recorded, and health checks are not', async (t) => {
+  const [auditLog, port] = [join(t.testdir({}), 'audit.log'), await freePort()]
+  await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, auditLog, adminListen: `${host}:${port}` })
+  const get = (path: string, name: string): Promise<unknown> =>
+    talk(port, `GET ${path} HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`)
+  await get('/livez', host)
+  await get('/channels', host)
+  await get('/channels', 'other.example.org')
+  await until('the lines are there', () => linesOf(auditLog).length >= 2)
+  const line = { action: 'admin', address: host }
+  t.match(linesOf(auditLog), [
+    { ...line, allowed: true },
+    { ...line, allowed: false, reason: /other\.example\.org/ },
+  ])
 })
 
 const addNine = (log: AuditLog): void => {

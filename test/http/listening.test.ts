@@ -42,7 +42,13 @@ for (const quick of [true, false]) {
 test('the admin port is there at each address', async (t) => {
   const allowedHosts = new AllowedHosts(httpDefaults, () => false, false)
   const adminRoutes = {} as AdminRoutes
-  const server = new AdminServer({ adminRoutes, options: httpDefaults, allowedHosts, refused: () => {} })
+  const server = new AdminServer({
+    adminRoutes,
+    options: httpDefaults,
+    allowedHosts,
+    refused: () => {},
+    audit: () => {},
+  })
   const { port } = await server.listen(['127.0.0.1', '127.0.0.2'], 0)
   for (const host of ['127.0.0.1', '127.0.0.2']) t.equal((await fetch(`http://${host}:${port}/none`)).status, 404, host)
   server.close()

@@ -9,6 +9,7 @@ import { listenToo } from '../../runtime/listening.js'
 import { clientPort, type Tls } from '../../runtime/tls.js'
 import { type AllowedHosts, wrongHost } from '../allowed-hosts.js'
 import { json } from '../response.js'
+import type { Origin } from '../trusted-proxies.js'
 import { type AdminRoutes, privateViews, type ViewResponse } from './routes.js'
 
 /** Only a few operators connect. */
@@ -19,6 +20,8 @@ interface Parts {
   readonly options: HttpOptions
   readonly allowedHosts: AllowedHosts
   readonly refused: (refusal: ErrorResponse, address: string) => void
+  /** Called for each request for the state of the node. `error`: it was refused. */
+  readonly audit: (origin: Origin, error?: Error) => void
   readonly tls?: Tls | undefined
 }
 
@@ -78,14 +81,18 @@ export class AdminServer {
     }
   }
 
-  #show({ method = '', url = '', headers }: IncomingMessage): ViewResponse | Promise<ViewResponse> {
-    const { adminRoutes, options, allowedHosts } = this.parts
+  #show({ method = '', url = '', headers, socket }: IncomingMessage): ViewResponse | Promise<ViewResponse> {
+    const { adminRoutes, options, allowedHosts, audit } = this.parts
     if (method === 'OPTIONS' && url === '*') return { status: 204, headers: ['Allow', allMethods], body: '' }
     const route = routeOf(url, options)
     if (!route || !('view' in route)) throw new EngineError('not_found', 'there is nothing at this path')
     if (method === 'OPTIONS') return { status: 204, headers: ['Allow', route.allow], body: '' }
     if (!route.methods.includes(method)) throw methodNotAllowed(route.allow)
-    if (privateViews.has(route.view) && !allowedHosts.isSafe(headers.host)) throw wrongHost(headers.host)
+    if (privateViews.has(route.view)) {
+      const error = allowedHosts.isSafe(headers.host) ? undefined : wrongHost(headers.host)
+      audit({ headers, address: socket.remoteAddress ?? '' }, error)
+      if (error) throw error
+    }
     return adminRoutes.show(route, headers, 'all')
   }
 }
