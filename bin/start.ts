@@ -1,7 +1,8 @@
 import { resolveOptions } from '../src/config/options.js'
+import { type Overrides, withOverrides } from '../src/config/reload.js'
 import { readSecrets } from '../src/config/secrets.js'
 import { createNode, EngineError, type Node, type Options } from '../src/index.js'
-import { startNode } from '../src/node/create-node.js'
+import { startNode, workerOverrides } from '../src/node/create-node.js'
 import { messageOf } from '../src/runtime/error-message.js'
 import { Failure, unreadableFile } from './failure.js'
 import { type GivenFlags, givenOptions } from './option-sources.js'
@@ -44,6 +45,7 @@ type Make = (given: Partial<Options>) => Promise<Node>
 interface Running {
   readonly node: Node
   readonly workers?: Workers
+  readonly overrides?: Overrides
 }
 
 /** Starts a node with all its processes, or one of its workers. */
@@ -56,10 +58,17 @@ const create = async (flags: StartFlags, make: Make): Promise<Running> => {
     if (!given.workers) return { node: await make(given) }
     const { Workers, workerCount } = await import('./workers/workers.js')
     const count = workerCount(given.workers)
-    if (member) return { node: await startNode(given, { part: 'worker', member, processes: count + 1 }) }
-    if (count === 0) return { node: await make({ ...given, workers: 0 }) }
+    const configured = resolveOptions(given)
+    if (member) {
+      const node = await startNode(given, { part: 'worker', member, processes: count + 1 })
+      return { node, overrides: { configured, used: workerOverrides } }
+    }
+    if (count === 0) {
+      const used = { workers: 0 }
+      return { node: await make({ ...given, ...used }), overrides: { configured, used } }
+    }
     const workers = await Workers.start(given, count)
-    return { node: workers.node, workers }
+    return { node: workers.node, workers, overrides: { configured, used: { listen: workers.listen } } }
   } catch (error) {
     throw inWords(error)
   }
@@ -78,10 +87,10 @@ const askedToEnd = (tethered: boolean): Promise<number> =>
   })
 
 /** Reloads the options. Invalid options change nothing. */
-const reload = async ({ node, workers }: Running, flags: StartFlags): Promise<void> => {
+const reload = async ({ node, workers, overrides }: Running, flags: StartFlags): Promise<void> => {
   try {
     const options = resolveOptions(givenOptions(flags, process.env))
-    node.renew(options, await readSecrets(options))
+    node.renew(overrides ? withOverrides(options, overrides) : options, await readSecrets(options))
     workers?.reload(options)
   } catch (error) {
     const why = inWords(error)

@@ -92,6 +92,11 @@ export class Workers {
     if (!canSharePort) await this.#handOver.listen(this.#client.host, this.#client.port)
   }
 
+  /** The address of the client port, with the real port in place of port 0. */
+  get listen(): string {
+    return formatAddress(this.#client)
+  }
+
   /** The member has accepted these options. Passes SIGHUP on. */
   reload(options: Options): void {
     this.#options = reloadOf(this.#options, options).options

@@ -24,12 +24,12 @@ const workerBackend =
   }
 
 /** The member alone has these ports and connections. */
-const withoutMemberParts = (options: Options): Options => ({ ...options, adminListen: '', trytonListen: [] })
+export const workerOverrides: Partial<Options> = { adminListen: '', trytonListen: [] }
 
 /** Starts a node, or one process of a node. */
 export const startNode = async (given: Partial<Options>, role?: ProcessRole): Promise<Node> => {
   const all = resolveOptions(given)
-  const options = role?.part === 'worker' ? withoutMemberParts(all) : all
+  const options = role?.part === 'worker' ? { ...all, ...workerOverrides } : all
   if (options.trytonListen.length > 0) await loadPg()
   const node = new Node(options, await readSecrets(options), await backendFor(options, role), role)
   // A worker must replace a dead one at once.
