@@ -73,6 +73,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     `Events do not arrive through ${url}. A proxy there holds them back`,
   ])
     t.ok(found.includes(`: ${text}`), `${text}\n${found}`)
+  t.match(found, /prove different secrets.* If a node is not yours, replace the secret/)
   for (const text of ['e is down', 'b before is down', 'There is only one node']) t.notMatch(found, text)
 })
 

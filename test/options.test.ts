@@ -66,7 +66,17 @@ const fixed = {
     'requestMemoryBytes',
     'streamCheckMs',
   ],
-  peer: ['preauthBytes', 'fragmentsMax', 'redialMs', 'redialAgainMs', 'dialMinMs', 'probeMs', 'awayMs', 'closeMs'],
+  peer: [
+    'preauthBytes',
+    'fragmentsMax',
+    'redialMs',
+    'redialAgainMs',
+    'dialMinMs',
+    'probeMs',
+    'proveAgainMs',
+    'awayMs',
+    'closeMs',
+  ],
 } as const
 
 test('every limit has one option, with the same default, or is fixed', (t) => {

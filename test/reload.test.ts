@@ -82,7 +82,7 @@ test('SIGHUP: other tokens, origins and limits, and clients of old tokens are di
   t.equal((await cli.ended).code, 0)
 })
 
-test('SIGHUP: secrets of peers are changed one by one, and limits, and no connection is dropped', async (t) => {
+test('SIGHUP: secrets of peers are changed one by one, and limits, and no client is dropped', async (t) => {
   const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
   const folder = t.testdir({ secret: old })
   const { program } = buildOfThis(t)
@@ -133,6 +133,7 @@ test('SIGHUP: secrets of peers are changed one by one, and limits, and no connec
   t.equal((await publish(3)).status, 200)
   configure(2)
   for (const secrets of [`${old}\n${young}`, `${young}\n${old}`, young]) {
+    t.equal(unlinked(), before, 'links stay until a secret is removed')
     writeFileSync(join(folder, 'secret'), secrets)
     await reload()
     t.match(await (await publish(2)).json(), { copies: 2 }, 'between any two as well')
@@ -147,5 +148,4 @@ test('SIGHUP: secrets of peers are changed one by one, and limits, and no connec
     await stream.events.first(1 + 3 + 6)
     t.notOk(stream.ended || stream.socket.destroyed, 'who reads stays')
   }
-  t.equal(unlinked(), before, 'no link of peers was dropped')
 })

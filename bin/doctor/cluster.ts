@@ -111,7 +111,11 @@ const lookAtSecrets = (reports: readonly Report[]): readonly Finding[] => {
   const known = reports.filter(({ secretFingerprint }) => secretFingerprint !== undefined)
   if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
   const list = known.map(({ name, secretFingerprint }) => `${name} ${secretFingerprint}`).join(', ')
-  return [wrong(`The nodes prove different secrets (${list}). Reload those that still use an old --secret-file.`)]
+  const advice = [
+    'Reload those that still use an old --secret-file before you remove the old secret, or they lose their links.',
+    'If a node is not yours, replace the secret on your nodes and reload them: that disconnects it.',
+  ]
+  return [wrong(`The nodes prove different secrets (${list}). ${advice.join(' ')}`)]
 }
 
 /** A node that is cut off by an error is not the only one. */

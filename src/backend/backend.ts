@@ -39,7 +39,7 @@ export interface Backend {
   readonly founds: boolean
   /** Opens the peer port and returns its address. Undefined if there is no such port. */
   listen(): Promise<Address | undefined>
-  /** Uses another certificate for new connections. */
+  /** Applies reloaded secrets and certificates. Peers that a removed secret or CA has admitted lose their links. */
   renew(tls: Tls | undefined): void
   engine(options: CoreOptions): Engine
   /** Starts connections. Called once the engine exists. */

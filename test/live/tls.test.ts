@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process'
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { join } from 'node:path'
@@ -7,23 +6,12 @@ import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
 import type { Status } from '../../src/core/protocol.js'
 import type { Node, Options } from '../../src/index.js'
-import { Authority, type Certificate } from '../support/certificates.js'
+import { Authority, type Certificate, withoutOpenssl as skip } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { until } from '../support/until.js'
 import { agreed, namesInView, reload, secret, startNode } from './test-nodes.js'
 
 tap.setTimeout(120_000)
-
-const hasOpenssl = (): boolean => {
-  try {
-    execFileSync('openssl', ['version'], { stdio: 'ignore' })
-    return true
-  } catch {
-    return false
-  }
-}
-
-const skip = hasOpenssl() ? false : 'there is no openssl to make certificates'
 
 const optionsOf = ({ cert, key }: Certificate): Partial<Options> => ({ tlsCert: cert, tlsKey: key })
 
@@ -158,7 +146,7 @@ test('a node with TLS and one without name the remedy and do not serve alone', {
   }
 })
 
-test('peers take on other certificates, of another CA at last, and no link is dropped', { skip }, async (t) => {
+test('peers take on other certificates, of another CA at last, and the view stays', { skip }, async (t) => {
   const folder = t.testdir()
   const [old, young] = [new Authority(folder, 'old'), new Authority(folder, 'young')]
   const peerCa = join(folder, 'peers.pem')
@@ -168,11 +156,6 @@ test('peers take on other certificates, of another CA at last, and no link is dr
   const second = await startNode(t, { name: 'second', ...optionsOf(two), peerCa, join: [first.address] })
   const nodes = [first, second] as const
   await agreed(nodes)
-  const dropped: unknown[] = []
-  // The third node may dial while it is dialled. Then one of the two links closes.
-  first.report = (report) => {
-    if (report.event === 'unlinked' && report.detail?.peer !== 'third') dropped.push(report)
-  }
   const renewAll = async (): Promise<void> => {
     await reload(first, { ...optionsOf(one), peerCa })
     await reload(second, { ...optionsOf(two), peerCa })
@@ -188,8 +171,13 @@ test('peers take on other certificates, of another CA at last, and no link is dr
   }
   await renewAll()
   t.equal(await shownAt(first.address, young.pem, two), 'one anew')
+  await agreed(nodes)
+  const { view } = first.status()
   copyFileSync(young.file, peerCa)
   await renewAll()
+  const published = await ask(first, young.pem, 'POST', '/main/bus/publish', '{"channel":"a","message":{}}')
+  t.match(JSON.parse(published.text), { copies: 2 })
+  t.same(first.status().view, view)
   const third = young.issue('third')
   const guest = await startNode(t, { name: 'third', ...optionsOf(third), peerCa, join: [second.address] })
   await agreed([...nodes, guest])
@@ -200,7 +188,6 @@ test('peers take on other certificates, of another CA at last, and no link is dr
   await until('it knows why', () => late.status().refusals?.length === 1)
   t.same(namesInView(late), ['late'])
   t.same(namesInView(first), ['first', 'second', 'third'])
-  t.same(dropped, [])
 })
 
 test('peers by certificates that machines trust, and a secret: names are checked', { skip }, async (t) => {

@@ -7,8 +7,8 @@ import { type WebSocket, WebSocketServer } from 'ws'
 import { closeCodes } from '../../src/backend/mesh/close-codes.js'
 import { RefusalLog } from '../../src/backend/mesh/refusal-log.js'
 import { unannounced } from '../../src/backend/wire/protocol.js'
-import { handshakeOf } from './raw.js'
-import { idOf, open, type Side } from './support.js'
+import { closeOf, handshakeOf, nextFrame } from './raw.js'
+import { idOf, open, type Side, secret } from './support.js'
 
 /** Servers that may listen at an address and are no peers. */
 const serve = async (server: Server): Promise<string> => {
@@ -117,4 +117,20 @@ test('a refusal is reported once in a while for its address and reason', (t) => 
   often.add('a', 'reason', 1)
   t.equal(told.at(-1), 'a', 'the memory of it is bounded')
   t.end()
+})
+
+test('an attempt to connect that began before a secret was removed gives no lasting link', async (t) => {
+  const secrets = [secret, Buffer.from('another secret')]
+  const side = await open(t, { secrets, options: { preauthMs: 60_000, proveAgainMs: 0 } })
+  const socket = await new Promise<WebSocket>((resolve) => {
+    void speaking(t, resolve).then((address) => side.links.seeds([address]))
+  })
+  const handshake = handshakeOf(idOf(2), [secret], 'accept')
+  handshake.meet(await nextFrame(socket))
+  socket.send(handshake.hello)
+  await nextFrame(socket)
+  secrets.pop()
+  side.links.renew(undefined)
+  socket.send(handshake.proof())
+  t.equal(await Promise.race([closeOf(socket), side.had('linked')]), closeCodes.tryLater)
 })

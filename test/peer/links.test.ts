@@ -3,7 +3,7 @@ import { closeCodes } from '../../src/backend/mesh/close-codes.js'
 import { encode } from '../../src/backend/wire/codec.js'
 import type { Message } from '../../src/core/mesh/message.js'
 import { acceptByHand, closeOf, greet, handshakeOf, knock, nextFrame } from './raw.js'
-import { heartbeat, idOf, open, Side } from './support.js'
+import { heartbeat, idOf, open, Side, secret } from './support.js'
 
 const pairOf = async (t: Parameters<typeof open>[0], options = {}) => {
   const a = await open(t, { id: idOf(1), options })
@@ -188,4 +188,20 @@ test('closing informs the peers, and is possible at any time', async (t) => {
   const dialling = new Side({ id: idOf(4) })
   dialling.links.dial(b.id, b.address)
   await dialling.links.close()
+})
+
+test('after a secret is removed, the link of a member stays until a new one replaces it', async (t) => {
+  for (const id of [idOf(1), idOf(3)]) {
+    const secrets = [secret, Buffer.from('an old secret')]
+    const side = await open(t, { id, secrets, options: { proveAgainMs: 600_000 } })
+    const other = await open(t, { id: idOf(2) })
+    other.links.seeds([side.address])
+    await Promise.all([side.linkedTo(other), other.linkedTo(side)])
+    secrets.pop()
+    side.links.renew(undefined)
+    side.links.send([other.id], heartbeat)
+    await other.had('message')
+    await Promise.all([side.had('linked', other.id, 2), other.had('linked', side.id, 2)])
+    t.same([...side.reports('peer_rejected'), ...other.reports('peer_rejected')], [])
+  }
 })

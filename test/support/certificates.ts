@@ -6,6 +6,18 @@ const openssl = (folder: string, ...args: readonly string[]): void => {
   execFileSync('openssl', args, { cwd: folder, stdio: ['ignore', 'ignore', 'pipe'] })
 }
 
+const hasOpenssl = (): boolean => {
+  try {
+    execFileSync('openssl', ['version'], { stdio: 'ignore' })
+    return true
+  } catch {
+    return false
+  }
+}
+
+/** A reason to skip tests that need certificates, or false. */
+export const withoutOpenssl = hasOpenssl() ? false : 'there is no openssl to make certificates'
+
 export interface Certificate {
   readonly cert: string
   readonly key: string

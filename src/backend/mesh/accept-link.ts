@@ -25,8 +25,8 @@ export interface LinkAcceptorDependencies
   readonly signal: AbortSignal
   /** Returns how long this peer is still blocked. */
   awayMs(peer: NodeId): number
-  /** Called when both sides are authenticated and keep this link. */
-  met(hello: Hello, socket: WebSocket, how: LinkOrigin): void
+  /** Called when both sides are authenticated and keep this link. Its connection began at `sinceMs`. */
+  met(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void
   refused(from: string, reason: string, code: number | string): void
 }
 
@@ -63,7 +63,7 @@ export class LinkAcceptor {
   }
 
   /** Runs the handshake. Returns a function that refuses the peer, for when it takes too long. */
-  accept({ socket, raw, from, announced, release }: UnauthenticatedPeer): (refusal: Refusal) => void {
+  accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: Refusal) => void {
     const { options, protocols, met, refused } = this.#dependencies
     const agreed = agree(protocols, announced)
     const protocol = agreed instanceof Refusal ? protocols.max : agreed
@@ -80,7 +80,7 @@ export class LinkAcceptor {
           release()
           const { provenSecret } = handshake
           if (provenSecret) this.#secretUses.set(provenSecret, (this.#secretUses.get(provenSecret) ?? 0) + 1)
-          met(hello, socket, { dialled: false, protocol })
+          met(hello, socket, { dialled: false, protocol }, sinceMs)
         },
         refused: ({ code, reason }) => {
           if (!unreported.has(code)) refused(from, reason, code)
@@ -92,6 +92,7 @@ export class LinkAcceptor {
   }
 
   async dial(address: string, ip?: string): Promise<Outcome> {
+    const sinceMs = performance.now()
     let reached: Hello | undefined
     let greeting = false
     const failure = await dial({
@@ -102,13 +103,16 @@ export class LinkAcceptor {
       handshake: (protocol) => this.#handshake('dial', protocol),
       met: (hello) => {
         reached = hello
-        const taken = this.#dependencies.links.get(hello.id)?.isQuiet === false || this.#inProgress.has(hello.id)
+        const old = this.#dependencies.links.get(hello.id)
+        const taken = (old !== undefined && !old.isQuiet && !old.isOutdated) || this.#inProgress.has(hello.id)
         const refusal = this.#reasonToRefuse(hello.id) ?? (taken ? alreadyLinked : undefined)
         greeting = refusal === undefined
         if (greeting) this.#inProgress.add(hello.id)
+        // The peer would prefer an old link that answers. The new one is only one round trip away now.
+        if (greeting && old?.isOutdated) old.cut(closeCodes.doubled, '')
         return refusal
       },
-      greeted: (hello, socket, protocol) => this.#accepted(hello, socket, protocol),
+      greeted: (hello, socket, protocol) => this.#accepted(hello, socket, protocol, sinceMs),
     })
     if (greeting && reached) this.#inProgress.delete(reached.id)
     return this.#outcome(address, reached, failure)
@@ -143,11 +147,11 @@ export class LinkAcceptor {
   }
 
   /** Decides as the dialling side. If both sides dialled and accepted, the link that the lower id dialled stays. */
-  #accepted(hello: Hello, socket: WebSocket, protocol: number): void {
+  #accepted(hello: Hello, socket: WebSocket, protocol: number, sinceMs: number): void {
     const { links, self, met } = this.#dependencies
     const old = links.get(hello.id)
     if (old?.open && !old.isQuiet && hello.id < self.id) socket.close(closeCodes.doubled)
-    else met(hello, socket, { dialled: true, protocol })
+    else met(hello, socket, { dialled: true, protocol }, sinceMs)
   }
 
   #outcome(address: string, reached: Hello | undefined, failure: Failure | undefined): Outcome {

@@ -4,7 +4,7 @@ export const closeCodes = {
   itself: 1000,
   /** This node is stopping. */
   goingAway: 1001,
-  /** The queue is full, there are too many links, or the peer is blocked for a while. */
+  /** The queue is full, there are too many links, the peer is blocked for a while, or it must prove itself again. */
   tryLater: 1013,
   /** The peer sent an invalid frame or broke the protocol. */
   badFrame: 4400,

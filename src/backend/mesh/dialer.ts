@@ -126,7 +126,7 @@ export class Dialer {
     }
   }
 
-  /** Dials a second link to a peer whose link is silent. */
+  /** Dials a second link to a peer whose link is silent or outdated. */
   again(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) void this.#dialBeside(target, peer)
   }

@@ -35,6 +35,8 @@ export const peerDefaults = {
   probeMs: 500,
   /** A link is replaced if nothing, not even a pong, arrives for this long. */
   silentMs: 8000,
+  /** Time limit for a member to prove itself on a new link, after a reload has removed a secret or a CA. 1013 */
+  proveAgainMs: 3000,
   /** How long a peer that broke the protocol is blocked. */
   awayMs: 10_000,
   /** Time limit for closing a link. After it, the socket is destroyed. */

@@ -65,6 +65,8 @@ export class Link {
   readonly #on: LinkEvents
   #ignoresMessages = false
   #silentChecks = 0
+  /** When the link must end, by `performance.now()`, because a reload may have removed its secret or CA. */
+  endMs = Number.POSITIVE_INFINITY
 
   constructor({ socket, partner, options, on }: LinkDependencies) {
     this.#socket = socket
@@ -85,8 +87,14 @@ export class Link {
     return this.#silentChecks >= quietAfter
   }
 
+  /** True if the peer must prove itself again on a new link. */
+  get isOutdated(): boolean {
+    return this.endMs !== Number.POSITIVE_INFINITY
+  }
+
   /** True if it is time to try a second link to this peer. */
   get wantsAnother(): boolean {
+    if (this.isOutdated) return this.open
     return this.isQuiet && this.open && (this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0)
   }
 

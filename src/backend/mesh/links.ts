@@ -15,6 +15,7 @@ import { checksUntilSilent, Link, type LinkEvents } from './link.js'
 import { PeerListener } from './listener.js'
 import { RefusalLog } from './refusal-log.js'
 import { type Resolve, resolveHost } from './resolve-names.js'
+import { isNarrower, type Trust, trustOf } from './trust.js'
 
 const empty: Uint8Array = new Uint8Array()
 
@@ -36,6 +37,7 @@ export interface LinksOptions extends BackendOptions {
  * link. TCP alone would notice the end of a short interruption seconds late.
  * 3. The accepting side decides by sending its proof. The dialling side therefore never has a link that the other
  * lacks.
+ * 4. Links from before the removal of a secret or a CA are outdated. They end, and new ones replace them.
  */
 export class Links {
   readonly #dependencies: LinksOptions
@@ -50,12 +52,15 @@ export class Links {
   readonly #abort = new AbortController()
   readonly #events: LinkEvents
   readonly #sent = { frames: 0, bytes: 0 }
+  #trust: Trust
+  #trustRemovedMs = Number.NEGATIVE_INFINITY
   #checkTimer: NodeJS.Timeout | undefined
   #onEmpty = (): void => {}
 
   constructor(dependencies: LinksOptions) {
     this.#dependencies = dependencies
     const { options, step, report, tls, protocols = ours, resolve = resolveHost } = dependencies
+    this.#trust = trustOf(dependencies.secrets, tls)
     // Each attempt to connect listens to it.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
@@ -67,7 +72,7 @@ export class Links {
       links: this.#links,
       awayMs: (peer) => this.#blockedMs(peer),
       signal: this.#abort.signal,
-      met: (hello, socket, how) => this.#addLink(hello, socket, how),
+      met: (hello, socket, how, sinceMs) => this.#addLink(hello, socket, how, sinceMs),
       refused,
     })
     this.#acceptor = acceptor
@@ -97,10 +102,26 @@ export class Links {
     return this.#listener.listen(addresses, port)
   }
 
+  /** Applies a reload. If it has removed a secret or a CA, all peers must prove themselves on new links. */
   renew(tls: Tls | undefined): void {
-    if (!tls) return
-    this.#listener.renew(tls)
-    this.#acceptor.tls = tls
+    if (tls) {
+      this.#listener.renew(tls)
+      // A worker keeps `isLocal`, which is in no file.
+      this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
+    }
+    const before = this.#trust
+    this.#trust = trustOf(this.#dependencies.secrets, this.#acceptor.tls)
+    if (!isNarrower(before, this.#trust)) return
+    this.#trustRemovedMs = performance.now()
+    this.#dependencies.report({ event: 'peer_trust_removed', detail: { links: this.#links.size } })
+    for (const link of this.#open) link.endMs = Math.min(link.endMs, this.#endMsFor(link.partner.observes))
+    this.#replaceLinks()
+  }
+
+  /** When an outdated link ends. Only members get time: a member without links would soon form a view of its own. */
+  #endMsFor(isObserver: boolean): number {
+    const { self, options } = this.#dependencies
+    return this.#trustRemovedMs + (isObserver || self.observes ? 0 : options.proveAgainMs)
   }
 
   /** Adds addresses that are dialled forever. */
@@ -191,12 +212,17 @@ export class Links {
     return Math.max(0, (this.#blockedUntil.get(peer) ?? 0) - performance.now())
   }
 
-  #addLink(hello: Hello, socket: WebSocket, how: LinkOrigin): void {
+  #addLink(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void {
     if (this.#abort.signal.aborted) {
       socket.terminate()
       return
     }
     const { id, name, address, observes = false } = hello
+    const endMs = sinceMs <= this.#trustRemovedMs ? this.#endMsFor(observes) : Number.POSITIVE_INFINITY
+    if (endMs <= performance.now()) {
+      socket.close(closeCodes.tryLater)
+      return
+    }
     const old = this.#links.get(id)
     const link = new Link({
       socket,
@@ -204,6 +230,7 @@ export class Links {
       options: this.#dependencies.options,
       on: this.#events,
     })
+    link.endMs = endMs
     this.#open.add(link)
     this.#checkTimer ??= setInterval(() => this.#checkLinks(), this.#dependencies.options.silentMs / checksUntilSilent)
     if (old) {
@@ -243,6 +270,13 @@ export class Links {
 
   #checkLinks(): void {
     for (const link of this.#open) link.check()
+    this.#replaceLinks()
+  }
+
+  /** Ends outdated links whose time is over, and dials beside silent and outdated ones. */
+  #replaceLinks(): void {
+    const nowMs = performance.now()
+    for (const link of this.#open) if (link.endMs <= nowMs) link.cut(closeCodes.tryLater, '')
     for (const [peer, link] of this.#links)
       if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
   }

@@ -18,6 +18,8 @@ export interface UnauthenticatedPeer {
   readonly from: string
   /** The protocols that the peer supports, as it wrote them. */
   readonly announced: unknown
+  /** When its TCP connection was accepted, by `performance.now()`. The CAs of that time have checked it. */
+  readonly sinceMs: number
   /** Call it once the peer is authenticated. */
   release(): void
 }
@@ -31,8 +33,13 @@ export interface PeerListenerEvents {
 interface Handshaking {
   readonly raw: Socket
   readonly from: string
+  readonly sinceMs: number
   readonly timer: NodeJS.Timeout
   refuse(refusal: Refusal): void
+}
+
+interface BeforeTls extends Pick<Handshaking, 'raw' | 'from' | 'sinceMs'> {
+  readonly ends: string
 }
 
 /** The error of Node for bytes that are not HTTP. */
@@ -81,7 +88,7 @@ export class PeerListener {
   readonly #sockets: WebSocketServer
   readonly #unauthenticated = new Map<Socket, Handshaking>()
   /** Connections whose TLS handshake has not ended, by `endsOf`. */
-  readonly #beforeTls = new Map<string, { readonly raw: Socket; readonly from: string; readonly ends: string }>()
+  readonly #beforeTls = new Map<string, BeforeTls>()
 
   constructor(
     { options, tls, protocols }: Pick<LinkAcceptorDependencies, 'options' | 'tls' | 'protocols'>,
@@ -141,11 +148,12 @@ export class PeerListener {
       oldest.raw.destroy()
     }
     const ends = endsOf(raw)
-    this.#beforeTls.set(ends, { raw, from: raw.remoteAddress ?? '', ends })
+    this.#beforeTls.set(ends, { raw, from: raw.remoteAddress ?? '', ends, sinceMs: performance.now() })
     raw.on('close', () => this.#beforeTls.delete(ends))
   }
 
   #accept(raw: Socket): void {
+    const sinceMs = this.#beforeTls.get(endsOf(raw))?.sinceMs ?? performance.now()
     this.#beforeTls.delete(endsOf(raw))
     raw.setNoDelay(true)
     if (this.#unauthenticated.size >= this.#options.strangersMax) this.#makeRoom()
@@ -154,6 +162,7 @@ export class PeerListener {
     this.#unauthenticated.set(raw, {
       raw,
       from,
+      sinceMs,
       timer,
       refuse: ({ reason, code }) => this.#refuse(raw, reason, code, 503),
     })
@@ -196,7 +205,8 @@ export class PeerListener {
     this.#sockets.handleUpgrade(request, raw, head, (socket) => {
       socket.on('error', () => this.#on.refused(from, 'broken frames', closeCodes.badFrame))
       const announced = request.headers[protocolHeader.toLowerCase()]
-      waiting.refuse = this.#on.accepted({ socket, raw, from, announced, release: () => this.#release(raw) })
+      const { sinceMs } = waiting
+      waiting.refuse = this.#on.accepted({ socket, raw, from, announced, sinceMs, release: () => this.#release(raw) })
     })
   }
 
