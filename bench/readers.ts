@@ -34,11 +34,18 @@ const measure = async (options: Partial<Options>, planOf: (url: string) => Plan)
   }
 }
 
+/** Returns the mean time of a delivery over several runs. */
+const costOf = (rows: readonly Row[]): number =>
+  sum(rows.map((row) => Number(row['us/delivery']) * Number(row['delivered/s']))) /
+  sum(rows.map((row) => Number(row['delivered/s'])))
+
 /** The cases take turns, because the speed of a machine changes. */
 const compare = async <Case>(title: string, cases: readonly Case[], of: (each: Case) => Promise<Row>) => {
   const rows: Row[] = []
   for (const each of [...cases, ...cases, ...cases]) rows.push(await of(each))
   printRows(title, rows)
+  const [first = 0, second = 0] = cases.map((_, i) => costOf(rows.filter((_, at) => at % cases.length === i)))
+  console.log(`A delivery of the second case costs ${(second / first).toFixed(2)} times as much.`)
 }
 
 const below = (end: number): number => Math.floor(Math.random() * end)
