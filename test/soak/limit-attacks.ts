@@ -14,8 +14,8 @@ export interface SecureTarget {
 }
 
 interface Attack {
-  /** The node must name this limit in its refusal. */
-  readonly limit: Limit
+  /** The node must name one of these limits in its refusal. */
+  readonly limits: readonly Limit[]
   readonly connections: number
   /** Gets each connection after its handshake, and a header with the token. Without it, no handshake begins. */
   readonly begin?: (socket: Socket, header: string) => void
@@ -42,14 +42,32 @@ const fill =
     publish()
   }
 
+const pipelined = 250
+const periodMs = 4000
+
+/** Sends as many polls as a connection takes, again and again. Those of all connections end in the same moment. */
+const pollTogether = (socket: Socket, header: string): void => {
+  let waiting = 0
+  const poll = (): void => {
+    const timeout = (2 * periodMs - (Date.now() % periodMs)) / 1000
+    waiting = pipelined
+    socket.write(post('/main/bus/poll', header, { channels: ['quiet'], timeout }).repeat(pipelined))
+  }
+  socket.on('data', (chunk: Buffer) => {
+    waiting -= chunk.toString('latin1').split('HTTP/1.1 ').length - 1
+    if (waiting <= 0) poll()
+  })
+  poll()
+}
+
 const requests = Buffer.from('GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'.repeat(4000))
 const fragments = Buffer.concat(Array.from({ length: 2000 }, (_, i) => frame(i === 0 ? 1 : 0, ' ', { fin: false })))
 
 /** Readers use the database of the normal client, so only the quota of their subject protects it. */
 export const limitAttacks = {
-  'silent TLS connections': { limit: 'connections_per_address', connections: 2400 },
+  'silent TLS connections': { limits: ['connections_per_address'], connections: 2400 },
   'requests behind streams': {
-    limit: 'stream_input',
+    limits: ['stream_input'],
     connections: 300,
     begin: (socket, header) => {
       socket.write(`GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n${header}\r\n`)
@@ -57,7 +75,7 @@ export const limitAttacks = {
     },
   },
   'WebSockets on many channels': {
-    limit: 'subscriptions',
+    limits: ['subscriptions'],
     connections: 150,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
@@ -66,14 +84,19 @@ export const limitAttacks = {
     },
   },
   'incomplete WebSocket messages': {
-    limit: 'request_memory',
+    limits: ['request_memory'],
     connections: 1000,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
       socket.once('data', () => socket.write(fragments))
     },
   },
-  'new channels and keys': { limit: 'memory', connections: 1, begin: fill((name) => ({ channel: name, key: name })) },
+  'polls that end in the same moment': { limits: ['memory', 'request_memory'], connections: 200, begin: pollTogether },
+  'new channels and keys': {
+    limits: ['memory'],
+    connections: 1,
+    begin: fill((name) => ({ channel: name, key: name })),
+  },
 } as const satisfies Record<string, Attack>
 
 export type LimitAttack = keyof typeof limitAttacks

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { SignJWT } from 'jose'
+import { sum } from '../../src/workload/run.js'
 import { Authority } from '../support/certificates.js'
 import { loaders } from '../support/cli.js'
 import { host } from '../support/free-port.js'
@@ -77,12 +78,15 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
   const attackers = fork(program('./attackers'), { execArgv: [...loaders] })
   try {
     for (const name of Object.keys(limitAttacks) as LimitAttack[]) {
-      const { limit } = limitAttacks[name]
-      const refusals = async (): Promise<number> => (await node.status()).counters[`limit_${limit}`] ?? 0
+      const { limits } = limitAttacks[name]
+      const refusals = async (): Promise<number> => {
+        const { counters } = await node.status()
+        return sum(limits.map((limit) => counters[`limit_${limit}`] ?? 0))
+      }
       const earlier = await refusals()
       const samples = await sampleDuring(target, async () => {
         order(attackers, { type: 'limit', name, target })
-        await until(`${name}: refused by ${limit}`, async () => (await refusals()) > earlier, patienceMs)
+        await until(`${name}: refused by ${limits.join(' or ')}`, async () => (await refusals()) > earlier, patienceMs)
         await pause(seconds * 1000)
       })
       results.set(name, samples)
