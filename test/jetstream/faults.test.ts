@@ -1,8 +1,10 @@
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { deliveredOf } from '../../src/backend/jetstream/ack-subject.js'
+import { checkedPage } from '../../src/backend/jetstream/fetch-page.js'
 import { streamOf } from '../../src/backend/jetstream/names.js'
 import { loadNats } from '../../src/backend/jetstream/nats.js'
+import type { Stream, StreamMessage } from '../../src/core/jetstream/port.js'
 import type { Node } from '../../src/index.js'
 import { manage } from '../conformance/jetstream.js'
 import { pollAt, publishTo } from '../conformance/live.js'
@@ -53,6 +55,16 @@ test('reads delivery details of older and newer servers', (t) => {
   t.same(deliveredOf('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
   for (const bad of [undefined, '', '$JS.ACK.s.c', 'other.ACK.s.c.1.12.3.1700000000000000000.4'])
     t.equal(deliveredOf(bad), undefined)
+  t.end()
+})
+
+test('the page of a replica that lacks messages does not end the history', (t) => {
+  const complete = { first: 5, last: 9, messages: 5 } as Stream
+  const pageOf = (...seqs: number[]) => ({ packets: seqs.map((seq) => ({ seq }) as StreamMessage), ends: true })
+  t.equal(checkedPage(pageOf(5, 6), 5, complete).ends, false)
+  t.throws(() => checkedPage(pageOf(), 7, complete), /not caught up/)
+  t.equal(checkedPage(pageOf(8, 9), 8, complete).ends, true)
+  t.equal(checkedPage(pageOf(), 9, { ...complete, messages: 4 }).ends, true, 'the message may be deleted')
   t.end()
 })
 

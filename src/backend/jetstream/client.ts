@@ -5,7 +5,7 @@ import type { Report } from '../../core/protocol.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { decodePresence, encodePresence } from './codec.js'
 import { StreamConsumer } from './consumer.js'
-import { fetchPage } from './fetch-page.js'
+import { checkedPage, fetchPage } from './fetch-page.js'
 import { databaseOf, presenceOf, streamOf, subjectOf, subjectsOf } from './names.js'
 import { type Nats, type NatsAccess, requestMs } from './nats.js'
 import { openStream, streamFrom } from './open-stream.js'
@@ -228,8 +228,8 @@ export class JetStreamClient {
       database,
       async () => {
         const page = await fetchPage({ ...this.#access, stream, database, from, bytes })
-        const { id } = streamFrom(await this.#jetStream.streams.info(stream))
-        return { is: 'fetched', fetch, stream: id, ...page }
+        const info = streamFrom(await this.#jetStream.streams.info(stream))
+        return { is: 'fetched', fetch, stream: info.id, ...checkedPage(page, from, info) }
       },
       (reason) => ({ is: 'unfetched', fetch, reason }),
     )

@@ -1,4 +1,5 @@
-import type { StreamMessage } from '../../core/jetstream/port.js'
+import { hasMessage } from '../../core/jetstream/late-replica.js'
+import type { Stream, StreamMessage } from '../../core/jetstream/port.js'
 import { deliveredOf } from './ack-subject.js'
 import { decodeBatch } from './codec.js'
 import { startOf } from './consumer.js'
@@ -74,4 +75,12 @@ export const fetchPage = async (options: PageOptions): Promise<Page> => {
   } finally {
     manager.consumers.delete(stream, name).catch(() => {})
   }
+}
+
+/** Corrects the page of a replica that lacks messages. Throws if it has none, because an empty page means deleted ones. */
+export const checkedPage = ({ packets, ends }: Page, from: number, stream: Stream): Page => {
+  const last = packets.at(-1)
+  const hasMore = hasMessage(stream, last ? last.seq + 1 : from)
+  if (hasMore && !last) throw new Error('a server has not caught up with the stream yet')
+  return { packets, ends: ends && !hasMore }
 }

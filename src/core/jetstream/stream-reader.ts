@@ -1,5 +1,6 @@
 import type { StreamStatus } from '../protocol.js'
 import type { Database } from './database.js'
+import { deletedUpTo } from './late-replica.js'
 import type { DatabaseEvent, LogRequest, Stream, StreamMessage } from './port.js'
 
 /** A reading starts again after this silence. JetStream sends a message or a heartbeat every second. */
@@ -10,12 +11,6 @@ const lookMs = 5000
 const pauseMs = { first: 250, most: 4000 }
 /** A reading starts this much before the oldest kept message, so that repeated keys are recognized. */
 const marginMs = 60_000
-
-/**
- * Returns the last message that the stream may have deleted. A later one that does not come at once is only late: after
- * an election, a replica may serve the reading before it has all messages.
- */
-const deletedUpTo = ({ first, last, messages }: Stream): number => (messages > last - first ? first - 1 : last)
 
 /**
  * Reads a stream message by message. If a reading breaks off, a new one starts after the last message. A missing message
