@@ -4,7 +4,6 @@ import { Quota } from '../core/channels/usage.js'
 import { EngineError, shareHint } from '../core/errors.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import { customerOf } from './client-id.js'
-import type { Connection } from './connection.js'
 
 /** Reading this much JSON may take a millisecond. */
 const costlyBytes = 32 * 1024
@@ -19,11 +18,20 @@ export interface Sender {
   readonly subject: string | undefined
 }
 
-/** A client without a subject counts by its address, because it could name any database. */
-export const senderOf = ({ address }: Connection, database = '', identity?: Identity): Sender => {
-  const subject = identity?.subject
-  return { tenant: subject === undefined ? `\0${customerOf(address)}` : database, subject }
+export interface Client {
+  readonly database: string
+  readonly identity: Identity
+  readonly clientAddress: string
 }
+
+/** A client without a subject counts by its address, because it could name any database. */
+export const senderOf = (client: Client): Sender => {
+  const { subject } = client.identity
+  return { tenant: subject === undefined ? `\0${customerOf(client.clientAddress)}` : client.database, subject }
+}
+
+/** All bodies that the fast path receives before it authenticates. Without room, node:http authenticates first. */
+export const unknownSender: Sender = { tenant: '\0', subject: undefined }
 
 export const inboundFull = `too many bodies are being received; ${shareHint}`
 

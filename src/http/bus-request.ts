@@ -76,13 +76,18 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
   }
 
   protected newBody(maxBytes: number): Body {
-    return new Body(maxBytes, this.context.inbound, senderOf(this.connection, this.database, this.identity))
+    return new Body(maxBytes, this.context.inbound, senderOf(this))
+  }
+
+  /** A request never passes an earlier one of its connection that waits for its turn. */
+  protected mustWait(bodyBytes: number): boolean {
+    return this.connection.deferred > 0 || mustWait(bodyBytes, this.context.workQueue)
   }
 
   /** Handles the request when the client is known and the whole body has arrived. */
   protected handle(action: Action): void {
     const { connection, context } = this
-    if (connection.deferred === 0 && !mustWait(this.body?.size ?? 0, context.workQueue)) {
+    if (!this.mustWait(this.body?.size ?? 0)) {
       this.#run(action)
       return
     }

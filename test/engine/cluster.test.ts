@@ -195,6 +195,20 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
   t.end()
 })
 
+test('unconfirmed messages without a new channel or key reserve no memory', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
+  a.publish(draft('a', 0))
+  net.until(() => a.texts().length === 1)
+  net.cut(a, b)
+  for (let i = 0; i < 500; i++) a.publish(draft('a', i))
+  net.pass(100)
+  const publisher = a.publish(draft('new', 1, { database: 'other', key: 'k', digest: '' }))
+  net.until(() => a.outcomes.has(publisher))
+  t.match(a.outcomes.get(publisher), { ok: true })
+  t.end()
+})
+
 test('a publish during a view change waits for the view, as many as queueMax', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], { queueMax: 2 }) as [SimulatedNode, SimulatedNode, SimulatedNode]

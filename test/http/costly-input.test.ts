@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { anonymous } from '../../src/api/authenticator.js'
+import { type Authenticator, anonymous, type Identity } from '../../src/api/authenticator.js'
 import { httpDefaults } from '../../src/api/limits.js'
 import { cookiesOf } from '../../src/auth/bearer.js'
 import { EngineError } from '../../src/core/errors.js'
@@ -10,7 +10,15 @@ import { JsonReader } from '../../src/json/reader.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
 import { SocketReader } from '../stream/stream-readers.js'
 import { until } from '../support/until.js'
+import { RawConnection } from './raw-connection.js'
 import { TestServer } from './test-server.js'
+
+const authenticatorOf = (admit: Authenticator['admit']): Authenticator => ({
+  validMs: Number.POSITIVE_INFINITY,
+  admit,
+  close: () => {},
+  counters: () => ({}),
+})
 
 const socketTo = async (t: Test, { port }: TestServer, query = ''): Promise<SocketReader> => {
   const client = new SocketReader(port, `/main/bus/socket${query}`)
@@ -71,8 +79,8 @@ test('an incomplete WebSocket message ends with the body timeout', async (t) => 
 })
 
 /** With a budget of 0, every turn is over at once. Returns the channels of publishes, and whether each has waited. */
-const recordPublishes = async (t: Test, quick = true) => {
-  const server = await TestServer.set(t, { turnMs: 0, quick })
+const recordPublishes = async (t: Test, quick = true, authenticator?: Authenticator) => {
+  const server = await TestServer.set(t, { turnMs: 0, quick }, authenticator)
   const seen: string[] = []
   const { outcome } = server.bus
   server.bus.outcome = (publish) => {
@@ -95,6 +103,55 @@ for (const quick of [true, false])
     t.same([(await wire.reply()).status, (await wire.reply()).status], [200, 200])
     t.match(seen, ['large waited', /^small/])
   })
+
+const headOf = (length: number, more = ''): string =>
+  `POST /main/bus/publish HTTP/1.1\r\nHost: h\r\n${more}Content-Type: application/json\r\nContent-Length: ${length}\r\n\r\n`
+
+test('a body that becomes complete does not pass one that waits after its authentication', async (t) => {
+  let admit: ((identity: Identity) => void) | undefined
+  const first = () =>
+    new Promise<Identity>((resolve) => {
+      admit = resolve
+    })
+  const { server, seen } = await recordPublishes(
+    t,
+    true,
+    authenticatorOf(() => (admit ? anonymous : first())),
+  )
+  const wire = await server.open()
+  const text = [large, small]
+    .map((body) => JSON.stringify(body))
+    .map((body) => headOf(body.length) + body)
+    .join('')
+  wire.write(text.slice(0, -10))
+  await until('the token is checked', () => admit !== undefined)
+  await server.ask('GET', '/livez')
+  await new Promise(setImmediate)
+  wire.write(text.slice(-10))
+  admit?.(anonymous)
+  await until('both are published', () => seen.length === 2)
+  t.match(seen, [/^large/, /^small/])
+})
+
+test('incomplete bodies without a token leave inbound bytes to clients with one', async (t) => {
+  const authenticator = authenticatorOf(({ headers }) => {
+    if (!headers.authorization) throw new EngineError('unauthorized', 'no token')
+    return Promise.resolve(anonymous)
+  })
+  const server = await TestServer.set(
+    t,
+    { inboundBytes: 100_000, batchBytes: 10_000, headerBytes: 1024 },
+    authenticator,
+  )
+  for (let i = 0; i < 60; i++) {
+    const wire = await RawConnection.open(server.port, `127.0.0.${1 + (i % 4)}`)
+    t.teardown(() => wire.close())
+    wire.write(headOf(9000) + ' '.repeat(2000))
+  }
+  await server.ask('GET', '/livez')
+  const body = JSON.stringify({ channel: 'a', message: { text: 'x'.repeat(4000) } })
+  t.equal((await server.post('/main/bus/publish', body, ['Authorization: Bearer new'])).status, 200)
+})
 
 test('large WebSocket messages keep their order, also if the client closes at once', async (t) => {
   const { server, seen } = await recordPublishes(t)
@@ -124,8 +181,7 @@ test('the reason of a close frame fits, whatever the error says', async (t) => {
   const reads = (): never => {
     throw new EngineError('forbidden', 'é'.repeat(100))
   }
-  const admit = () => ({ ...anonymous, reads })
-  const authenticator = { validMs: Number.POSITIVE_INFINITY, admit, close: () => {}, counters: () => ({}) }
+  const authenticator = authenticatorOf(() => ({ ...anonymous, reads }))
   const client = await socketTo(t, await TestServer.set(t, {}, authenticator), '?channel=a')
   t.equal((await client.closed).code, 4403)
 })

@@ -10,6 +10,7 @@ import type { Poll } from '../protocol.js'
 import type { Rules } from '../rule-switches.js'
 import { Channel, ChannelMap } from './channel.js'
 import { IdempotencyKeys } from './idempotency-keys.js'
+import { Reservations } from './reservations.js'
 import { costs, Usage } from './usage.js'
 
 /** Floors live this many retention times. Then `lost` of the origin replaces them. */
@@ -26,6 +27,7 @@ const heapOf = ({ extra }: Entry): number => costs.message + (extra.traceparent 
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
   readonly keys: IdempotencyKeys
+  readonly #reservations: Reservations
   /** Channels without messages and subscribers. */
   readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
@@ -49,9 +51,10 @@ export class Channels extends ChannelMap {
       if (!entry.kept) entry.origin.drop(entry.seq)
     }
     this.keys = new IdempotencyKeys(options, released, this.#addHeap)
+    this.#reservations = new Reservations(orderedLog, this, usage.memory)
   }
 
-  /** Returns the limit that the new channels and keys of a publish would exceed. Its messages have one database. */
+  /** Returns the limit that the new channels and keys of a publish would exceed, or else reserves their memory. */
   limitFor(messages: readonly NewMessage[], nowMs: number): Limit | undefined {
     let added: Set<string> | undefined
     let keys = 0
@@ -65,17 +68,8 @@ export class Channels extends ChannelMap {
     const database = messages[0]?.database ?? ''
     const channels = added?.size ?? 0
     if (channels > 0 && !this.usage.channels.hasRoom(database, channels)) return 'channels'
-    // Uncommitted messages are not counted yet, and each may bring a channel and a key.
-    const coming = this.#uncommitted
-    const bytes = (channels + coming) * costs.channel + (keys + coming) * costs.key
-    return this.usage.memory.hasRoom(database, bytes) ? undefined : 'memory'
-  }
-
-  /** After a split, the numbers of an origin also cover messages that the other side has evicted. */
-  get #uncommitted(): number {
-    const { origins, slabs } = this.orderedLog
-    const numbers = origins.reduce((sum, { received, committed }) => sum + Math.max(0, received - committed), 0)
-    return Math.min(numbers, slabs.count - this.count)
+    const bytes = channels * costs.channel + keys * costs.key
+    return this.#reservations.reserve(database, bytes, nowMs) ? undefined : 'memory'
   }
 
   readonly #addHeap = (database: string, bytes: number): void => {

@@ -3,7 +3,7 @@ import { flow } from '../../runtime/node-internals/read-in-turns.js'
 import type { SocketReader } from '../../runtime/node-internals/socket-reader.js'
 import { isFull } from '../../runtime/node-internals/write-socket.js'
 import { stretchMax } from '../../runtime/work-queue.js'
-import { Body, senderOf } from '../body.js'
+import { Body, unknownSender } from '../body.js'
 import type { Connection } from '../connection.js'
 import type { ServerContext } from '../context.js'
 import type { FastConnections } from './connections.js'
@@ -226,7 +226,7 @@ export class FastConnection {
 
   #gather(head: RequestHead, start: Buffer): void {
     const size = head.size + head.length
-    const bytes = new Body(size, this.context.inbound, senderOf(this.connection))
+    const bytes = new Body(size, this.context.inbound, unknownSender)
     this.#partial = { head, size, bytes, sinceMs: performance.now() }
     // `Body` keeps its first chunk without copying it.
     this.#receive(this.#partial, Buffer.from(start))

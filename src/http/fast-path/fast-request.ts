@@ -7,7 +7,6 @@ import { JsonReader } from '../../json/reader.js'
 import { isEmpty, put } from '../../runtime/node-internals/write-socket.js'
 import type { Body as ResponseBody } from '../../runtime/rope.js'
 import type { PendingWrite } from '../../runtime/write-batch.js'
-import { mustWait } from '../body.js'
 import { BusRequest } from '../bus-request.js'
 import type { PendingRequest } from '../connection.js'
 import type { ServerContext } from '../context.js'
@@ -44,9 +43,9 @@ export class FastRequest extends BusRequest implements PendingRequest, PendingWr
       const identity = this.authenticate(kind)
       if (identity instanceof Promise) this.#await(identity, bytes.subarray(from, end))
       else {
-        const { options, workQueue } = this.context
+        const { options } = this.context
         this.identity = identity
-        if (!mustWait(end - from, workQueue))
+        if (!this.mustWait(end - from))
           return action(this, new JsonReader(bytes, options, from, end, text)) ?? undefined
         this.#keep(bytes.subarray(from, end))
         this.handle(action)

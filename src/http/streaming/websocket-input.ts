@@ -1,8 +1,7 @@
 import type { Readable } from 'node:stream'
 import type { WebSocket } from 'ws'
-import type { Identity } from '../../api/authenticator.js'
 import { type ErrorResponse, errorResponseOf } from '../../api/error-response.js'
-import { inboundFull, mustWait, type Sender, senderOf } from '../body.js'
+import { type Client, inboundFull, mustWait, senderOf } from '../body.js'
 import type { Connection } from '../connection.js'
 import type { ServerContext } from '../context.js'
 
@@ -29,11 +28,9 @@ export function discardInput(this: Readable): void {
 }
 
 /** The session to which the input belongs. */
-interface Owner {
+interface Owner extends Client {
   readonly server: ServerContext
   readonly connection: Connection
-  readonly database: string
-  readonly identity: Identity
   readonly isOpen: boolean
   received(data: Buffer, isBinary: boolean): void
   /** Reads on, unless the session has a reason of its own to pause. */
@@ -73,7 +70,7 @@ export class WebSocketInput {
     this.#waiting++
     this.ws.pause()
     workQueue.later(() => {
-      inbound.add(this.#sender, -data.length)
+      inbound.add(senderOf(this.owner), -data.length)
       this.#waiting--
       this.#countBuffers()
       owner.received(data, isBinary)
@@ -97,15 +94,10 @@ export class WebSocketInput {
     return (receiver?._fragments?.length ?? 0) + (receiver?._buffers?.length ?? 0)
   }
 
-  get #sender(): Sender {
-    const { connection, database, identity } = this.owner
-    return senderOf(connection, database, identity)
-  }
-
   /** Returns false and ends the session if there is no room. */
   #claim(bytes: number): boolean {
     const { inbound } = this.owner.server
-    const sender = this.#sender
+    const sender = senderOf(this.owner)
     const hasRoom = inbound.hasRoom(sender, bytes)
     if (hasRoom) inbound.add(sender, bytes)
     else this.#stop(tooManyBytes)
@@ -115,7 +107,7 @@ export class WebSocketInput {
   /** Stops counting the incomplete message. */
   #release(): void {
     if (this.#bytes === 0) return
-    this.owner.server.inbound.add(this.#sender, -this.#bytes)
+    this.owner.server.inbound.add(senderOf(this.owner), -this.#bytes)
     this.#bytes = 0
     clearTimeout(this.#timer)
     this.#timer = undefined
