@@ -71,13 +71,17 @@ export class Publishing {
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
     if (this.#parts.unconfirmedBytes() + sizeOfAll(drafts) > options.unstableBytes)
       return overloaded('unstable_bytes', 'too many messages wait for confirmation by the other nodes')
-    const limit = channels.limitFor(drafts, results.nowMs)
-    if (limit) return overQuota(limit, 'there are too many channels')
+    let newKeys = 0
+    let hasConflict = false
     for (const { database, key, digest } of drafts) {
-      const holder = key === undefined ? undefined : channels.keyed(database, key, results.nowMs)
-      if (holder && holder.extra.digest !== digest) return keyConflict
+      if (key === undefined) continue
+      const holder = channels.keyed(database, key, results.nowMs)
+      if (!holder) newKeys++
+      else if (holder.extra.digest !== digest) hasConflict = true
     }
-    return undefined
+    const limit = channels.reserve(drafts, newKeys, results.nowMs)
+    if (limit) return overQuota(limit, 'there are too many channels')
+    return hasConflict ? keyConflict : undefined
   }
 
   #append(publish: Publish, sinceMs: number): void {

@@ -7,9 +7,10 @@ import type { ResultHandler } from '../core/bus.js'
 import { EngineError } from '../core/errors.js'
 import type { Answer, Effect } from '../core/protocol.js'
 import { JsonReader } from '../json/reader.js'
-import { Body, mustWait, senderOf } from './body.js'
+import { Body, mustWait } from './body.js'
 import type { Connection } from './connection.js'
 import type { ServerContext } from './context.js'
+import { senderOf } from './inbound.js'
 
 /**
  * One request to the bus. All requests take the same way: `authenticate`, the action of their route (`api/publish.ts`,

@@ -3,7 +3,7 @@ import { type Authenticator, anonymous, type Identity } from '../../src/api/auth
 import { httpDefaults } from '../../src/api/limits.js'
 import { cookiesOf } from '../../src/auth/bearer.js'
 import { EngineError } from '../../src/core/errors.js'
-import { Inbound } from '../../src/http/body.js'
+import { Inbound } from '../../src/http/inbound.js'
 import type { Stream } from '../../src/http/streaming/stream.js'
 import { Streams } from '../../src/http/streaming/streams.js'
 import { JsonReader } from '../../src/json/reader.js'

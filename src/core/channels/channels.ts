@@ -54,12 +54,10 @@ export class Channels extends ChannelMap {
     this.#reservations = new Reservations(orderedLog, this, usage.memory)
   }
 
-  /** Returns the limit that the new channels and keys of a publish would exceed, or else reserves their memory. */
-  limitFor(messages: readonly NewMessage[], nowMs: number): Limit | undefined {
+  /** Reserves memory for the new channels and the new `keys` of a publish. Returns the limit if there is no room. */
+  reserve(messages: readonly NewMessage[], keys: number, nowMs: number): Limit | undefined {
     let added: Set<string> | undefined
-    let keys = 0
-    for (const { database, channel, key } of messages) {
-      if (key !== undefined && this.keyed(database, key, nowMs) === undefined) keys++
+    for (const { database, channel } of messages) {
       if (this.find(database, channel)?.isCounted) continue
       added ??= new Set()
       added.add(channel)

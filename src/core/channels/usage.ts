@@ -5,7 +5,8 @@ import type { Subscription } from './subscription.js'
 
 /**
  * Heap that each of these takes, in bytes, as `bench/memory.ts` measures it. The texts of names and keys are added. A
- * reader includes its connection. A message counts as in a cluster, where it may need a position of its own.
+ * reader includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates: in a cluster,
+ * a message may need a position of its own.
  */
 export const costs = {
   channel: 900,

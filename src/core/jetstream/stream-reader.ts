@@ -42,7 +42,7 @@ export class StreamReader {
   #pending = Number.POSITIVE_INFINITY
   /** The time at which the reading began, by the clock of the servers and by the monotonic clock of this node. */
   #began = { serverMs: 0, ms: 0 }
-  /** Messages up to this one were deleted, unless they are among those. */
+  /** A message up to this one counts as deleted if the reading does not bring it. */
   #deletedUpTo = 0
   /** At the last check, this message was in the stream and not read yet. 0 if there was none. */
   #stuckAt = 0

@@ -1,9 +1,10 @@
 import type { Readable } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { type ErrorResponse, errorResponseOf } from '../../api/error-response.js'
-import { type Client, inboundFull, mustWait, senderOf } from '../body.js'
+import { mustWait } from '../body.js'
 import type { Connection } from '../connection.js'
 import type { ServerContext } from '../context.js'
+import { type Client, inboundFull, senderOf } from '../inbound.js'
 
 /** Heap of one Buffer, whatever its length. */
 const bufferBytes = 256
