@@ -1,5 +1,5 @@
 import { getHeapStatistics } from 'node:v8'
-import { median as medianOf } from '../src/workload/histogram.js'
+import { median as medianOf } from './workload/histogram.js'
 import type { Case, Run } from './part.js'
 
 export interface Effort {

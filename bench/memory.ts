@@ -1,4 +1,4 @@
-import { tableOf } from '../bin/table.js'
+import { tableOf } from '../src/cli/table.js'
 import { costs } from '../src/core/channels/usage.js'
 import { Engine } from '../src/core/engine.js'
 import { MeshLog } from '../src/core/mesh/mesh-log.js'

@@ -1,7 +1,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { createNode } from '../src/index.js'
-import { HttpClient } from '../src/workload/http-client.js'
+import { HttpClient } from './workload/http-client.js'
 import { sourceFolder, Work } from './work.js'
 
 /** Other events of the node add their functions to some rounds. The round with the fewest has the publish only. */

@@ -1,4 +1,4 @@
-import { tableOf } from '../bin/table.js'
+import { tableOf } from '../src/cli/table.js'
 
 /** Results of one measurement by name. */
 export type Row = { readonly [name: string]: number }

@@ -1,12 +1,12 @@
 import { availableParallelism } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
-import { numberFrom } from '../bin/flags.js'
-import { LocalCluster } from '../bin/local-cluster.js'
+import { numberFrom } from '../src/cli/flags.js'
+import { LocalCluster } from '../src/node/local-cluster.js'
 import type { Options } from '../src/index.js'
-import { type Plan, planFor } from '../src/workload/plan.js'
-import { run, sum } from '../src/workload/run.js'
-import { statusOf } from '../src/workload/usage.js'
+import { type Plan, planFor } from './workload/plan.js'
+import { run, sum } from './workload/run.js'
+import { statusOf } from './workload/usage.js'
 import { printRows, type Row } from './print-rows.js'
 
 const times = { size: 200, warmup: 10, duration: 10 }

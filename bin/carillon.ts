@@ -1,6 +1,6 @@
 #!/usr/bin/env node
-import { program, verdictOn } from './program.js'
-import { endWithoutReader, say } from './terminal.js'
+import { program, verdictOn } from '../src/cli/program.js'
+import { endWithoutReader, say } from '../src/cli/terminal.js'
 
 endWithoutReader()
 try {

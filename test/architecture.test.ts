@@ -222,12 +222,12 @@ test('every rule catches a planted offence, and names its line', (t) => {
     ['src/core/options.ts', 'Date.now()', 'Date'],
     ['src/core/errors.ts', 'Date.now()', 'Date'],
     ['src/node/node.ts', 'send(message as any)', 'cast to any'],
-    ['bin/start.ts', 'const list = <any[]>given', 'cast to any'],
+    ['src/cli/start.ts', 'const list = <any[]>given', 'cast to any'],
     ['src/api/planted.ts', "import { Node } from '../node/node.js'", "import of '../node/node.js'"],
     ['src/http/planted.ts', "import { readSecrets } from '../config/secrets.js'", "import of '../config/secrets.js'"],
     ['src/http/planted.ts', "import { Tickets } from '../auth/tickets.js'", "import of '../auth/tickets.js'"],
     ['src/node/node.ts', '// TODO: tell the others', 'TODO'],
-    ['bin/start.ts', '/* FIXME */', 'FIXME'],
+    ['src/cli/start.ts', '/* FIXME */', 'FIXME'],
   ]
   for (const [file, line, found] of planted) {
     const offences = check({ file, text: `/** Innocent. */\n\n${line}\n` })

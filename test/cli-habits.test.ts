@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { test } from 'tap'
-import { program } from '../bin/program.js'
+import { program } from '../src/cli/program.js'
 import { run } from './support/cli.js'
 
 test('every option in seconds or bytes takes a unit', (t) => {

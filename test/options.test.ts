@@ -1,8 +1,8 @@
 import { Command } from 'commander'
 import { test } from 'tap'
-import { addNodeFlags, asArguments, asVariables, variableOf } from '../bin/flags.js'
-import { givenOptions } from '../bin/option-sources.js'
-import { program } from '../bin/program.js'
+import { addNodeFlags, asArguments, asVariables, variableOf } from '../src/cli/flags.js'
+import { givenOptions } from '../src/cli/option-sources.js'
+import { program } from '../src/cli/program.js'
 import { httpDefaults } from '../src/api/limits.js'
 import { peerDefaults } from '../src/backend/mesh/limits.js'
 import {

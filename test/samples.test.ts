@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { type Sample, Samples, spreadTable } from '../bin/bench/samples.js'
+import { type Sample, Samples, spreadTable } from '../bench/samples.js'
 
 test('a phase has its last and its worst value', (t) => {
   const course: Sample[] = [

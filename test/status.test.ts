@@ -1,7 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import { test } from 'tap'
-import { redrawn } from '../bin/status.js'
-import { type Look, statusLines } from '../bin/status-text.js'
+import { redrawn } from '../src/cli/status.js'
+import { type Look, statusLines } from '../src/cli/status-text.js'
 import { Histogram } from '../src/core/log/histogram.js'
 import type { Status } from '../src/index.js'
 

@@ -1,6 +1,6 @@
 import { connect } from 'node:net'
 import { fileURLToPath } from 'node:url'
-import { LocalCluster } from '../../bin/local-cluster.js'
+import { LocalCluster } from '../../src/node/local-cluster.js'
 import { freePort, host } from '../../test/support/free-port.js'
 import { until } from '../../test/support/until.js'
 import { check, type System, startAll } from './system.js'

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { LocalCluster } from '../../bin/local-cluster.js'
-import { planFor } from '../../src/workload/plan.js'
-import { type Result, run } from '../../src/workload/run.js'
-import type { Target } from '../../src/workload/usage.js'
+import { LocalCluster } from '../../src/node/local-cluster.js'
+import { planFor } from '../workload/plan.js'
+import { type Result, run } from '../workload/run.js'
+import type { Target } from '../workload/usage.js'
 import type { Row } from '../print-rows.js'
 
 export interface Load {

@@ -5,7 +5,7 @@ import { ApiKeyAuthenticator } from './api-key-authenticator.js'
 import { AuditLog } from './audit-log.js'
 import { AuditedAuthenticator } from './audited.js'
 import { TokenAuthenticator } from './token-authenticator.js'
-import { TrytondAuthenticator } from './trytond.js'
+import { TrytondAuthenticator } from '../protocols/tryton/trytond.js'
 import { trytondOf } from './trytond-option.js'
 
 /** The options for access control. `src/config` documents them. Times are in seconds. */

@@ -8,7 +8,7 @@ const modules = ['mpm_event', 'authz_core', 'proxy', 'proxy_http', 'proxy_balanc
 /** Starts Apache with apache.conf before these nodes. Returns its URL. */
 export const startApache = async (site: Site, nodes: readonly string[]): Promise<string> => {
   const port = await freePort()
-  const text = readFileSync(new URL('apache.conf', import.meta.url), 'utf8')
+  const text = readFileSync(new URL('./apache.conf', import.meta.url), 'utf8')
     .replace('127.0.0.1:8080', `${host}:${port}`)
     .replace(/^.*127\.0\.0\.1:740(\d).*\n/gm, (line, i) => {
       const node = nodes[Number(i)]

@@ -19,7 +19,7 @@ const http = ['publish', 'poll'] as const
 const httpAndEvents = [...http, 'events'] as const
 const all = [...httpAndEvents, 'socket'] as const
 
-const { dependencies } = JSON.parse(readFileSync(new URL('package.json', import.meta.url), 'utf8'))
+const { dependencies } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
 
 /** A package of npm, whose program is named as the package. */
 const npm = (name: string, can: readonly Action[]): Program => ({

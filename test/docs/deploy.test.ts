@@ -48,7 +48,7 @@ test('the guide for three machines works, up to TLS', { skip }, (t) => {
     writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
   program('carillon', `exec "${process.execPath}" /mnt/carillon/dist/bin/carillon.js "$@"`)
   program('npm', 'echo /mnt')
-  copyFileSync(new URL('systemctl.sh', import.meta.url), join(folder, 'systemctl'))
+  copyFileSync(new URL('./systemctl.sh', import.meta.url), join(folder, 'systemctl'))
   const blocks = codeBlocks(read('docs/deploy.md')).filter(({ notRun = '' }) => !notRun.startsWith('installs'))
   writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
   // Not the variables of the test: they would also load its modules.

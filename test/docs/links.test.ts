@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
-import { program } from '../../bin/program.js'
+import { program } from '../../src/cli/program.js'
 import { optionNames } from '../../src/config/options.js'
 import { run } from '../support/cli.js'
 import { anchorsOf, documents, linksOf, read, root } from './markdown.js'

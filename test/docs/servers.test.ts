@@ -51,7 +51,7 @@ test('Prometheus accepts its configuration', { skip: !existsSync(promtool) && 'p
   const blocks = codeBlocks(read('docs/operate.md')).filter(({ language }) => language === 'yaml')
   const cwd = t.testdir({
     'prometheus.yml': blocks.map(({ code }) => code.replaceAll('/etc/prometheus/', '')).join(''),
-    'carillon-alerts.yml': read('src/http/admin/metrics/alerts.yml'),
+    'carillon-alerts.yml': read('docs/deploy/alerts.yml'),
     'carillon-token': 'a-token',
   })
   const { status, stdout, stderr } = spawnSync(promtool, ['check', 'config', 'prometheus.yml'], {

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { httpDefaults } from '../../src/api/limits.js'
-import { Rates } from '../../src/http/admin/rates.js'
+import { Rates } from '../../src/admin/rates.js'
 import { HttpServer } from '../../src/http/server.js'
 import { until } from '../support/until.js'
 import { codeOf, jsonOf, RawConnection } from './raw-connection.js'

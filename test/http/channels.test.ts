@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { ChannelLists } from '../../src/http/admin/channel-lists.js'
+import { ChannelLists } from '../../src/admin/channel-lists.js'
 import { FakeBus } from './fake-bus.js'
 import { codeOf, jsonOf } from './raw-connection.js'
 import { TestServer } from './test-server.js'

@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
 import { test } from 'tap'
-import { HandOver } from '../../bin/workers/hand-over.js'
+import { HandOver } from '../../src/node/workers/hand-over.js'
 import type { SupervisedProcess } from '../../src/runtime/supervised-process.js'
 import { freePort, host } from '../support/free-port.js'
 import { until } from '../support/until.js'

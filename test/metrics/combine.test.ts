@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { Histogram } from '../../src/core/log/histogram.js'
 import type { Status } from '../../src/core/protocol.js'
-import { connectionsToMove, endedWorker, plusWorker } from '../../src/http/admin/combine.js'
-import type { Snapshot } from '../../src/http/admin/metrics/families.js'
+import { connectionsToMove, endedWorker, plusWorker } from '../../src/admin/combine.js'
+import type { Snapshot } from '../../src/admin/metrics/families.js'
 
 const spreadOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()

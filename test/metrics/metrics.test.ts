@@ -3,8 +3,8 @@ import { test } from 'tap'
 import { parse } from 'yaml'
 import { Histogram } from '../../src/core/log/histogram.js'
 import type { Answer, Status } from '../../src/core/protocol.js'
-import { families, type Snapshot } from '../../src/http/admin/metrics/families.js'
-import { Metrics } from '../../src/http/admin/metrics/metrics.js'
+import { families, type Snapshot } from '../../src/admin/metrics/families.js'
+import { Metrics } from '../../src/admin/metrics/metrics.js'
 import { TestServer } from '../http/test-server.js'
 
 const spreadOf = (...ms: readonly number[]) => {

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { parse, parseAllDocuments } from 'yaml'
-import { heapOption } from '../../bin/node-plans.js'
+import { heapOption } from '../../src/node/node-plans.js'
 import { defaults, type Options } from '../../src/config/options.js'
 import { createNode, type Node } from '../../src/index.js'
 import { mint } from '../auth/door.js'
@@ -199,7 +199,7 @@ interface Probe {
 }
 
 test('kubernetes.yaml: its options hold, and its nodes find each other by the headless service', (t) => {
-  const documents = parseAllDocuments(textOf('docs/kubernetes.yaml'))
+  const documents = parseAllDocuments(textOf('docs/deploy/kubernetes.yaml'))
   for (const { errors, warnings } of documents) t.same([...errors, ...warnings], [])
   const objects = documents.map((document): KubernetesObject => document.toJS())
   const set = objects.find(({ kind }) => kind === 'StatefulSet')

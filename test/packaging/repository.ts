@@ -2,9 +2,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Command } from 'commander'
-import { addNodeFlags, configOption } from '../../bin/flags.js'
-import { givenOptions } from '../../bin/option-sources.js'
-import { program } from '../../bin/program.js'
+import { addNodeFlags, configOption } from '../../src/cli/flags.js'
+import { givenOptions } from '../../src/cli/option-sources.js'
+import { program } from '../../src/cli/program.js'
 import { type Options, resolveOptions } from '../../src/config/options.js'
 
 export const root = fileURLToPath(new URL('../..', import.meta.url))

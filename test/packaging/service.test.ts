@@ -2,12 +2,12 @@ import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
-import { defaultConfig } from '../../bin/config-text.js'
-import { heapOption } from '../../bin/node-plans.js'
+import { defaultConfig } from '../../src/cli/config-text.js'
+import { heapOption } from '../../src/node/node-plans.js'
 import { defaults } from '../../src/config/options.js'
 import { optionsOf, textOf } from './repository.js'
 
-const unit = textOf('bin/carillon.service')
+const unit = textOf('docs/deploy/carillon.service')
 
 const settings = (name: string): readonly string[] =>
   [...unit.matchAll(new RegExp(`^${name}=(.*)$`, 'gm'))].map(([, value = '']) => value)

@@ -11,12 +11,12 @@ import {
   shortened,
   standingOf,
   visible,
-} from '../../src/status-page/format.js'
-import { History, isConnected, quantile } from '../../src/status-page/history.js'
-import { between, layout } from '../../src/status-page/layout.js'
-import { labelsOf } from '../../src/status-page/names.js'
-import { linear, logarithmic } from '../../src/status-page/scale.js'
-import { tallyOf } from '../../src/status-page/tally.js'
+} from '../../src/admin/page/format.js'
+import { History, isConnected, quantile } from '../../src/admin/page/history.js'
+import { between, layout } from '../../src/admin/page/layout.js'
+import { labelsOf } from '../../src/admin/page/names.js'
+import { linear, logarithmic } from '../../src/admin/page/scale.js'
+import { tallyOf } from '../../src/admin/page/tally.js'
 
 const spreadOf = (...ms: readonly number[]): ReturnType<Histogram['spread']> => {
   const histogram = new Histogram()

@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import type { MemberStatus, Status } from '../../src/core/protocol.js'
-import { History } from '../../src/status-page/history.js'
-import { Colours, modelOf } from '../../src/status-page/model.js'
-import { Poller } from '../../src/status-page/poller.js'
+import { History } from '../../src/admin/page/history.js'
+import { Colours, modelOf } from '../../src/admin/page/model.js'
+import { Poller } from '../../src/admin/page/poller.js'
 import { until } from '../support/until.js'
 
 const urlOf = (name: string): string => `http://${name}:1`

@@ -1,8 +1,8 @@
-import { clock } from '../../src/workload/message.js'
-import type { Job, Publication, Subscription } from '../../src/workload/plan.js'
-import { Publisher } from '../../src/workload/publisher.js'
-import { addFaults, type Faults, noFaults } from '../../src/workload/sequence-check.js'
-import { createSubscriber, type Subscriber } from '../../src/workload/subscriber.js'
+import { clock } from '../../bench/workload/message.js'
+import type { Job, Publication, Subscription } from '../../bench/workload/plan.js'
+import { Publisher } from '../../bench/workload/publisher.js'
+import { addFaults, type Faults, noFaults } from '../../bench/workload/sequence-check.js'
+import { createSubscriber, type Subscriber } from '../../bench/workload/subscriber.js'
 
 export interface Latencies {
   /** In milliseconds: until a publish is acknowledged, and until its message is read. */

@@ -1,4 +1,4 @@
-import { freePort as findPort, host } from '../../bin/node-plans.js'
+import { freePort as findPort, host } from '../../src/node/node-plans.js'
 
 export { host }
 

@@ -5,7 +5,7 @@ import { type Test, test } from 'tap'
 import { type Asked, FakeServer, type Script } from '../support/fake-server.js'
 import { until } from '../support/until.js'
 
-const driver = fileURLToPath(new URL('drive_bus.py', import.meta.url))
+const driver = fileURLToPath(new URL('./drive_bus.py', import.meta.url))
 const folder = fileURLToPath(new URL('../../src/tryton', import.meta.url))
 const hasPython = spawnSync('python3', ['--version']).status === 0
 const skip = hasPython ? false : 'there is no python3'

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { examine } from '../../bin/doctor/tryton.js'
+import { examine } from '../../src/protocols/tryton/doctor.js'
 import { startNode } from '../live/test-nodes.js'
 import { run } from '../support/cli.js'
 import { FakeServer } from '../support/fake-server.js'

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import type { Outcome, Publish, Report } from '../../src/core/protocol.js'
-import { PublishQueue, type PublishQueueOptions, publishQueueDefaults } from '../../src/tryton/publish-queue.js'
+import { PublishQueue, type PublishQueueOptions, publishQueueDefaults } from '../../src/protocols/tryton/publish-queue.js'
 import { FakeBus } from '../http/fake-bus.js'
 import { draft } from '../support/single-node.js'
 import { until } from '../support/until.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { SessionCache, type Verdict } from '../../src/auth/session-cache.js'
+import { SessionCache, type Verdict } from '../../src/protocols/tryton/session-cache.js'
 
 const limits = { validMs: 100, invalidMs: 10, entriesMax: 3 }
 

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { test } from 'tap'
-import { Trytond } from '../../src/auth/trytond-client.js'
+import { Trytond } from '../../src/protocols/tryton/trytond-client.js'
 import { Authority } from '../support/certificates.js'
 
 test('over TLS trytond is known by the name in its URL, not by the host that the client asked', async (t) => {

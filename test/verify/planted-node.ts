@@ -1,6 +1,6 @@
 import { Command, Option } from 'commander'
-import { addNodeFlags } from '../../bin/flags.js'
-import { start } from '../../bin/start.js'
+import { addNodeFlags } from '../../src/cli/flags.js'
+import { start } from '../../src/cli/start.js'
 import { type Planted, plantedNode } from './faulty-node.js'
 
 // `carillon start` with a planted fault. The first argument names the fault.

@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url'
-import { verdictOn } from '../../bin/program.js'
-import { say } from '../../bin/terminal.js'
-import { type VerifyFlags, verify } from '../../bin/verify.js'
+import { verdictOn } from '../../src/cli/program.js'
+import { say } from '../../src/cli/terminal.js'
+import { type VerifyFlags, verify } from '../../src/cli/verify.js'
 
 // `carillon verify` for nodes with a planted fault, which the command itself can't start. The first argument names the
 // fault, the second one holds the flags as JSON.

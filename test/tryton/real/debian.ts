@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 
 /** A required Debian package and a file that it installs. install.sh reads the same list. */
-const needs = readFileSync(new URL('packages', import.meta.url), 'utf8')
+const needs = readFileSync(new URL('./packages', import.meta.url), 'utf8')
   .trim()
   .split('\n')
   .map((line) => line.split(' ') as [name: string, path: string])

@@ -1,0 +1,120 @@
+import { writeFile } from 'node:fs/promises'
+import { availableParallelism } from 'node:os'
+import { machine } from './workload/machine.js'
+import { planFor, type Wishes, type Workload, workloads } from './workload/plan.js'
+import { type Moment, type Result, run } from './workload/run.js'
+import type { Target } from './workload/usage.js'
+import { pageOf } from './html.js'
+import { about, costBySecond, doubts, medians, progress, table, titleOf } from './report.js'
+import { Failure } from '../src/cli/failure.js'
+import { LocalCluster } from '../src/node/local-cluster.js'
+import { ProgressLine } from '../src/cli/progress.js'
+import { print, say } from '../src/cli/terminal.js'
+
+export interface BenchFlags extends Omit<Wishes, 'workload'> {
+  /** Cluster sizes to measure, one after the other. */
+  readonly nodes: readonly number[]
+  /** Observers to start beside the members. */
+  readonly observers: number
+  /** Running servers to measure instead of new nodes. */
+  readonly server?: readonly string[]
+  readonly database: string
+  readonly workers?: number
+  readonly repeat: number
+  readonly json: boolean
+  readonly html?: string
+}
+
+/** More workers would take CPU time from the measured nodes. */
+const workersMax = 4
+
+const wanted = (given: readonly string[]): readonly Workload[] => {
+  if (given.length === 0) return ['fan-out']
+  if (given.includes('all')) return workloads
+  return given.map((name) => {
+    const known = workloads.find((workload) => workload === name)
+    if (known) return known
+    throw new Failure(2, `there is no workload "${name}"; there are ${workloads.join(', ')}, and all`)
+  })
+}
+
+/** Stops everything on SIGINT and SIGTERM. */
+const aborting = (nodes: () => LocalCluster | undefined): AbortController => {
+  const abort = new AbortController()
+  for (const signal of ['SIGINT', 'SIGTERM'] as const)
+    process.once(signal, () => {
+      abort.abort()
+      nodes()?.kill()
+      process.exit(signal === 'SIGINT' ? 130 : 1)
+    })
+  return abort
+}
+
+const runAll = async (
+  names: readonly Workload[],
+  flags: BenchFlags,
+  target: Target,
+  signal: AbortSignal,
+): Promise<Result[]> => {
+  const { duration, database, repeat, observers } = flags
+  const { urls } = target
+  const workers = flags.workers ?? Math.min(workersMax, Math.max(1, availableParallelism() - 1))
+  const bar = new ProgressLine()
+  const results: Result[] = []
+  for (let i = 0; i < names.length * repeat; i++) {
+    const workload = names[i % names.length] ?? 'fan-out'
+    const plan = planFor(
+      { ...flags, workload },
+      { urls, observers, workers, database, prefix: `bench-${process.pid}-${i}-` },
+    )
+    const title = titleOf(workload, urls.length)
+    bar.show(`${title}: getting ready`)
+    const onMoment = (moment: Moment): void => bar.show(progress(title, moment.seconds / duration, moment))
+    const result = await run(plan, target, onMoment, signal)
+    bar.end(progress(title, 1, { ...result, times: result.delivery ?? result.publish }))
+    results.push(result)
+  }
+  return results
+}
+
+const show = async (results: readonly Result[], flags: BenchFlags): Promise<void> => {
+  const on = machine()
+  const many = flags.repeat > 1
+  if (flags.json) await print(JSON.stringify({ machine: on, results }))
+  else {
+    const observers = flags.observers > 0 ? `, observers: ${flags.observers}` : ''
+    const where = flags.server
+      ? `servers: ${flags.server.join(', ')}`
+      : `nodes: ${flags.nodes.join(', ')}${observers}, on this machine`
+    const costs = flags.warmup === 0 ? ['', ...results.map(costBySecond)] : []
+    await print([about(on), where, '', ...(many ? medians(results) : table(results)), ...costs].join('\n'))
+  }
+  for (const doubt of doubts(results)) say(`carillon: ${doubt}`)
+  if (flags.html === undefined) return
+  await writeFile(flags.html, pageOf(results, on))
+  say(`carillon: the report is in ${flags.html}`)
+}
+
+/**
+ * Measures throughput and latency with load from other processes. Fails if messages were lost, duplicated or
+ * reordered.
+ */
+export const bench = async (given: readonly string[], flags: BenchFlags): Promise<void> => {
+  const names = wanted(given)
+  let nodes: LocalCluster | undefined
+  const { signal } = aborting(() => nodes)
+  const results: Result[] = []
+  if (flags.server) results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
+  else
+    for (const count of flags.nodes) {
+      nodes = await LocalCluster.start(count, {}, flags.observers)
+      try {
+        results.push(...(await runAll(names, flags, nodes, signal)))
+      } finally {
+        await nodes.stop()
+      }
+    }
+  await show(results, flags)
+  if (results.some(({ faults }) => faults.lost + faults.doubled + faults.disordered > 0))
+    throw new Failure(1, 'messages were lost, doubled or out of order')
+}

@@ -1,0 +1,90 @@
+import type { SecretUse } from '../api/authenticator.js'
+import type { Spread } from '../core/log/histogram.js'
+import type { Snapshot, Traffic } from './metrics/families.js'
+import type { Numbers } from './rates.js'
+
+/** Counters of the log. The member counts each message once, and each worker counts it again. */
+const logCounters: ReadonlySet<string> = new Set(['published', 'shown', 'duplicates', 'evicted', 'views'])
+
+/** Gauges of clients. The others describe the log, of which each process has a copy. */
+const clientGauges: ReadonlySet<string> = new Set(['subscriptions', 'memory_bytes', 'streams', 'waiters', 'publishing'])
+
+const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
+
+/** Adds the wanted numbers of `more` to `numbers`. */
+const plus = (numbers: Numbers, more: Numbers, isWanted: (name: string) => boolean): Numbers => {
+  const sums: { [name: string]: number } = { ...numbers }
+  for (const [name, value] of Object.entries(more)) if (isWanted(name)) sums[name] = (sums[name] ?? 0) + value
+  return sums
+}
+
+const all = (): boolean => true
+
+const plusMap = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): ReadonlyMap<string, number> =>
+  new Map(Object.entries(plus(Object.fromEntries(a), Object.fromEntries(b), all)))
+
+const plusSpread = (a: Spread, b: Spread): Spread => ({
+  bounds: a.bounds,
+  counts: a.counts.map((count, i) => count + (b.counts[i] ?? 0)),
+  sum: a.sum + b.sum,
+})
+
+const plusUses = (uses: readonly SecretUse[], more: readonly SecretUse[]): readonly SecretUse[] => {
+  const isSame = (a: SecretUse, b: SecretUse): boolean => a.secret === b.secret && a.line === b.line
+  const known = uses.map((use) => ({ ...use, uses: use.uses + (more.find((each) => isSame(each, use))?.uses ?? 0) }))
+  return [...known, ...more.filter((each) => !uses.some((use) => isSame(each, use)))]
+}
+
+const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
+  requests: a.requests + b.requests,
+  refusals: plusMap(a.refusals, b.refusals),
+  cuts: plusMap(a.cuts, b.cuts),
+  limits: plusMap(a.limits, b.limits),
+  connections: a.connections + b.connections,
+  secretUses: plusUses(a.secretUses, b.secretUses),
+  streams: { sse: a.streams.sse + b.streams.sse, ws: a.streams.ws + b.streams.ws },
+  delivered: { sse: a.delivered.sse + b.delivered.sse, ws: a.delivered.ws + b.delivered.ws },
+})
+
+/** Adds what a worker did for clients to the state of its node. */
+export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
+  const { status, traffic, version } = node
+  const { counters, gauges, times } = worker.status
+  return {
+    version,
+    status: {
+      ...status,
+      nodeInternals: status.nodeInternals === true || worker.status.nodeInternals === true,
+      counters: plus(status.counters, counters, isOfClients),
+      gauges: plus(status.gauges, gauges, (name) => clientGauges.has(name)),
+      times: { ...status.times, delivery: plusSpread(status.times.delivery, times.delivery) },
+    },
+    traffic: plusTraffic(traffic, worker.traffic),
+  }
+}
+
+/** Returns what counts of a worker that has ended. Counters must not fall, or rates would be wrong. */
+export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
+  version,
+  status: { ...status, gauges: {} },
+  traffic: { ...traffic, connections: 0, streams: { sse: 0, ws: 0 } },
+})
+
+/** Connections move if a process differs from the average by more than this part. */
+const unevenness = 0.2
+/** Differences below this many connections don't matter. */
+const connectionsMin = 8
+/** Only a part is moved at a time, because the clients come back to any of the processes. */
+const movedShare = 1 / 4
+
+const sumOf = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count, 0)
+
+/** Returns how many connections each process should pass on, given how many each has, and had at the last call. */
+export const connectionsToMove = (connections: readonly number[], before = connections): readonly number[] => {
+  const average = sumOf(connections) / connections.length
+  // Processes count at different times. So their counts differ while many clients come or go.
+  const change = Math.abs(sumOf(connections) - sumOf(before))
+  const tolerance = Math.max(connectionsMin, average * unevenness, change)
+  const isUneven = connections.some((count) => Math.abs(count - average) > tolerance)
+  return connections.map((count) => (isUneven && count > average ? Math.ceil((count - average) * movedShare) : 0))
+}

@@ -1,0 +1,182 @@
+import type { SecretUse } from '../../api/authenticator.js'
+import type { Spread } from '../../core/log/histogram.js'
+import type { Status } from '../../core/protocol.js'
+
+/** Counters of the client port. */
+export interface Traffic {
+  readonly requests: number
+  /** Counts by error code and by reason. */
+  readonly refusals: ReadonlyMap<string, number>
+  readonly cuts: ReadonlyMap<string, number>
+  /** Refusals by the limit that was reached. */
+  readonly limits: ReadonlyMap<string, number>
+  readonly connections: number
+  readonly secretUses: readonly SecretUse[]
+  readonly streams: { readonly sse: number; readonly ws: number }
+  readonly delivered: { readonly sse: number; readonly ws: number }
+}
+
+export interface Snapshot {
+  readonly version: string
+  readonly status: Status
+  readonly traffic: Traffic
+}
+
+export interface Sample {
+  readonly labels?: { readonly [name: string]: string }
+  readonly value: number
+}
+
+interface Numbers {
+  readonly type: 'counter' | 'gauge'
+  readonly name: string
+  readonly help: string
+  readonly labels?: readonly string[]
+  samples(snapshot: Snapshot): readonly Sample[]
+}
+
+interface Times {
+  readonly type: 'histogram'
+  readonly name: string
+  readonly help: string
+  /** In milliseconds. The metric has seconds. */
+  spread(snapshot: Snapshot): Spread
+}
+
+export type Family = Numbers | Times
+
+const one = (value: number | undefined): readonly Sample[] => [{ value: value ?? 0 }]
+
+const byLabel = (label: string, values: Iterable<readonly [string, number]>): readonly Sample[] =>
+  [...values].map(([name, value]) => ({ labels: { [label]: name }, value }))
+
+const counted = (name: string, counter: string, help: string): Family => ({
+  type: 'counter',
+  name,
+  help,
+  samples: ({ status }) => one(status.counters[counter]),
+})
+
+const measured = (name: string, gauge: string, help: string): Family => ({
+  type: 'gauge',
+  name,
+  help,
+  samples: ({ status }) => one(status.gauges[gauge]),
+})
+
+const memberStates = ['alive', 'suspect', 'down', 'apart'] as const
+
+const delivered = ({ status, traffic }: Snapshot): readonly Sample[] => {
+  const { delivered: all = 0, delivered_to_streams: told = 0 } = status.counters
+  return byLabel('transport', [['poll', all - told], ...Object.entries(traffic.delivered)])
+}
+
+const subscribers = ({ status, traffic }: Snapshot): readonly Sample[] =>
+  byLabel('transport', [['poll', status.gauges.waiters ?? 0], ...Object.entries(traffic.streams)])
+
+const gaps = ({ status }: Snapshot): readonly Sample[] => {
+  const { gaps: all = 0, gaps_unknown_origin: strange = 0, gaps_other_log: foreign = 0 } = status.counters
+  return byLabel('reason', [
+    ['evicted', all - strange - foreign],
+    ['unknown_origin', strange],
+    ['other_log', foreign],
+  ])
+}
+
+const members = ({ status }: Snapshot): readonly Sample[] =>
+  byLabel(
+    'state',
+    memberStates.map((state) => [state, status.members.filter((member) => member.state === state).length] as const),
+  )
+
+const lag = ({ status }: Snapshot): readonly Sample[] =>
+  byLabel(
+    'peer',
+    status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag] as const),
+  )
+
+const hasQuorum = ({ status }: Snapshot): readonly Sample[] =>
+  one(Number(!!status.observer || status.members.filter(({ inView }) => inView).length * 2 > status.members.length))
+
+const feeds = ({ status }: Snapshot): readonly Sample[] =>
+  byLabel(
+    'database',
+    (status.feeds ?? []).map(({ database, state }) => [database, Number(state === 'listening')]),
+  )
+
+const certificates = ({ status: { gauges } }: Snapshot): readonly Sample[] =>
+  byLabel(
+    'file',
+    ['tls-cert', 'peer-ca'].flatMap((file) => {
+      const seconds = gauges[`${file.replace('-', '_')}_seconds`]
+      return seconds === undefined ? [] : [[file, seconds] as const]
+    }),
+  )
+
+const build = ({ version }: Snapshot): readonly Sample[] => [
+  { labels: { version, node_version: process.version }, value: 1 },
+]
+
+const secretUses = ({ traffic, status }: Snapshot): readonly Sample[] => [
+  ...traffic.secretUses.map(({ secret, line, uses }) => ({ labels: { secret, line: String(line) }, value: uses })),
+  ...Object.entries(status.counters).flatMap(([name, value]) => {
+    const line = /^cluster_secret_(\d+)$/.exec(name)?.[1]
+    return line === undefined ? [] : [{ labels: { secret: 'cluster_secret', line }, value }]
+  }),
+]
+
+/** All metrics except those of the process. No label has a value that clients could choose. */
+// biome-ignore format: a table with two lines per metric
+export const families: readonly Family[] = [
+  counted('carillon_messages_published_total', 'published', 'Messages accepted by this node.'),
+  counted('carillon_messages_committed_total', 'shown', 'Messages of all nodes that this node has committed.'),
+  { type: 'counter', name: 'carillon_messages_delivered_total', labels: ['transport'], samples: delivered,
+    help: 'Deliveries to subscribers of this node.' },
+  { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], samples: subscribers,
+    help: 'Waiting polls and open streams at this node.' },
+  measured('carillon_poll_waiters', 'waiters', 'Waiting polls.'),
+  measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
+  measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages, keys and readers; see --max-memory.'),
+  { type: 'histogram', name: 'carillon_publish_duration_seconds', spread: ({ status }) => status.times.publish,
+    help: 'Time from a publish until all members of the view hold the message.' },
+  { type: 'histogram', name: 'carillon_delivery_lag_seconds', spread: ({ status }) => status.times.delivery,
+    help: 'Time from the acceptance of a message on any node until this node commits it, by the clocks of both nodes.' },
+  measured('carillon_log_messages', 'retained_messages', 'Retained messages.'),
+  measured('carillon_retained_bytes', 'retained_bytes', 'Bytes of retained messages.'),
+  measured('carillon_unacknowledged_bytes', 'unstable_bytes', 'Bytes of messages that some member has not confirmed yet.'),
+  measured('carillon_publishes_waiting', 'publishing', 'Publishes without a response.'),
+  measured('carillon_observers', 'observers', 'Observers that follow this node, directly or through others.'),
+  measured('carillon_channels', 'channels', 'Channels with messages.'),
+  measured('carillon_keys', 'keys', 'Retained idempotency keys.'),
+  counted('carillon_messages_evicted_total', 'evicted', 'Messages dropped by age, number or size.'),
+  { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], samples: gaps,
+    help: 'Responses that reported missing messages.' },
+  counted('carillon_duplicates_dropped_total', 'duplicates', 'Publishes that repeated an idempotency key.'),
+  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', samples: ({ traffic }) => one(traffic.cuts.get('slow_reader')),
+    help: 'Connections closed because the client read too slowly.' },
+  { type: 'gauge', name: 'carillon_replication_lag_messages', labels: ['peer'], samples: lag,
+    help: 'Messages of this node that a member has not confirmed yet.' },
+  { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], samples: members,
+    help: 'Known nodes, including this one.' },
+  { type: 'gauge', name: 'carillon_view_is_majority', samples: hasQuorum,
+    help: '1 if more than half of the known nodes are in the view of this node. Nodes also serve without a majority.' },
+  counted('carillon_view_changes_total', 'views', 'Membership changes.'),
+  { type: 'gauge', name: 'carillon_ready', samples: ({ status }) => one(Number(status.ready)),
+    help: '1 if this node accepts requests.' },
+  { type: 'counter', name: 'carillon_http_requests_total', samples: ({ traffic }) => one(traffic.requests),
+    help: 'HTTP requests, and publishes on WebSockets.' },
+  { type: 'counter', name: 'carillon_http_refused_total', labels: ['code'], samples: ({ traffic }) => byLabel('code', traffic.refusals),
+    help: 'Refused requests.' },
+  { type: 'counter', name: 'carillon_limits_reached_total', labels: ['limit'], samples: ({ traffic }) => byLabel('limit', traffic.limits),
+    help: 'Refusals because a limit was reached.' },
+  { type: 'counter', name: 'carillon_secret_uses_total', labels: ['secret', 'line'], samples: secretUses,
+    help: 'Requests, tickets and nodes admitted by each line of the files with secrets, since the last reload.' },
+  { type: 'gauge', name: 'carillon_certificate_remaining_seconds', labels: ['file'], samples: certificates,
+    help: 'Time until the certificate in the file of --tls-cert or --peer-ca expires. Negative afterwards.' },
+  { type: 'gauge', name: 'carillon_http_connections', samples: ({ traffic }) => one(traffic.connections),
+    help: 'Open client connections.' },
+  { type: 'gauge', name: 'carillon_tryton_listening', labels: ['database'], samples: feeds,
+    help: '1 if this node receives the notifications of the trytond database.' },
+  { type: 'gauge', name: 'carillon_build_info', labels: ['version', 'node_version'], samples: build,
+    help: 'Always 1.' },
+]

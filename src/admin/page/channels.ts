@@ -1,0 +1,118 @@
+import type { ListedChannel } from '../../core/protocol.js'
+import { el, elementById, Keyed, setCells, setMessage, setText } from './dom.js'
+import { duration, perSecond, visible, whole } from './format.js'
+
+/** The response of `/channels`. */
+interface ChannelList {
+  readonly total: number
+  readonly matched: number
+  readonly channels: readonly ListedChannel[]
+}
+
+type Order = 'name' | 'depth' | 'rate' | 'readers' | 'quiet'
+
+interface ChannelTableDependencies {
+  /** Sends a request to the current node. Resolves to undefined without a response. Throws the reason of a refusal. */
+  readonly ask: (path: string) => Promise<unknown>
+  readonly choose: (database: string, channel: string) => void
+}
+
+const channelsMax = 25
+
+const sorters: { readonly [O in Order]: (a: ListedChannel, b: ListedChannel) => number } = {
+  name: (a, b) => a.channel.localeCompare(b.channel, 'en', { numeric: true }),
+  depth: (a, b) => b.depth - a.depth,
+  rate: (a, b) => b.rate - a.rate,
+  readers: (a, b) => b.readers - a.readers,
+  quiet: (a, b) => (a.quietMs ?? Number.POSITIVE_INFINITY) - (b.quietMs ?? Number.POSITIVE_INFINITY),
+}
+
+/** The table of the top channels. The node selects them, and this class sorts them. */
+export class ChannelTable {
+  readonly #dependencies: ChannelTableDependencies
+  readonly #rows = new Keyed(elementById('channel-rows'), (channel: ListedChannel) => this.#makeRow(channel))
+  readonly #filter = elementById<HTMLInputElement>('filter')
+  readonly #buttons = [...document.querySelectorAll<HTMLButtonElement>('#channel-table th button')]
+  #order: Order = 'depth'
+  #isReversed = false
+  #list: ChannelList | undefined
+  #requested = 0
+  #answered = 0
+
+  constructor(dependencies: ChannelTableDependencies) {
+    this.#dependencies = dependencies
+    this.#filter.addEventListener('input', () => void this.refresh())
+    for (const button of this.#buttons) button.addEventListener('click', () => this.#sort(button.value as Order))
+    this.#markColumn()
+  }
+
+  /** True while a request is in progress. */
+  get isRefreshing(): boolean {
+    return this.#answered < this.#requested
+  }
+
+  async refresh(): Promise<void> {
+    const by = this.#order === 'rate' ? 'rate' : 'depth'
+    const match = encodeURIComponent(this.#filter.value)
+    const asked = ++this.#requested
+    const path = `/channels?top=${channelsMax}&by=${by}&match=${match}`
+    const answer = await this.#dependencies.ask(path).catch((error: Error) => error)
+    // Ignore this response if a later request was sent.
+    if (asked !== this.#requested) return
+    this.#answered = asked
+    if (answer instanceof Error) this.#fail(answer.message)
+    else if (answer) this.#show(answer as ChannelList)
+    else if (!this.#list) setText(elementById('channel-news'), 'no response')
+  }
+
+  #sort(order: Order): void {
+    this.#isReversed = order === this.#order && !this.#isReversed
+    this.#order = order
+    this.#markColumn()
+    if (this.#list) this.#show(this.#list)
+    void this.refresh()
+  }
+
+  #markColumn(): void {
+    for (const button of this.#buttons) {
+      const isDown = (button.value === 'name' || button.value === 'quiet') === this.#isReversed
+      const direction = isDown ? 'descending' : 'ascending'
+      if (button.value === this.#order) button.closest('th')?.setAttribute('aria-sort', direction)
+      else button.closest('th')?.removeAttribute('aria-sort')
+    }
+  }
+
+  #fail(why: string): void {
+    this.#showRows([])
+    this.#list = undefined
+    setMessage(elementById('channel-news'), why, 'bad')
+  }
+
+  #show(list: ChannelList): void {
+    this.#list = list
+    const { total, matched, channels } = list
+    const sorted = [...channels].sort(sorters[this.#order])
+    if (this.#isReversed) sorted.reverse()
+    this.#showRows(sorted)
+    const shown = matched > channels.length ? `${whole(channels.length)} of ${whole(matched)}` : whole(matched)
+    const isFiltered = this.#filter.value !== ''
+    const all = `${shown} ${total === 1 ? 'channel' : 'channels'}`
+    setMessage(elementById('channel-news'), isFiltered ? `${shown} matches in ${whole(total)} channels` : all)
+  }
+
+  #showRows(channels: readonly ListedChannel[]): void {
+    const keyOf = ({ database, channel }: ListedChannel): string => JSON.stringify([database, channel])
+    this.#rows.show(channels, keyOf, (row, { depth, rate, readers, quietMs }) =>
+      setCells(row, [whole(depth), perSecond(rate), whole(readers), duration(quietMs)]),
+    )
+  }
+
+  #makeRow({ database, channel }: ListedChannel): HTMLTableRowElement {
+    const attributes = { type: 'button', class: 'link', title: 'Follow this channel' }
+    const button = el('button', attributes, el('bdi', {}, visible(channel)))
+    if (database !== 'main') button.append(el('small', {}, ' in ', el('bdi', {}, visible(database))))
+    button.addEventListener('click', () => this.#dependencies.choose(database, channel))
+    const numbers = ['number', 'number', 'number', 'number wide'].map((name) => el('td', { class: name }))
+    return el('tr', {}, el('th', { scope: 'row' }, button), ...numbers)
+  }
+}

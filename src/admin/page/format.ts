@@ -1,0 +1,112 @@
+import type { MemberStatus, Status } from '../../core/protocol.js'
+
+export const whole = (count: number): string => Math.round(count).toLocaleString('en')
+
+/** Formats 12,500 as 12.5K. */
+export const short = (count: number): string =>
+  count < 10_000
+    ? count.toLocaleString('en')
+    : count.toLocaleString('en', { notation: 'compact', maximumSignificantDigits: 3 })
+
+/** Formats a rate in messages per second. */
+export const perSecond = (rate: number | undefined): string => {
+  if (rate === undefined) return '–'
+  return rate >= 100 || Number.isInteger(rate) ? whole(rate) : rate.toFixed(1)
+}
+
+const tenths = (value: number): string =>
+  value >= 10 || Number.isInteger(value) ? `${Math.round(value)}` : value.toFixed(1)
+
+export const duration = (ms: number | undefined): string => {
+  if (ms === undefined) return '–'
+  if (ms < 1000) return `${tenths(ms)} ms`
+  if (ms < 60_000) return `${tenths(ms / 1000)} s`
+  return ms < 3_600_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`
+}
+
+export const bytes = (size: number): string => {
+  if (size < 1024) return `${size} bytes`
+  return size < 2 ** 20 ? `${(size / 1024).toFixed(1)} KiB` : `${(size / 2 ** 20).toFixed(1)} MiB`
+}
+
+/** Shortens text in the middle, because host names and ports differ at the ends. */
+export const shortened = (text: string, most: number): string => {
+  const letters = [...text]
+  if (letters.length <= most) return text
+  const tail = Math.floor((most - 1) / 2)
+  return `${letters.slice(0, most - 1 - tail).join('')}…${letters.slice(letters.length - tail).join('')}`
+}
+
+/**
+ * Escapes invisible characters as in JSON, because some reverse the text around them.
+ * Two joiners stay, because some scripts need them.
+ */
+export const visible = (text: string): string =>
+  text.replace(/[\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
+    mark === '\u200c' || mark === '\u200d'
+      ? mark
+      : [...Array(mark.length).keys()].map((i) => `\\u${mark.charCodeAt(i).toString(16).padStart(4, '0')}`).join(''),
+  )
+
+export type Tone = 'good' | 'warn' | 'bad' | ''
+
+/** State of a node, combined from its own report and that of the current node. */
+export type Standing = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down'
+
+export const standingOf = (
+  { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
+  own: Status['state'] | undefined,
+): Standing => {
+  // A new node has its own view until it joins.
+  if (state === 'apart' && !ready) return 'joining'
+  if (state !== 'alive') return state
+  if (own === 'draining') return 'draining'
+  if (!ready || !inView) return 'joining'
+  return own === 'frozen' ? 'changing' : 'ready'
+}
+
+export const standings: { readonly [S in Standing]: { readonly is: string; readonly tone: Tone } } = {
+  ready: { is: 'ready', tone: 'good' },
+  changing: { is: 'updating its members', tone: 'warn' },
+  joining: { is: 'joining', tone: 'warn' },
+  draining: { is: 'stopping', tone: 'warn' },
+  suspect: { is: 'suspect: no recent heartbeat', tone: 'bad' },
+  apart: { is: 'separated from the others', tone: 'bad' },
+  down: { is: 'down', tone: 'bad' },
+}
+
+/** Describes the state of JetStream. Empty if the nodes hold the messages themselves. */
+export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
+  if (log.kind === 'mesh') return ''
+  if (log.state === 'away') return 'JetStream is disconnected'
+  const lag = log.streams.reduce((sum, stream) => sum + stream.lag, 0)
+  return `on JetStream${lag > 0 ? `, ${whole(lag)} messages behind` : ''}`
+}
+
+interface Told {
+  readonly name: string
+  readonly standing: Standing
+}
+
+export interface Sentence {
+  readonly text: string
+  readonly tone: Tone
+}
+
+const listOf = (names: readonly string[]): string =>
+  names.length < 3 ? names.join(' and ') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`
+
+/** Describes the state of the cluster in one sentence. */
+export const sentence = (nodes: readonly Told[]): Sentence => {
+  const said: string[] = []
+  let tone: Tone = 'good'
+  for (const [standing, { is, tone: its }] of Object.entries(standings)) {
+    const names = nodes.filter((node) => node.standing === standing).map(({ name }) => name)
+    if (standing === 'ready' || names.length === 0) continue
+    const shown = names.length > 4 ? `${names.length} nodes` : listOf(names)
+    said.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
+    if (its === 'bad' || tone === 'good') tone = its
+  }
+  if (said.length > 0) return { text: `${said.join('; ')}.`, tone }
+  return { text: nodes.length === 1 ? 'The node is ready.' : `All ${nodes.length} nodes are ready.`, tone: 'good' }
+}

@@ -1,0 +1,271 @@
+import type { Status } from '../../core/protocol.js'
+
+/** The limited response of `/cluster` for clients that are no admins. */
+interface Directory {
+  readonly ready: boolean
+  readonly members: readonly {
+    readonly url: string
+    readonly state: Status['members'][number]['state']
+    readonly ready: boolean
+    readonly inView: boolean
+    readonly waiters: number
+  }[]
+  readonly observers?: readonly Pick<Observer, 'url' | 'ready' | 'waiters'>[]
+}
+
+/** `follows`: the name of the member that reports it. */
+export type Observer = NonNullable<Status['observers']>[number] & { readonly follows: string | undefined }
+
+export interface Refused {
+  readonly status: number
+  readonly code: string
+  readonly message: string
+}
+
+export interface Report {
+  readonly status: Status
+  /** True for the limited response. */
+  readonly isPartial: boolean
+  readonly atMs: number
+}
+
+/** A node that is polled, with its base URL. */
+export interface Source {
+  readonly url: string
+  report?: Report
+  /** Why the last request got no response. */
+  silence?: string | undefined
+  refused?: Refused | undefined
+}
+
+export interface PollerPorts {
+  fetch(
+    url: string,
+    request: { headers: Record<string, string>; signal: AbortSignal; cache: 'no-store' },
+  ): Promise<Response>
+  now(): number
+  after(ms: number, ring: () => void): void
+  isHidden(): boolean
+  /** Returns the token to send, or an empty string. */
+  token(): string
+}
+
+/** Intervals between requests: to responding nodes, to others, and while the page is hidden. */
+const everyMs = 1000
+const awayMs = 3000
+const hiddenMs = 15_000
+const timeoutMs = 2000
+/** The page switches to another node after this time without a report. */
+const staleMs = 4000
+/** Maximum other nodes that are polled. */
+const othersMax = 15
+
+const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
+
+const emptySpread = { bounds: [], counts: [], sum: 0 }
+
+/** Converts the limited response. Nodes are named by their hosts. */
+const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string): Status => {
+  const host = hostOf(url)
+  const named = members.map((member) => ({
+    ...member,
+    id: member.url as Status['id'],
+    name: hostOf(member.url),
+    address: '',
+    self: hostOf(member.url) === host,
+    lag: 0,
+    heardMs: 0,
+    unheard: [],
+  }))
+  const inView = named.filter((member) => member.inView).map(({ name }) => name)
+  const state = ready ? 'ready' : 'joining'
+  const times = { publish: emptySpread, delivery: emptySpread }
+  return {
+    ...{ id: url as Status['id'], name: host, ready, state, members: named },
+    ...{ view: { id: '', members: inView }, counters: {}, gauges: {}, times },
+    observers: observers.map((each) => ({ ...each, id: each.url as Status['id'], name: hostOf(each.url) })),
+    log: { kind: 'mesh' },
+  }
+}
+
+/** Adds fields that older nodes do not report. An observer lists itself among the members, and is removed there. */
+const completed = (status: Status): Status => ({
+  ...status,
+  log: status.log ?? { kind: 'mesh' },
+  members: status.members
+    .filter(({ id }) => id !== status.observers?.[0]?.id)
+    .map((member) => ({ ...member, unheard: member.unheard ?? [] })),
+})
+
+/**
+ * Polls all nodes. The page shows the cluster as the current node reports it.
+ * If that node stops responding, the page switches to another one.
+ */
+export class Poller {
+  readonly #ports: PollerPorts
+  readonly #changed: () => void
+  readonly #sources = new Map<string, Source>()
+  #listening: Source
+  #wakers = new Set<() => void>()
+
+  /** `home` is the base URL of the node that served the page. */
+  constructor(ports: PollerPorts, home: string, changed: () => void) {
+    this.#ports = ports
+    this.#changed = changed
+    this.#listening = this.#add(home)
+  }
+
+  get listening(): Source {
+    return this.#listening
+  }
+
+  get sources(): readonly Source[] {
+    return [...this.#sources.values()]
+  }
+
+  /** Returns the latest report of this node about itself. */
+  own(name: string): Report | undefined {
+    const reports = this.sources.flatMap(({ report: look }) =>
+      look?.status.name === name && !look.isPartial ? [look] : [],
+    )
+    const newest = reports.sort((a, b) => b.atMs - a.atMs)[0]
+    return newest && this.#isFresh(newest) ? newest : undefined
+  }
+
+  /** The observers of all responding nodes. Workers have the URL of their node, and are left out. */
+  get observers(): readonly Observer[] {
+    const byUrl = new Map<string, Observer>()
+    for (const { report, silence } of this.#sources.values()) {
+      if (!report || silence !== undefined) continue
+      const { members, observers = [] } = report.status
+      const follows = members.find(({ self }) => self)?.name
+      for (const each of observers) {
+        const known = byUrl.get(each.url)
+        byUrl.set(each.url, { ...(known ?? each), follows: known?.follows ?? follows })
+      }
+    }
+    return [...byUrl.values()]
+  }
+
+  /** URLs of the responding nodes, the current one first. */
+  get responding(): readonly string[] {
+    const responding = this.sources.filter(({ report, silence }) => report && silence === undefined)
+    return [...new Set([this.#listening, ...responding].map(({ url }) => url))]
+  }
+
+  nameOf(url: string): string {
+    return this.#sources.get(url)?.report?.status.name ?? hostOf(url)
+  }
+
+  /** True if no node has responded recently. */
+  get isDisconnected(): boolean {
+    return !this.#listening.report || !this.#isFresh(this.#listening.report)
+  }
+
+  listenTo(url: string): void {
+    const source = this.#sources.get(url)
+    if (!source?.report) return
+    this.#listening = source
+    this.#learn(source)
+    this.#changed()
+  }
+
+  /** Polls all nodes now. */
+  wake(): void {
+    const wakers = [...this.#wakers]
+    this.#wakers.clear()
+    for (const wake of wakers) wake()
+  }
+
+  /** Sends a GET request with the token. */
+  request(url: string, limitMs: number): Promise<Response> {
+    const token = this.#ports.token()
+    const headers: Record<string, string> = token === '' ? {} : { Authorization: `Bearer ${token}` }
+    return this.#ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
+  }
+
+  #isFresh({ atMs }: Report): boolean {
+    return this.#ports.now() - atMs < (this.#ports.isHidden() ? hiddenMs + staleMs : staleMs)
+  }
+
+  #add(url: string): Source {
+    const source: Source = { url }
+    this.#sources.set(url, source)
+    void this.#follow(source)
+    return source
+  }
+
+  /** Polls a node until it leaves the cluster. */
+  async #follow(source: Source): Promise<void> {
+    while (this.#sources.get(source.url) === source) {
+      await this.#ask(source)
+      const { isHidden } = this.#ports
+      await this.#pause(
+        isHidden() ? hiddenMs : source.silence === undefined || source === this.#listening ? everyMs : awayMs,
+      )
+    }
+  }
+
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      this.#wakers.add(resolve)
+      this.#ports.after(ms, () => {
+        this.#wakers.delete(resolve)
+        resolve()
+      })
+    })
+  }
+
+  async #ask(source: Source): Promise<void> {
+    try {
+      const answer = await this.request(`${source.url}/cluster`, timeoutMs)
+      const response = (await answer.json()) as (Status | Directory) & { readonly error: Omit<Refused, 'status'> }
+      if (answer.ok) this.#received(source, response)
+      else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
+      else this.#missed(source, response.error.message)
+    } catch (error) {
+      const isLate = error instanceof Error && error.name === 'TimeoutError'
+      this.#missed(source, isLate ? `no response within ${timeoutMs / 1000} s` : 'no response')
+    }
+    this.#changed()
+  }
+
+  #received(source: Source, response: Status | Directory): void {
+    const isPartial = !('counters' in response)
+    source.report = {
+      status: completed(isPartial ? ofDirectory(response, source.url) : response),
+      isPartial,
+      atMs: this.#ports.now(),
+    }
+    source.silence = undefined
+    source.refused = undefined
+    if (this.isDisconnected) this.#listening = source
+    if (this.#listening === source) this.#learn(source)
+  }
+
+  #refused(source: Source, refused: Refused): void {
+    delete source.report
+    source.refused = refused
+    source.silence = undefined
+  }
+
+  #missed(source: Source, why: string): void {
+    source.silence = why
+    if (source !== this.#listening) return
+    const other = this.sources.find((each) => each.report && each.silence === undefined && this.#isFresh(each.report))
+    if (other) {
+      this.#listening = other
+      this.#learn(other)
+    } else this.wake()
+  }
+
+  /** Updates the list of polled nodes. The one that served the page stays: others may know it by another URL. */
+  #learn({ report: look, url: own }: Source): void {
+    const members = look?.status.members ?? []
+    const others = [...members, ...this.observers].filter(({ name }) => name !== look?.status.name)
+    const known = new Set([own, ...others.map(({ url }) => url)].slice(0, othersMax + 1))
+    const [first] = this.#sources.keys()
+    for (const url of this.#sources.keys()) if (!known.has(url) && url !== first) this.#sources.delete(url)
+    for (const url of known) if (!this.#sources.has(url)) this.#add(url)
+  }
+}

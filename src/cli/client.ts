@@ -1,0 +1,56 @@
+import {
+  CarillonError,
+  type Client,
+  type ConnectOptions,
+  connect,
+  RefusedError,
+  UnknownOutcomeError,
+  UnreachableError,
+} from '../client/index.js'
+import { Failure } from './failure.js'
+
+/** Returns the token from the environment, because every user can read the arguments of a process. */
+export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
+
+/** Creates the client for a command. */
+export const clientFor = (options: ConnectOptions): Client => {
+  const token = tokenOfUser()
+  return connect({ ...options, ...(token === undefined ? {} : { token }) })
+}
+
+/** Creates a client that uses only this node. */
+export const clientOf = (url: string): Client => clientFor({ servers: [url], discover: false })
+
+/** Awaits a request of the client. Its errors end the command; `where` returns details for the message. */
+export const outcomeOf = async <T>(
+  asked: Promise<T>,
+  where?: (error: CarillonError) => string | undefined,
+): Promise<T> => {
+  try {
+    return await asked
+  } catch (error) {
+    throw failureFor(error, where)
+  }
+}
+
+const tokenHint =
+  '\nSet the variable CARILLON_TOKEN to a token or key. `carillon cluster` prints one, `carillon token` makes one.'
+
+const startHint =
+  '\nStart a cluster with `npm start` in the folder of Carillon, or name a running one with --server URL.'
+
+const failureFor = (error: unknown, where?: (error: CarillonError) => string | undefined): unknown => {
+  if (!(error instanceof CarillonError)) return error
+  const place = where?.(error)
+  const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
+  const message = needsToken ? `${error.server} refused: a token is needed` : error.message
+  const words = place === undefined ? (needsToken ? tokenHint : '') : ` (${place})`
+  const isDown = error instanceof UnreachableError && error.why.includes('connection refused')
+  return new Failure(error.code === 'unreachable' ? 3 : 1, message + words + (isDown ? startHint : ''), {
+    cause: error,
+  })
+}
+
+/** Returns the idempotency key for a retry, if the outcome is unknown. */
+export const keyIn = (error: CarillonError): string | undefined =>
+  error instanceof UnknownOutcomeError ? error.key : undefined

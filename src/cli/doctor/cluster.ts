@@ -1,0 +1,175 @@
+import { CarillonError } from '../../client/index.js'
+import type { Status } from '../../index.js'
+import { clientFor, clientOf, outcomeOf } from '../client.js'
+import type { ServerFlags } from '../flags.js'
+import { lookAtEvents } from './events.js'
+import { check, type Finding, ok, type Report, wrong } from './finding.js'
+import { lookAtLimits } from './limits.js'
+
+export interface ClusterFlags extends ServerFlags {
+  readonly database: string
+}
+
+type Member = Status['members'][number]
+
+const request = { method: 'GET', path: '/cluster' } as const
+
+/** Asks a node for its report. Returns the error if there is none. */
+const reportOf = async ({ url }: Member, timeoutMs: number): Promise<Report | CarillonError> => {
+  const client = clientOf(url)
+  try {
+    return JSON.parse((await client.request(request, { attemptMs: timeoutMs, timeoutMs: 0 })).text)
+  } catch (error) {
+    return error instanceof CarillonError ? error : new CarillonError('bad_response', String(error))
+  } finally {
+    await client.close()
+  }
+}
+
+/** True if the node answers, but shows its state to admins only. */
+const isHidden = (answer: Report | CarillonError): boolean =>
+  answer instanceof CarillonError
+    ? answer.code === 'unauthorized' || answer.code === 'forbidden'
+    : answer.counters === undefined
+
+const isReport = (answer: Report | CarillonError): answer is Report =>
+  !(answer instanceof CarillonError) && !isHidden(answer)
+
+const remedyFor = ({ message }: CarillonError, url: string): string =>
+  /certificate/i.test(message)
+    ? 'If its CA is your own, set NODE_EXTRA_CA_CERTS to the file of the CA.'
+    : `Open the port of ${url}, or correct its --url.`
+
+const lookAtMember = (member: Member, answer: Report | CarillonError): readonly Finding[] => {
+  const { name, url, state } = member
+  const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
+  if (isHidden(answer)) {
+    if (state === 'down') return [cutOff]
+    return member.ready ? [] : [wrong(`${name} is not ready. Its log says why.`)]
+  }
+  if (!isReport(answer)) {
+    if (state === 'down') return [wrong(`${name} is down. Its log says why. Start it again.`)]
+    if (state === 'suspect')
+      return [
+        wrong(`${name} answers neither the other nodes nor this command. Check its process, machine and network.`),
+      ]
+    return [wrong(`${name} runs, but clients can't use it: ${answer.message}. ${remedyFor(answer, url)}`)]
+  }
+  const { refusals = [], warnings = [], clockAheadSeconds: ahead = 0, ready } = answer
+  const found = [
+    ...refusals.map(({ address, reason }) => wrong(`${name} can't connect to the node at ${address}: ${reason}.`)),
+    ...warnings.map((warning) => wrong(`${name}: ${warning}.`)),
+  ]
+  if (found.length === 0 && state === 'down' && !answer.observer) found.push(cutOff)
+  if (found.length === 0 && !ready) found.push(wrong(`${name} is not ready. It joins the cluster, or it is stopping.`))
+  if (ahead !== 0)
+    found.push(
+      wrong(`The clock of ${name} is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead' : 'behind'}. Set all clocks by NTP.`),
+    )
+  return found
+}
+
+/**
+ * Returns the members to check: without a node that was restarted since, and without one that runs but is refused. The
+ * reason of the refusal is another finding.
+ */
+const currentMembers = ({ members, refusals = [] }: Report): readonly Member[] =>
+  members.filter(
+    ({ state, url, address }) =>
+      state !== 'down' ||
+      !(
+        refusals.some((refusal) => refusal.address === address) ||
+        members.some((other) => other.state !== 'down' && other.url === url)
+      ),
+  )
+
+/** Checks the connections between nodes, as the answering node knows them. */
+const lookAtLinks = ({ members }: Status): readonly Finding[] => {
+  const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
+  const separated = members.filter(({ state }) => state === 'apart')
+  return [
+    ...members
+      .filter(({ state }) => state !== 'down')
+      .flatMap(({ name, unheard }) =>
+        unheard.map((id) => wrong(`${name} hears nothing from ${nameOf(id)}. Check the network and the peer ports.`)),
+      ),
+    ...separated.map(({ name }) =>
+      wrong(`${name} is separated from the others. Check the network between their peer ports.`),
+    ),
+  ]
+}
+
+const lookAtVersions = (reports: readonly Report[]): readonly Finding[] => {
+  const versions = new Set(reports.flatMap(({ version }) => version ?? []))
+  if (versions.size < 2) return []
+  const list = reports.map(({ name, version = 'unknown' }) => `${name} ${version}`).join(', ')
+  return [wrong(`The nodes run different versions (${list}). Finish the upgrade.`)]
+}
+
+/** During a change of the secret, a node that was not reloaded still proves the old one. */
+const lookAtSecrets = (reports: readonly Report[]): readonly Finding[] => {
+  const known = reports.filter(({ secretFingerprint }) => secretFingerprint !== undefined)
+  if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
+  const list = known.map(({ name, secretFingerprint }) => `${name} ${secretFingerprint}`).join(', ')
+  const advice = [
+    'Reload those that still use an old --secret-file before you remove the old secret, or they lose their links.',
+    'If a node is not yours, replace the secret on your nodes and reload them: that disconnects it.',
+  ]
+  return [wrong(`The nodes prove different secrets (${list}). ${advice.join(' ')}`)]
+}
+
+/** A node that is cut off by an error is not the only one. */
+const lookAtCopies = ({ members, log, refusals = [], warnings = [] }: Report): readonly Finding[] =>
+  members.length === 1 && log.kind === 'mesh' && refusals.length + warnings.length === 0
+    ? [check('There is only one node. If it stops, its messages are lost. See docs/deploy.md for more nodes.')]
+    : []
+
+/** Checks a running cluster from outside. Changes nothing. */
+export const examineCluster = async ({ server, database, timeout }: ClusterFlags): Promise<readonly Finding[]> => {
+  const client = clientFor({ servers: server })
+  const timeoutMs = timeout * 1000
+  try {
+    const first = await outcomeOf(client.request(request, { attemptMs: timeoutMs, timeoutMs: 0 }))
+    const status: Report = JSON.parse(first.text)
+    const events = await lookAtEvents({ url: first.server, database, timeoutMs })
+    if (status.counters === undefined)
+      return [
+        ...events,
+        check(
+          'This address shows only a part. Run this on a machine of a node, or set an admin token in CARILLON_TOKEN.',
+        ),
+      ]
+    const members = currentMembers(status)
+    const answers = await Promise.all(
+      members.map(async (member) => {
+        const answer = await reportOf(member, timeoutMs)
+        return member.self && isHidden(answer) ? status : answer
+      }),
+    )
+    const reports = answers.filter(isReport)
+    const found = [
+      ...members.flatMap((member, i) => lookAtMember(member, answers[i] ?? status)),
+      ...lookAtLinks(status),
+      ...lookAtVersions(reports),
+      ...lookAtSecrets(reports),
+      ...reports.flatMap(lookAtLimits),
+      ...lookAtCopies(status),
+      ...(answers.some(isHidden)
+        ? [
+            check(
+              'Some nodes show their state to admins only. Set CARILLON_TOKEN to an admin token to check them, too.',
+            ),
+          ]
+        : []),
+    ]
+    const count = status.members.length
+    const isWell = found.every(({ state }) => state !== 'wrong')
+    return [
+      ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `All ${count} nodes are ready and connected.`)] : []),
+      ...found,
+      ...events,
+    ]
+  } finally {
+    await client.close()
+  }
+}

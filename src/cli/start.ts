@@ -1,0 +1,129 @@
+import { resolveOptions } from '../config/options.js'
+import { type Overrides, withOverrides } from '../config/reload.js'
+import { readSecrets } from '../config/secrets.js'
+import { createNode, EngineError, type Node, type Options } from '../index.js'
+import { startNode, workerOverrides } from '../node/create-node.js'
+import { messageOf } from '../runtime/error-message.js'
+import { Failure, unreadableFile } from './failure.js'
+import { type GivenFlags, givenOptions } from './option-sources.js'
+import { goOnWithoutReader, say } from './terminal.js'
+import { optionsVariable } from '../node/workers/messages.js'
+import { followMember } from '../node/workers/worker.js'
+import type { Workers } from '../node/workers/workers.js'
+
+export type StartFlags = GivenFlags & {
+  /** Ends with its parent process. */
+  readonly tethered?: boolean
+  /** Passes on to the parent process which node a user wants to stop. */
+  readonly trial?: boolean
+  /** Peer address of the member whose clients this process serves. */
+  readonly workerOf?: string
+}
+
+const portWords: { readonly [code: string]: string } = {
+  EADDRINUSE: 'is in use: end what listens there, or choose another address',
+  EADDRNOTAVAIL: 'is no address of this machine',
+  EACCES: 'is not for this user: choose a port above 1023',
+}
+
+/** Converts errors that users can correct to a plain message. Other errors keep their stack. */
+export const inWords = (error: unknown): unknown => {
+  if (error instanceof EngineError) return new Failure(2, error.message, { cause: error })
+  const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
+    error instanceof Error ? error : {}
+  const words = portWords[code ?? '']
+  if (syscall === 'listen' && words) return new Failure(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
+  if (syscall === 'open' && path && code) return unreadableFile(path, code)
+  return error
+}
+
+/** Time in which the response to a request has left. */
+const responseMs = 50
+
+type Make = (given: Partial<Options>) => Promise<Node>
+
+interface Running {
+  readonly node: Node
+  readonly workers?: Workers
+  readonly overrides?: Overrides
+}
+
+/** Starts a node with all its processes, or one of its workers. */
+const create = async (flags: StartFlags, make: Make): Promise<Running> => {
+  try {
+    const { workerOf: member, listen, name } = flags
+    const given: Partial<Options> = member
+      ? { ...JSON.parse(process.env[optionsVariable] ?? '{}'), listen, name }
+      : givenOptions(flags, process.env)
+    if (!given.workers) return { node: await make(given) }
+    const { Workers, workerCount } = await import('../node/workers/workers.js')
+    const count = workerCount(given.workers)
+    const configured = resolveOptions(given)
+    if (member) {
+      const node = await startNode(given, { part: 'worker', member, processes: count + 1 })
+      return { node, overrides: { configured, used: workerOverrides } }
+    }
+    if (count === 0) {
+      const used = { workers: 0 }
+      return { node: await make({ ...given, ...used }), overrides: { configured, used } }
+    }
+    const workers = await Workers.start(given, count)
+    return { node: workers.node, workers, overrides: { configured, used: { listen: workers.listen } } }
+  } catch (error) {
+    throw inWords(error)
+  }
+}
+
+/** Resolves with the exit status after a signal. A second Ctrl-C exits at once. */
+const askedToEnd = (tethered: boolean): Promise<number> =>
+  new Promise((resolve) => {
+    process.on('SIGTERM', () => resolve(0))
+    process.once('SIGINT', () => {
+      process.once('SIGINT', () => process.exit(130))
+      resolve(130)
+    })
+    // The IPC channel closes when the parent process ends for any reason.
+    if (tethered) process.once('disconnect', () => resolve(1))
+  })
+
+/** Reloads the options. Invalid options change nothing. */
+const reload = async ({ node, workers, overrides }: Running, flags: StartFlags): Promise<void> => {
+  try {
+    const options = resolveOptions(givenOptions(flags, process.env))
+    node.renew(overrides ? withOverrides(options, overrides) : options, await readSecrets(options))
+    workers?.reload(options)
+  } catch (error) {
+    const why = inWords(error)
+    node.report({ event: 'reload_failed', detail: { why: messageOf(why) } })
+  }
+}
+
+/** Runs a node until a signal. Tests pass their own `make`. */
+export const start = async (flags: StartFlags, make: Make = createNode): Promise<void> => {
+  goOnWithoutReader()
+  const tethered = flags.tethered === true
+  // The parent has ended while this process was starting.
+  if (tethered && process.send && !process.connected) process.exit(1)
+  if (tethered && !process.connected) throw new Failure(2, '--tethered is for a process started with an IPC channel')
+  const ended = askedToEnd(tethered)
+  const starting = create(flags, make)
+  // Signals may arrive during a long start. An error of the start is thrown below.
+  process.on('SIGHUP', () => void starting.then((running) => reload(running, flags)).catch(() => {}))
+  const first = await Promise.race([starting, ended])
+  if (typeof first === 'number') process.exit(first)
+  const { node, workers } = first
+  // It may be this node, whose response must leave first.
+  const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
+  if (tethered && flags.trial) node.http.offerStops(askForStop)
+  if (flags.workerOf) followMember(node)
+  if (process.connected) process.send?.('up')
+  const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {
+    say(`carillon: ${why}`)
+    return 1
+  })
+  const exitCode = await Promise.race([ended, failed])
+  // Their publishes need the member.
+  await workers?.stop()
+  await node.close()
+  process.exit(exitCode)
+}

@@ -1,0 +1,165 @@
+import { Trytond } from './trytond-client.js'
+import { Failure } from '../../cli/failure.js'
+import { check, type Finding, missing, ok } from '../../cli/doctor/finding.js'
+
+export interface TrytonFlags {
+  /** URL that Tryton clients use. */
+  readonly tryton: string
+  readonly database: string
+  /** Time limit in seconds. */
+  readonly timeout: number
+}
+
+interface Answer {
+  readonly status: number
+  readonly location: string | null
+  /** Undefined if the body is not JSON. */
+  readonly json: { readonly result?: unknown; readonly error?: { readonly code?: unknown } } | undefined
+}
+
+type Ask = (
+  method: 'GET' | 'POST',
+  path: string,
+  body?: string,
+  headers?: Readonly<Record<string, string>>,
+) => Promise<Answer>
+
+const jsonOf = (text: string): Answer['json'] => {
+  try {
+    return JSON.parse(text) ?? undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Sends requests to one URL. None needs a session or changes anything. */
+const askAt =
+  (url: string, timeoutMs: number): Ask =>
+  async (method, path, body, headers) => {
+    const sent = { method, headers: { 'Content-Type': 'application/json', ...headers }, ...(body ? { body } : {}) }
+    try {
+      const signal = AbortSignal.timeout(timeoutMs)
+      const response = await fetch(url + path, { ...sent, redirect: 'manual', signal })
+      const { status } = response
+      return { status, location: response.headers.get('location'), json: jsonOf(await response.text()) }
+    } catch (error) {
+      const { cause, message } = error as Error
+      throw new Failure(3, `${url} does not answer: ${cause instanceof Error ? cause.message : message}`)
+    }
+  }
+
+interface Server {
+  readonly version: string
+  /** Path for calls: empty before version 8, `/rpc` since. */
+  readonly calls: '' | '/rpc'
+}
+
+const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', params: [] })
+
+const findServer = async (ask: Ask): Promise<Server | undefined> => {
+  for (const calls of ['', '/rpc'] as const) {
+    const version = (await ask('POST', `${calls}/`, versionCall)).json?.result
+    if (typeof version === 'string') return { version, calls }
+  }
+  return undefined
+}
+
+/** True since version 7.8: the login then names the bus, and sessions are bound to addresses. */
+const namesBus = ({ version }: Server): boolean => {
+  const [major = 0, minor = 0] = version.split('.').map(Number)
+  return major > 7 || (major === 7 && minor >= 8)
+}
+
+/** Checks the proxy. A node refuses GET with a JSON error, trytond with a page. */
+const lookAtBus = async (ask: Ask, path: string): Promise<Finding> => {
+  const { status, json } = await ask('GET', path)
+  const code = json?.error?.code
+  if (code === 'method_not_allowed') return ok(`The proxy sends ${path} to a node.`)
+  if (typeof code === 'string') return missing(`A node answers at ${path}, but with the error ${code}. See its log.`)
+  if (status >= 502 && status <= 504)
+    return missing(
+      `The proxy answers ${status} at ${path}: it reaches no node. Start the nodes, or correct their addresses.`,
+    )
+  return missing(
+    `No node answers at ${path}, but something else, probably trytond. The proxy must send this path to the nodes.`,
+  )
+}
+
+/** Checks the access control. A node reads the body only after it has checked the session. */
+const lookAtAccess = async (ask: Ask, path: string): Promise<Finding> => {
+  const { status } = await ask('POST', path, '{')
+  if (status === 401) return ok('The nodes ask for a session.')
+  if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
+  return missing(`The nodes answer ${status} to a client without a session, in place of 401. See their logs.`)
+}
+
+/** With `num_proxies = N`, trytond uses the Nth entry from the right. */
+const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
+
+/** Checks the proxy headers. trytond redirects a path without its last slash to its own public address. */
+const lookAtProxies = async (ask: Ask, url: string, path: string): Promise<readonly Finding[]> => {
+  const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
+  const { location } = await ask('POST', path, '{}')
+  if (marked === null || location === null)
+    return [check('Set num_proxies in [web] of trytond.conf to the number of proxies. This trytond does not show it.')]
+  const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
+  if (count === 0)
+    return [missing('Set num_proxies = 1 in [web] of trytond.conf. Else trytond takes the proxy for the client.')]
+  const [own, given] = [new URL(location, url), new URL(url)]
+  const scheme = new Array(count).fill(given.protocol.slice(0, -1)).join(', ')
+  const found = [ok(`trytond.conf has num_proxies = ${count}. This must be the number of proxies before trytond.`)]
+  if (own.protocol !== given.protocol)
+    found.push(
+      missing(`trytond takes its address for ${own.origin}. The header X-Forwarded-Proto must be "${scheme}".`),
+    )
+  else if (own.host !== given.host)
+    found.push(missing(`trytond takes its address for ${own.origin}. The proxy must pass on the header Host.`))
+  return found
+}
+
+const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
+
+/** Checks the database. If trytond does not list its databases, a missing avatar shows whether it can open one. */
+const lookAtDatabase = async (
+  ask: Ask,
+  { calls }: Server,
+  { tryton, database, timeout }: TrytonFlags,
+): Promise<Finding> => {
+  const unusable = missing(`trytond can't use the database ${database}. Check its name, and whether PostgreSQL runs.`)
+  const trytond = new Trytond(tryton)
+  try {
+    const listed = (await ask('POST', `${calls}/`, listCall)).json?.result
+    if (Array.isArray(listed) && !listed.includes(database)) return unusable
+    const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
+    return canUse ? ok(`trytond can use the database ${database}.`) : unusable
+  } catch {
+    // Version 8 tries for 30 s to connect to an unusable database.
+    return unusable
+  } finally {
+    trytond.close()
+  }
+}
+
+const lookElsewhere = async (ask: Ask, url: string): Promise<Finding> => {
+  const { status, location } = await ask('POST', '/', versionCall)
+  if (location !== null)
+    return missing(`${url} redirects to ${location}. Clients, and this command, must use that address.`)
+  return missing(
+    `No trytond answers at ${url}, but status ${status}. The proxy must send everything but the bus to trytond.`,
+  )
+}
+
+/** Checks a Tryton site from outside, without a session. */
+export const examine = async (flags: TrytonFlags): Promise<readonly Finding[]> => {
+  const ask = askAt(flags.tryton, flags.timeout * 1000)
+  const server = await findServer(ask)
+  if (!server) return [await lookElsewhere(ask, flags.tryton)]
+  const database = `/${encodeURIComponent(flags.database)}`
+  const bus = await lookAtBus(ask, `${database}/bus`)
+  const found = [ok(`trytond ${server.version} answers.`), await lookAtDatabase(ask, server, flags), bus]
+  if (bus.state === 'ok') found.push(await lookAtAccess(ask, `${database}/bus`))
+  if (!namesBus(server)) return [...found, await lookAtBus(ask, `${database}//bus`)]
+  found.push(...(await lookAtProxies(ask, flags.tryton, database + server.calls)))
+  const login = 'Only a login shows whether [bus] of trytond.conf has allow_subscribe = True. This version needs it.'
+  return [...found, check(`${login} After a change, users must log out and in again.`)]
+}

@@ -1,0 +1,106 @@
+import { Socket } from 'node:net'
+import type pg from 'pg'
+import { messageOf } from '../../runtime/error-message.js'
+import { loadPg } from './pg.js'
+
+/** Receives the events of one database connection. */
+export interface Listener {
+  received(payload: string): void
+  /** Called once when the connection is lost, never after `close`. */
+  lost(why: string): void
+}
+
+export const pgListenerDefaults = {
+  connectMs: 10_000,
+  /** Interval between queries that check the connection. */
+  checkMs: 10_000,
+  /** Time limit for the response to such a query. */
+  answerMs: 10_000,
+  /** After a longer silence, received notifications may be old; see `PgListener`. */
+  staleMs: 150_000,
+}
+
+/** The PostgreSQL channel on which trytond notifies. */
+const channel = 'bus'
+
+/**
+ * One connection that listens until it breaks.
+ * A process that was paused for minutes finds old notifications in its socket. The other nodes have published them,
+ * and their keys may have expired.
+ * To avoid duplicates, such a connection counts as lost.
+ */
+export class PgListener {
+  readonly #socket = new Socket()
+  readonly #listener: Listener
+  readonly #options: typeof pgListenerDefaults
+  #aliveMs = performance.now()
+  #timer: NodeJS.Timeout | undefined
+  #isClosed = false
+
+  constructor(listener: Listener, options: typeof pgListenerDefaults) {
+    this.#listener = listener
+    this.#options = options
+  }
+
+  /** Resolves to true when it listens, to false after a failure. Failures also call `lost`. */
+  async open(url: string): Promise<boolean> {
+    try {
+      const client = await this.#createClient(url)
+      if (this.#isClosed) return false
+      await client.connect()
+      await client.query(`LISTEN "${channel}"`)
+      this.#aliveMs = performance.now()
+      if (this.#isClosed) return false
+      this.#timer = setInterval(() => void this.#checkConnection(client), this.#options.checkMs)
+      return true
+    } catch (error) {
+      this.#fail(messageOf(error))
+      return false
+    }
+  }
+
+  /** Closes the socket without a farewell, because the server may not respond any more. */
+  close(): void {
+    this.#isClosed = true
+    clearInterval(this.#timer)
+    this.#socket.destroy()
+  }
+
+  async #createClient(url: string): Promise<pg.Client> {
+    const { Client } = await loadPg()
+    const client = new Client({
+      connectionString: url,
+      application_name: 'carillon',
+      keepAlive: true,
+      stream: () => this.#socket,
+      connectionTimeoutMillis: this.#options.connectMs,
+      query_timeout: this.#options.answerMs,
+    })
+    client.on('error', (error) => this.#fail(error.message))
+    client.on('end', () => this.#fail('the connection was closed'))
+    client.on('notification', ({ payload }) => this.#receive(payload ?? ''))
+    return client
+  }
+
+  async #checkConnection(client: pg.Client): Promise<void> {
+    try {
+      await client.query('SELECT 1')
+      this.#aliveMs = performance.now()
+    } catch (error) {
+      this.#fail(messageOf(error))
+    }
+  }
+
+  #receive(payload: string): void {
+    if (this.#isClosed) return
+    const silentMs = performance.now() - this.#aliveMs
+    if (silentMs > this.#options.staleMs) this.#fail('what it says now may be old')
+    else this.#listener.received(payload)
+  }
+
+  #fail(why: string): void {
+    if (this.#isClosed) return
+    this.close()
+    this.#listener.lost(why)
+  }
+}

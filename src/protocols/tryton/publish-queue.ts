@@ -1,0 +1,123 @@
+import type { Bus, ResultHandler } from '../../core/bus.js'
+import type { OwnedMessage } from '../../core/log/record.js'
+import type { Effect, Outcome, Report } from '../../core/protocol.js'
+
+export const publishQueueDefaults = {
+  /** Maximum messages in one publish. */
+  batch: 500,
+  /** Maximum messages that wait while the cluster accepts none. The oldest are dropped first. */
+  waitingMax: 100_000,
+  /** Older messages are dropped. Other nodes may have published them, and their idempotency keys may have expired. */
+  staleMs: 150_000,
+  retryMs: { first: 50, max: 2000 },
+}
+
+export type PublishQueueOptions = typeof publishQueueDefaults
+
+/** The bus of the node, and a clock. */
+export interface PublishQueueDependencies {
+  readonly bus: Pick<Bus, 'step' | 'draining'>
+  readonly report: (report: Report) => void
+  readonly now: () => number
+  readonly options: PublishQueueOptions
+}
+
+type Failure = Extract<Outcome, { ok: false }>
+
+/** True for errors that the same message would cause again. */
+const isFinal = ({ code }: Failure): boolean => code === 'key_conflict' || code === 'too_large'
+
+/**
+ * Publishes messages in order.
+ * 1. Only one publish is in progress; messages that arrive meanwhile form the next one. Nodes that receive the same
+ * notifications therefore publish them in the same order.
+ * 2. A publish with an unknown result is repeated. The idempotency keys prevent duplicates.
+ */
+export class PublishQueue implements ResultHandler {
+  published = 0
+  duplicates = 0
+  dropped = 0
+  waiter?: object | undefined
+  readonly #dependencies: PublishQueueDependencies
+  #waiting: { readonly draft: OwnedMessage; readonly atMs: number }[] = []
+  /** Messages at the start of the queue that are being published. */
+  #inProgress = 0
+  #batch: number
+  #failures = 0
+  #timer: NodeJS.Timeout | undefined
+  #closed = false
+
+  constructor(dependencies: PublishQueueDependencies) {
+    this.#dependencies = dependencies
+    this.#batch = dependencies.options.batch
+  }
+
+  get size(): number {
+    return this.#waiting.length
+  }
+
+  add(draft: OwnedMessage): void {
+    if (this.#closed) return
+    this.#waiting.push({ draft, atMs: this.#dependencies.now() })
+    if (this.#waiting.length > this.#dependencies.options.waitingMax) this.#drop(this.#inProgress, 1, 'too many wait')
+    this.#publish()
+  }
+
+  settle(effect: Effect): void {
+    if (effect.type !== 'published') return
+    const count = this.#inProgress
+    this.#inProgress = 0
+    if (effect.outcome.ok) this.#remove(count, effect.outcome.duplicates)
+    else if (!isFinal(effect.outcome)) this.#retry()
+    else if (count === 1) this.#drop(0, 1, effect.outcome.code)
+    // One message of the batch is invalid. Publish one at a time to find it.
+    else this.#batch = 1
+    this.#publish()
+  }
+
+  /** Stops. The other nodes publish the waiting messages. */
+  close(): void {
+    this.#closed = true
+    clearTimeout(this.#timer)
+  }
+
+  #remove(count: number, duplicates: readonly boolean[]): void {
+    this.#waiting.splice(0, count)
+    this.#failures = 0
+    if (this.#batch === 1 && this.#waiting.length === 0) this.#batch = this.#dependencies.options.batch
+    const known = duplicates.filter(Boolean).length
+    this.duplicates += known
+    this.published += count - known
+  }
+
+  #retry(): void {
+    const { first, max } = this.#dependencies.options.retryMs
+    const ms = Math.min(max, first * 2 ** this.#failures++)
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined
+      this.#publish()
+    }, ms)
+  }
+
+  #publish(): void {
+    if (this.#closed || this.#inProgress > 0 || this.#timer || this.#dependencies.bus.draining) return
+    this.#expire()
+    const drafts = this.#waiting.slice(0, this.#batch).map(({ draft }) => draft)
+    if (drafts.length === 0) return
+    this.#inProgress = drafts.length
+    this.#dependencies.bus.step({ type: 'publish', publisher: this, drafts, ack: 'all', minCopies: 1 })
+  }
+
+  #expire(): void {
+    const oldest = this.#dependencies.now() - this.#dependencies.options.staleMs
+    const fresh = this.#waiting.findIndex(({ atMs }) => atMs >= oldest)
+    const stale = fresh < 0 ? this.#waiting.length : fresh
+    if (stale > 0) this.#drop(0, stale, 'they waited too long')
+  }
+
+  #drop(from: number, count: number, why: string): void {
+    this.#waiting.splice(from, count)
+    if (this.dropped === 0) this.#dependencies.report({ event: 'notifications_dropped', detail: { why } })
+    this.dropped += count
+  }
+}

@@ -1,0 +1,167 @@
+import { createHash } from 'node:crypto'
+import type { Authenticator, AuthRequest, Identity, Kind } from '../../api/authenticator.js'
+import { ErrorWithHeaders } from '../../api/error-response.js'
+import { EngineError } from '../../core/errors.js'
+import type { Report } from '../../core/protocol.js'
+import { bareAddress } from '../../runtime/cidr.js'
+import { messageOf } from '../../runtime/error-message.js'
+import { withOwnCookies } from '../../auth/bearer.js'
+import { tokenNeeded } from '../../auth/challenge.js'
+import type { AuthOptions } from '../../auth/create-authenticator.js'
+import { FairQueue } from './fair-queue.js'
+import { SessionCache, type Verdict } from './session-cache.js'
+import { SessionCheck } from './session-check.js'
+import { type Question, Trytond } from './trytond-client.js'
+import { type Credentials, readCredentials } from './trytond-credentials.js'
+
+const reading: ReadonlySet<Kind> = new Set<Kind>(['bus', 'poll', 'events', 'socket'])
+
+const invalidMs = 5000
+const entriesMax = 10_000
+const reportedProxiesMax = 16
+/** Maximum running and waiting checks. One database or client uses at most half. */
+const checksMax = 16_384
+
+/** Returns a short cache key that contains no secret. */
+const keyOf = ({ database, credentials, address }: Question): string => {
+  const { login, user, key, carrier } = credentials
+  return createHash('sha256')
+    .update(JSON.stringify([database, login, user, key, carrier, address]))
+    .digest('base64')
+}
+
+/** Removes channels of other users without an error, and always adds the user's own, like trytond. */
+const visitorFor = (user: number): Identity => {
+  const own = `user:${user}`
+  return { reads: (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own] }
+}
+
+/** After this time without a failure, a response about any database ends the outage. */
+const quietMs = 60_000
+
+/** Reports the start and the end of an outage of trytond once each, however many clients are affected. */
+class Outage {
+  failures = 0
+  /** The database of the first failure, and the time of the last one. */
+  #since: { readonly database: string; lastMs: number } | undefined
+
+  constructor(private readonly report: (report: Report) => void) {}
+
+  failed(database: string, error: unknown): void {
+    this.failures++
+    const lastMs = performance.now()
+    if (this.#since) {
+      this.#since.lastMs = lastMs
+      return
+    }
+    this.#since = { database, lastMs }
+    const why = messageOf(error)
+    this.report({ event: 'trytond_unavailable', detail: { why, database } })
+  }
+
+  /** Ends the outage, unless only another database answered. */
+  answered(database: string): void {
+    if (!this.#since) return
+    if (database !== this.#since.database && performance.now() - this.#since.lastMs < quietMs) return
+    this.#since = undefined
+    this.report({ event: 'trytond_available' })
+  }
+}
+
+/** Accepts clients with a session of trytond. They may only subscribe. */
+export class TrytondAuthenticator implements Authenticator {
+  readonly validMs: number
+  readonly #trytond: Trytond
+  readonly #sessions: SessionCheck
+  readonly #queue: FairQueue
+  readonly #verdicts: SessionCache
+  readonly #outage: Outage
+  /** Addresses that sent X-Forwarded-For but are no trusted proxies. Each is reported once. */
+  readonly #reportedProxies = new Set<string>()
+
+  constructor(
+    url: string,
+    private readonly options: AuthOptions,
+    /** True if the client port uses TLS. */
+    private readonly isTls: boolean,
+    private readonly report: (report: Report) => void,
+  ) {
+    this.validMs = options.authCache * 1000
+    this.#trytond = new Trytond(url)
+    this.#sessions = new SessionCheck(this.#trytond)
+    this.#queue = new FairQueue(options.maxSessionChecks, checksMax)
+    this.#verdicts = new SessionCache({ validMs: this.validMs, invalidMs, entriesMax }, () => performance.now())
+    this.#outage = new Outage(report)
+  }
+
+  admit(caller: AuthRequest): Identity | Promise<Identity> {
+    const { database, kind } = caller
+    const headers = withOwnCookies(caller, this.isTls)
+    if (kind === 'node') throw tokenNeeded()
+    const credentials = readCredentials(headers)
+    // A slash in the name would change the path of the request to trytond.
+    if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
+    if (!reading.has(kind)) throw new EngineError('forbidden', 'a session of trytond may only read')
+    const question = { database, credentials, address: caller.clientAddress, host: headers.host }
+    const key = keyOf(question)
+    const known = this.#verdicts.known(key)
+    if (known) return this.#identityFor(known, credentials, caller)
+    const check = this.#verdicts.ask(key, () => this.#check(question))
+    return this.#awaitVerdict(check, question, caller)
+  }
+
+  counters(): { readonly [name: string]: number } {
+    return { auth_checks: this.#verdicts.checks, auth_failures: this.#outage.failures }
+  }
+
+  close(): void {
+    this.#trytond.close()
+  }
+
+  /** Queues a check by database and client, so that slow ones leave connections for others. */
+  #check(question: Question): Promise<Verdict> {
+    const groups = [`database ${question.database}`, `address ${question.address}`]
+    const signal = AbortSignal.timeout(this.options.authTimeout * 1000)
+    return this.#queue.run(groups, signal, () => this.#sessions.check(question, signal))
+  }
+
+  async #awaitVerdict(
+    check: Promise<Verdict>,
+    { database, credentials }: Question,
+    caller: AuthRequest,
+  ): Promise<Identity> {
+    let verdict: Verdict
+    try {
+      verdict = await check
+    } catch (error) {
+      if (error instanceof EngineError) throw error
+      this.#outage.failed(database, error)
+      throw new EngineError('auth_unavailable', 'trytond can not be asked about this session')
+    }
+    this.#outage.answered(database)
+    if (verdict === 'invalid') this.#adviseOnProxy(caller)
+    return this.#identityFor(verdict, credentials, caller)
+  }
+
+  /** Reports an untrusted proxy: trytond refuses valid sessions if it gets the proxy's address. */
+  #adviseOnProxy({ address, clientAddress, headers }: AuthRequest): void {
+    const named = bareAddress(String(headers['x-forwarded-for'] ?? address).replace(/.*,/, ''))
+    const isBelieved = clientAddress !== bareAddress(address) || named === clientAddress
+    if (isBelieved || this.#reportedProxies.has(address) || this.#reportedProxies.size >= reportedProxiesMax) return
+    this.#reportedProxies.add(address)
+    const advice = 'if this is your proxy, name it with --trust-proxy, or trytond may refuse its clients'
+    this.report({ event: 'proxy_not_trusted', detail: { address, advice } })
+  }
+
+  #identityFor(verdict: Verdict, { user }: Credentials, caller: AuthRequest): Identity {
+    if (verdict === 'invalid') throw this.#unauthorized(caller)
+    return visitorFor(user)
+  }
+
+  #unauthorized({ kind, headers }: AuthRequest): EngineError {
+    // Without this exception, a browser would ask its user for a password, which does not help here.
+    const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
+    const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
+    return new ErrorWithHeaders('unauthorized', 'a session of trytond is needed', own, kind === 'bus')
+  }
+}
