@@ -9,6 +9,7 @@ RUN npm ci --ignore-scripts
 COPY build.mjs tsconfig.json tsconfig.build.json ./
 COPY src src
 COPY bin bin
+COPY bench bench
 RUN npm run build && npm prune --omit=dev --ignore-scripts
 
 FROM node:24-bookworm-slim

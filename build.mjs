@@ -1,24 +1,66 @@
 // Builds dist/. It needs no shell, so it works on Windows, too.
 //
-//   node build.mjs                  everything, into a new folder that replaces dist/ at the end
-//   node build.mjs client [FOLDER]  only the client library for browsers, as a package of its own
-//   node build.mjs page [FOLDER]    only the pages that nodes serve
-//   node build.mjs prepare          for npm: builds, unless `npx` runs a program that is built already
-//   node build.mjs prepack          for npm: names the repository in package.json, and `postpack` removes it again
-import { execSync, spawnSync } from 'node:child_process'
-import { chmodSync, cpSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+//   node build.mjs           the program, its types, the pages, and the client library for browsers
+//   node build.mjs tests     the same without types, and the tests
+//   node build.mjs prepare   for npm: builds, unless `npx` runs a program that is built already
+//   node build.mjs prepack   for npm: names the repository in package.json, and `postpack` removes it again
+import { spawnSync } from 'node:child_process'
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'esbuild'
 
 process.chdir(fileURLToPath(new URL('.', import.meta.url)))
 
-const browser = { bundle: true, minify: true, target: 'es2022', logLevel: 'warning' }
+const pages = join('src', 'admin', 'page')
 
-/** The client has no dependencies. Its types come from the compiler, if that has run. */
-const buildClient = async (folder, types) => {
-  const entryPoints = { carillon: 'src/client/browser.ts', tabs: 'src/client/tabs.ts' }
-  await build({ ...browser, entryPoints, format: 'esm', outdir: folder })
+const filesIn = (folder) =>
+  existsSync(folder) ? readdirSync(folder, { recursive: true }).map((name) => join(folder, name)) : []
+
+/** Replaces a file in one step, and only if it differs. Running nodes and tests load their files from dist/. */
+const replace = (path, text) => {
+  if (existsSync(path) && readFileSync(path, 'utf8') === text) return
+  mkdirSync(dirname(path), { recursive: true })
+  const draft = `${path}.${process.pid}`
+  writeFileSync(draft, text, { mode: text.startsWith('#!') ? 0o755 : 0o644 })
+  renameSync(draft, path)
+}
+
+const emit = async (options) => {
+  const { outputFiles } = await build({ ...options, write: false, logLevel: 'warning' })
+  for (const { path, text } of outputFiles) replace(path, text)
+  return outputFiles.map(({ path }) => path)
+}
+
+/** Strips the types of these folders, and removes the output of deleted sources. `npm run check` checks the types. */
+const compile = async (folders) => {
+  const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts') && !path.includes('node_modules'))
+  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', sourcemap: 'linked' }
+  const built = new Set(await emit({ ...options, entryPoints: sources, sourcesContent: false }))
+  for (const path of folders.flatMap((folder) => filesIn(join('dist', folder)))) {
+    const script = path.replace(/\.(d\.ts|js\.map)$/, '.js')
+    if (script.endsWith('.js') && !built.has(resolve(script))) rmSync(path, { force: true })
+  }
+}
+
+const bundleForBrowsers = async () => {
+  const options = { bundle: true, minify: true, target: 'es2022' }
+  const client = { carillon: 'src/client/browser.ts', tabs: 'src/client/tabs.ts' }
+  await emit({ ...options, entryPoints: client, format: 'esm', outdir: 'dist/client' })
+  const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
+  const entryPoints = names.map((name) => join(pages, name))
+  await emit({ ...options, entryPoints, loader: { '.html': 'copy' }, outdir: 'dist/page' })
+}
+
+const declareTypes = () => {
+  const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
+  const { status } = spawnSync(process.execPath, [tsc, '-p', 'tsconfig.build.json'], { stdio: 'inherit' })
+  if (status !== 0) process.exit(status ?? 1)
+}
+
+/** Makes dist/client a package of its own, for pages that need no server. */
+const packageClient = () => {
   const { version, license, author, engines } = JSON.parse(readFileSync('package.json', 'utf8'))
   const exports = {
     '.': { types: './types/browser.d.ts', default: './carillon.js' },
@@ -26,55 +68,23 @@ const buildClient = async (folder, types) => {
   }
   const description = 'Client of Carillon for browsers and Node.js, without dependencies'
   const manifest = { name: 'carillon-client', version, description, license, author, type: 'module', engines, exports }
-  writeFileSync(`${folder}/package.json`, `${JSON.stringify(manifest, null, 2)}\n`)
-  if (existsSync(types))
-    cpSync(types, `${folder}/types`, { recursive: true, filter: (path) => !/\.js(\.map)?$/.test(path) })
+  replace('dist/client/package.json', `${JSON.stringify(manifest, null, 2)}\n`)
+  rmSync('dist/client/types', { recursive: true, force: true })
+  const types = join('dist', 'src', 'client')
+  for (const path of filesIn(types).filter((each) => each.endsWith('.d.ts')))
+    replace(join('dist/client/types', path.slice(types.length)), readFileSync(path, 'utf8'))
 }
 
-const buildPages = async (folder) => {
-  const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
-  const entryPoints = names.map((name) => `src/status-page/${name}`)
-  await build({ ...browser, entryPoints, loader: { '.html': 'copy' }, outdir: folder })
-}
-
-const compile = (folder) => {
-  const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
-  // `npm run check` reports errors of types. Without that, a build takes half the time.
-  const args = [tsc, '-p', 'tsconfig.build.json', '--noCheck', '--outDir', folder]
-  const { status } = spawnSync(process.execPath, args, { stdio: 'inherit' })
-  if (status !== 0) process.exit(status ?? 1)
-}
-
-/** Lists the packages that the program contains, as the lock file names them. */
-const listPackages = (file) => {
-  // `--omit dev` would also drop packages that both the program and a development tool need, such as ws.
-  const command = 'npm sbom --sbom-format cyclonedx --sbom-type application --include dev --package-lock-only'
-  const sbom = JSON.parse(execSync(command, { maxBuffer: 2 ** 26 }))
-  const lock = JSON.parse(readFileSync('package-lock.json', 'utf8'))
-  const used = Object.entries(lock.packages)
-    .filter(([, { dev }]) => !dev)
-    .map(([path, { name, version }]) => `${name ?? path.split('node_modules/').at(-1)}@${version}`)
-  // Npm takes the name of the folder.
-  sbom.metadata.component.name = lock.name
-  sbom.components = sbom.components.filter((component) => used.includes(component['bom-ref']))
-  sbom.dependencies = sbom.dependencies
-    .filter(({ ref }) => used.includes(ref))
-    .map(({ ref, dependsOn }) => ({ ref, dependsOn: dependsOn.filter((other) => used.includes(other)) }))
-  writeFileSync(file, JSON.stringify(sbom, undefined, 2))
-}
-
-/** Replaces dist/ only when all of it is built. Running nodes load files from there. */
 const buildAll = async () => {
-  rmSync('dist.new', { recursive: true, force: true })
-  compile('dist.new')
-  await buildClient('dist.new/client', 'dist.new/src/client')
-  await buildPages('dist.new/page')
-  if (existsSync('package-lock.json')) listPackages('dist.new/sbom.json')
-  chmodSync('dist.new/bin/carillon.js', 0o755)
-  rmSync('dist.old', { recursive: true, force: true })
-  if (existsSync('dist')) renameSync('dist', 'dist.old')
-  renameSync('dist.new', 'dist')
-  rmSync('dist.old', { recursive: true, force: true })
+  await compile(['src', 'bin', 'bench'])
+  await bundleForBrowsers()
+  declareTypes()
+  packageClient()
+}
+
+export const buildForTests = async () => {
+  await compile(['src', 'bin', 'bench', 'test'])
+  await bundleForBrowsers()
 }
 
 /** Returns the web address of the repository that this is a clone of, without user names and passwords. */
@@ -96,10 +106,11 @@ const linkRepository = (url) => {
   writeFileSync('package.json', `${JSON.stringify(manifest, null, 2)}\n`)
 }
 
-const [part, folder] = process.argv.slice(2)
-if (part === 'client') await buildClient(folder ?? 'dist/client', 'dist/src/client')
-else if (part === 'page') await buildPages(folder ?? 'dist/page')
-else if (part === 'prepack') linkRepository(repositoryUrl())
-else if (part === 'postpack') linkRepository()
-else if (part !== 'prepare' || process.env.npm_command !== 'exec' || !existsSync('dist/bin/carillon.js'))
-  await buildAll()
+if (import.meta.filename === process.argv[1]) {
+  const [part] = process.argv.slice(2)
+  if (part === 'tests') await buildForTests()
+  else if (part === 'prepack') linkRepository(repositoryUrl())
+  else if (part === 'postpack') linkRepository()
+  else if (part !== 'prepare' || process.env.npm_command !== 'exec' || !existsSync('dist/bin/carillon.js'))
+    await buildAll()
+}

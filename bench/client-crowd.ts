@@ -1,7 +1,7 @@
+import { clientFor } from '../src/cli/client.js'
 import type { Client, Event, Subscription, TransportName } from '../src/client/index.js'
 import { read } from './workload/message.js'
 import { addFaults, type Faults, noFaults, SequenceCheck } from './workload/sequence-check.js'
-import { clientFor } from '../src/cli/client.js'
 
 /** Clients that connect at the same time. An overflowing backlog would delay each by a second. */
 const openingMax = 200

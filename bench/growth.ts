@@ -1,15 +1,15 @@
 import { writeFile } from 'node:fs/promises'
 import { Command } from 'commander'
+import { numberFrom } from '../src/cli/flags.js'
 import { chart } from './chart.js'
 import { documentOf } from './html.js'
-import { about } from './report.js'
-import { numberFrom } from '../src/cli/flags.js'
-import { machine } from './workload/machine.js'
-import { sum } from './workload/run.js'
 import type { Load } from './loads.js'
 import type { MeshTraffic } from './mesh-traffic.js'
 import { printRows } from './print-rows.js'
+import { about } from './report.js'
 import { Work } from './work.js'
+import { machine } from './workload/machine.js'
+import { sum } from './workload/run.js'
 
 interface Flags {
   readonly json: boolean

@@ -1,6 +1,6 @@
 import { getHeapStatistics } from 'node:v8'
-import { median as medianOf } from './workload/histogram.js'
 import type { Case, Run } from './part.js'
+import { median as medianOf } from './workload/histogram.js'
 
 export interface Effort {
   /** CPU time of one round, and of the warm-up before the first. */

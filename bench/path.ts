@@ -1,8 +1,8 @@
 import { setTimeout } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { createNode } from '../src/index.js'
-import { HttpClient } from './workload/http-client.js'
 import { sourceFolder, Work } from './work.js'
+import { HttpClient } from './workload/http-client.js'
 
 /** Other events of the node add their functions to some rounds. The round with the fewest has the publish only. */
 const rounds = 30

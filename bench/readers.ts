@@ -2,12 +2,12 @@ import { availableParallelism } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
 import { numberFrom } from '../src/cli/flags.js'
-import { LocalCluster } from '../src/node/local-cluster.js'
 import type { Options } from '../src/index.js'
+import { LocalCluster } from '../src/node/local-cluster.js'
+import { printRows, type Row } from './print-rows.js'
 import { type Plan, planFor } from './workload/plan.js'
 import { run, sum } from './workload/run.js'
 import { statusOf } from './workload/usage.js'
-import { printRows, type Row } from './print-rows.js'
 
 const times = { size: 200, warmup: 10, duration: 10 }
 const place = { database: 'main', prefix: 'c' }

@@ -1,9 +1,9 @@
+import { bar } from '../src/cli/progress.js'
+import { tableOf, whole } from '../src/cli/table.js'
 import { median, type Times } from './workload/histogram.js'
 import type { Machine } from './workload/machine.js'
 import { type Moment, type Result, sum } from './workload/run.js'
 import { tellEveryMs } from './workload/worker-messages.js'
-import { bar } from '../src/cli/progress.js'
-import { tableOf, whole } from '../src/cli/table.js'
 
 const digits = (value: number | undefined, places: number): string =>
   value === undefined ? '-' : value.toFixed(places)

@@ -1,14 +1,14 @@
 import { loadavg } from 'node:os'
 import { Command, Option } from 'commander'
-import { about } from './report.js'
 import { numberFrom, numbersFrom } from '../src/cli/flags.js'
 import { say } from '../src/cli/terminal.js'
-import { machine } from './workload/machine.js'
-import { natsVersion } from '../test/jetstream/nats.js'
+import { natsVersion } from '../test/interop/jetstream/nats.js'
 import { printRows, type Row } from './print-rows.js'
+import { about } from './report.js'
 import { measureOnJetStream } from './scale/jetstream.js'
 import { measureLive } from './scale/live.js'
 import { measureJoins, measureKills } from './scale/watch.js'
+import { machine } from './workload/machine.js'
 
 interface Flags {
   readonly json: boolean

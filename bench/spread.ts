@@ -1,14 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Client, TransportName } from '../src/client/index.js'
-import { machine } from './workload/machine.js'
-import { type Faults, keyOf } from './workload/sequence-check.js'
 import { clientFor } from '../src/cli/client.js'
 import { Failure } from '../src/cli/failure.js'
-import { LocalCluster } from '../src/node/local-cluster.js'
 import { print, say } from '../src/cli/terminal.js'
+import type { Client, TransportName } from '../src/client/index.js'
+import { LocalCluster } from '../src/node/local-cluster.js'
 import { ClientCrowd } from './client-crowd.js'
 import { about } from './report.js'
 import { type Row, type Sample, Samples, spreadTable, unevennessOf } from './samples.js'
+import { machine } from './workload/machine.js'
+import { type Faults, keyOf } from './workload/sequence-check.js'
 
 export interface SpreadFlags {
   /** Only the first number is used. */

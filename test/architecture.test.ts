@@ -1,14 +1,13 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { posix, sep } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { test } from 'tap'
 import ts from 'typescript'
+import { root } from './support/paths.js'
 
 /**
  * Rules for the code that a test can check. It reads the syntax tree, so comments, strings and property names don't
  * count. The word TODO is forbidden everywhere.
  */
-const root = fileURLToPath(new URL('..', import.meta.url))
 const linesMax = 300
 
 const pureFolders = ['src/core/', 'src/client/core/', 'src/verify/checker/']
@@ -119,7 +118,9 @@ const apply = ({ file, text }: Source, rules: readonly Rule[]): string[] => {
 
 /** A place may import places of a lower level only. */
 const levels = new Map([
-  ['bin', 9],
+  ['bin', 11],
+  ['bench', 10],
+  ['src/cli', 9],
   ['src/index.ts', 8],
   ['src/node', 7],
   ['src/config', 6],
@@ -131,7 +132,7 @@ const levels = new Map([
   ['src/api', 4],
   ['src/backend', 4],
   ['src/runtime', 3],
-  ['src/status-page', 3],
+  ['src/admin/page', 3],
   ['src/json', 2],
   ['src/core', 1],
   ['src/client', 1],

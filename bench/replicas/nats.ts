@@ -1,5 +1,5 @@
 import { connect } from 'node:net'
-import { natsVersion, startNats } from '../../test/jetstream/nats.js'
+import { natsVersion, startNats } from '../../test/interop/jetstream/nats.js'
 import { host } from '../../test/support/free-port.js'
 import { until } from '../../test/support/until.js'
 import { check, type System } from './system.js'

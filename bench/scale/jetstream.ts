@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LocalCluster } from '../../src/node/local-cluster.js'
-import { fill } from '../workload/fill.js'
-import { statusOf } from '../workload/usage.js'
-import { NatsServer } from '../../test/jetstream/nats.js'
+import { NatsServer } from '../../test/interop/jetstream/nats.js'
 import { freePort, host } from '../../test/support/free-port.js'
 import type { Row } from '../print-rows.js'
+import { fill } from '../workload/fill.js'
+import { statusOf } from '../workload/usage.js'
 import { type Load, publishSteadily, rowOf, settleMs } from './live.js'
 
 /** Duration of the idle measurement: a whole number of heartbeats. */

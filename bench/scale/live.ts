@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LocalCluster } from '../../src/node/local-cluster.js'
+import type { Row } from '../print-rows.js'
 import { planFor } from '../workload/plan.js'
 import { type Result, run } from '../workload/run.js'
 import type { Target } from '../workload/usage.js'
-import type { Row } from '../print-rows.js'
 
 export interface Load {
   /** Messages per second. */

@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LocalCluster } from '../../src/node/local-cluster.js'
+import type { Row } from '../print-rows.js'
 import { fill } from '../workload/fill.js'
 import { clock } from '../workload/message.js'
 import type { Job } from '../workload/plan.js'
 import { Publisher } from '../workload/publisher.js'
 import { createSubscriber, type Subscriber } from '../workload/subscriber.js'
 import { statusOf } from '../workload/usage.js'
-import type { Row } from '../print-rows.js'
 import { settleMs } from './live.js'
 
 const publishers = 8

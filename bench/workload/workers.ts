@@ -1,4 +1,3 @@
-import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { SupervisedProcess } from '../../src/runtime/supervised-process.js'
 import type { Job } from './plan.js'
@@ -6,7 +5,7 @@ import { addFaults, type Faults, noFaults } from './sequence-check.js'
 import type { Counts, Order, Told } from './worker-messages.js'
 
 /** The program of a worker: the source or the build, like this file. */
-const program = fileURLToPath(new URL(`./worker${extname(import.meta.url)}`, import.meta.url))
+const program = fileURLToPath(new URL('./worker.js', import.meta.url))
 
 /** Controls the worker processes. Each step begins when all have finished the previous one. */
 export class Workers {

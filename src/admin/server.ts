@@ -5,11 +5,11 @@ import { type ErrorResponse, errorResponseFor, methodNotAllowed } from '../api/e
 import type { HttpOptions } from '../api/limits.js'
 import { allMethods, routeOf } from '../api/routes.js'
 import { EngineError } from '../core/errors.js'
-import { listenToo } from '../runtime/listening.js'
-import { clientPort, type Tls } from '../runtime/tls.js'
 import { type AllowedHosts, wrongHost } from '../http/allowed-hosts.js'
 import { json } from '../http/response.js'
 import type { Origin } from '../http/trusted-proxies.js'
+import { listenToo } from '../runtime/listening.js'
+import { clientPort, type Tls } from '../runtime/tls.js'
 import { type AdminRoutes, privateViews, type ViewResponse } from './routes.js'
 
 /** Only a few operators connect. */

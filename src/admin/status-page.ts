@@ -1,13 +1,8 @@
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { Asset, documentOf } from './html.js'
 
-/** Files of the build: in `dist` beside the running code, or in `dist` of the checkout when the sources run. */
-const read = (name: string): string => {
-  const places = [`../../../${name}`, `../../../dist/${name}`].map((path) => new URL(path, import.meta.url))
-  const file = places.find((each) => existsSync(each))
-  if (!file) throw new Error(`${name} is missing: npm run build makes it`)
-  return readFileSync(file, 'utf8')
-}
+/** Reads a file that the build has put into `dist`. */
+const read = (name: string): string => readFileSync(new URL(`../../${name}`, import.meta.url), 'utf8')
 
 const once = (make: () => Asset): (() => Asset) => {
   let made: Asset | undefined

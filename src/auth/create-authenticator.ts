@@ -1,11 +1,11 @@
 import type { Authenticator } from '../api/authenticator.js'
 import type { Secrets } from '../api/secrets.js'
 import type { Report } from '../core/protocol.js'
+import { TrytondAuthenticator } from '../protocols/tryton/trytond.js'
 import { ApiKeyAuthenticator } from './api-key-authenticator.js'
 import { AuditLog } from './audit-log.js'
 import { AuditedAuthenticator } from './audited.js'
 import { TokenAuthenticator } from './token-authenticator.js'
-import { TrytondAuthenticator } from '../protocols/tryton/trytond.js'
 import { trytondOf } from './trytond-option.js'
 
 /** The options for access control. `src/config` documents them. Times are in seconds. */

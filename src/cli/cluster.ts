@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { OptionName, Options } from '../config/options.js'
+import { LocalCluster } from '../node/local-cluster.js'
+import { environmentFor, host, nodePlanFor, type Place, type Ports, placesFor, urlOf } from '../node/node-plans.js'
 import { readText } from '../runtime/text-file.js'
 import { Failure } from './failure.js'
 import { clusterOptions, kebab, localServers, variableOf } from './flags.js'
-import { LocalCluster } from '../node/local-cluster.js'
-import { environmentFor, host, nodePlanFor, type Place, type Ports, placesFor, urlOf } from '../node/node-plans.js'
 import { givenOptions } from './option-sources.js'
 import { goOnWithoutReader, print, say } from './terminal.js'
 

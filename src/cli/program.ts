@@ -1,6 +1,6 @@
 import { Argument, type Command, CommanderError, Option, type OutputConfiguration } from 'commander'
-import { version } from '../runtime/version.js'
 import { transports, workloads } from '../../bench/workload/plan.js'
+import { version } from '../runtime/version.js'
 import { clusterCommand } from './cluster-command.js'
 import { Failure } from './failure.js'
 import {

@@ -3,13 +3,13 @@ import { type Overrides, withOverrides } from '../config/reload.js'
 import { readSecrets } from '../config/secrets.js'
 import { createNode, EngineError, type Node, type Options } from '../index.js'
 import { startNode, workerOverrides } from '../node/create-node.js'
+import { optionsVariable } from '../node/workers/messages.js'
+import { followMember } from '../node/workers/worker.js'
+import type { Workers } from '../node/workers/workers.js'
 import { messageOf } from '../runtime/error-message.js'
 import { Failure, unreadableFile } from './failure.js'
 import { type GivenFlags, givenOptions } from './option-sources.js'
 import { goOnWithoutReader, say } from './terminal.js'
-import { optionsVariable } from '../node/workers/messages.js'
-import { followMember } from '../node/workers/worker.js'
-import type { Workers } from '../node/workers/workers.js'
 
 export type StartFlags = GivenFlags & {
   /** Ends with its parent process. */

@@ -1,4 +1,4 @@
-/** `string-end.wat` in compiled form. If the source changes, test/http/string-end.test.ts shows the new text. */
+/** `string-end.wat` in compiled form. If the source changes, test/json/string-end.test.ts shows the new text. */
 export const compiled = [
   'AGFzbQEAAAABBwFgAn9/AX8DAgEABQQBAQMDBxECBm1lbW9yeQIABGZpbmQAAArXAgHUAgIHewJ/QR/9DyEGQSL9DyEHQdwA/Q8hCAJAA0Ag',
   'ASAAa0HAAEgNASAA/QAAACIFIAb9KiAFIAf9I/1QIAUgCP0j/VAhAyAFIAL9UCEEIAD9AAAQIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD/VAh',

@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { clientOf } from '../cli/client.js'
+import { Failure } from '../cli/failure.js'
+import { say } from '../cli/terminal.js'
 import type { Client } from '../client/index.js'
 import type { Options } from '../config/options.js'
 import { type ProcessPlan, SupervisedProcess } from '../runtime/supervised-process.js'
-import { clientOf } from '../cli/client.js'
-import { Failure } from '../cli/failure.js'
 import { environmentFor, nodePlanFor, observerPlansFor, placesFor, urlOf } from './node-plans.js'
-import { say } from '../cli/terminal.js'
 
 /** How long a node stays away that a user has stopped, so that the others can be seen to continue. */
 const stoppedMs = 8000

@@ -1,12 +1,11 @@
 import { randomBytes, randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
-import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { Options } from '../config/options.js'
-import type { ProcessPlan } from '../runtime/supervised-process.js'
 import { Failure } from '../cli/failure.js'
 import { asArguments, asVariables, clusterOptions, variableOf } from '../cli/flags.js'
+import type { Options } from '../config/options.js'
+import type { ProcessPlan } from '../runtime/supervised-process.js'
 
 export interface Ports {
   readonly nodes: number
@@ -86,11 +85,11 @@ export const environmentFor = (given: Partial<Options>): NodeJS.ProcessEnv => {
  */
 export const heapOption = '--max-semi-space-size=2'
 
-/** Arguments with which Node.js runs this command line as a node: the source or the build, like this file. */
+/** Arguments with which Node.js runs this command line as a node. */
 export const nodeProgram: readonly string[] = [
   ...(/--max.semi.space.size/.test(process.env['NODE_OPTIONS'] ?? '') ? [] : [heapOption]),
   ...process.execArgv,
-  fileURLToPath(new URL(`./carillon${extname(import.meta.url)}`, import.meta.url)),
+  fileURLToPath(new URL('../../bin/carillon.js', import.meta.url)),
 ]
 
 /** Plans a node that joins the others and ends with this process. `program` replaces this command line in tests. */

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
-import type { Options } from '../config/options.js'
-import type { Report } from '../core/protocol.js'
-import { messageOf } from '../runtime/error-message.js'
 import { type Job, transports } from '../../bench/workload/plan.js'
 import { Publisher } from '../../bench/workload/publisher.js'
 import { createSubscriber } from '../../bench/workload/subscriber.js'
+import type { Options } from '../config/options.js'
+import type { Report } from '../core/protocol.js'
+import { messageOf } from '../runtime/error-message.js'
 import type { Node } from './node.js'
 import { isTrue } from './process-role.js'
 

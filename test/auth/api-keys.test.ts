@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { resolveOptions } from '../../src/config/options.js'
 import { readSecrets } from '../../src/config/secrets.js'
-import { bearer, door, secret } from './door.js'
+import { bearer, door, secret } from '../support/auth-server.js'
 
 const key = 'a-key-of-a-server'
 

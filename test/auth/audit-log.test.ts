@@ -3,12 +3,12 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { AuditLog } from '../../src/auth/audit-log.js'
 import type { Report } from '../../src/core/protocol.js'
-import { talk } from '../live/raw-requests.js'
-import { reload } from '../live/test-nodes.js'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { talk } from '../node/raw-requests.js'
+import { bearer, mint, secret } from '../support/auth-server.js'
 import { freePort, host } from '../support/free-port.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { reload } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-import { bearer, mint, secret } from './door.js'
 
 const linesOf = (file: string): readonly object[] =>
   readFileSync(file, 'utf8')

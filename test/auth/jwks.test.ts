@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { RemoteKeys } from '../../src/auth/remote-keys.js'
-import { codeOf } from '../http/raw-connection.js'
+import { bearer, door, ec, mint } from '../support/auth-server.js'
 import { FakeServer } from '../support/fake-server.js'
-import { bearer, door, ec, mint } from './door.js'
+import { codeOf } from '../support/raw-connection.js'
 
 const body = '{"channels":["a"],"timeout":0}'
 const claims = { subscribe: ['*'] }

@@ -1,9 +1,9 @@
 import { test } from 'tap'
 import { fileKeys, secretKeys } from '../../src/auth/jwt-keys.js'
-import { codeOf, jsonOf, type Reply } from '../http/raw-connection.js'
-import type { TestServer } from '../http/test-server.js'
+import { bearer, door, ec, mint, pemOf, rsa, secret } from '../support/auth-server.js'
+import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
+import type { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { bearer, door, ec, mint, pemOf, rsa, secret } from './door.js'
 
 const pollOf = (...channels: readonly string[]): string => JSON.stringify({ channels, timeout: 0 })
 const publishOf = (channel: string): string => JSON.stringify({ channel, message: {} })

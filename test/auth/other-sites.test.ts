@@ -1,9 +1,9 @@
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'tap'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { bearer, mint, secret } from '../support/auth-server.js'
 import { freePort } from '../support/free-port.js'
-import { bearer, mint, secret } from './door.js'
+import { StreamingNode } from '../support/streaming-node.js'
 
 const poll = '{"channels":["a"],"timeout":0}'
 const publish = '{"channel":"a","message":{}}'

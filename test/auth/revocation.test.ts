@@ -1,11 +1,11 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import { reload } from '../live/test-nodes.js'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { bearer, ec, mint, secret } from '../support/auth-server.js'
 import { FakeServer } from '../support/fake-server.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { reload } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-import { bearer, ec, mint, secret } from './door.js'
 
 const claims = { subscribe: ['a'], publish: ['a'] }
 const young = 'n'.repeat(32)

@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { bearer, mint, secret } from '../support/auth-server.js'
+import { StreamingNode } from '../support/streaming-node.js'
 import { until } from '../support/until.js'
-import { bearer, mint, secret } from './door.js'
 
 const options = { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 } as const
 

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
-import { startNode } from '../live/test-nodes.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 test('a client at one observer learns of another one', async (t) => {

@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import type { Answer, Shown } from '../../src/core/protocol.js'
+import { codeOf, jsonOf } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { codeOf, jsonOf } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 const shown = (message: string, more: Partial<Shown> = {}): Shown => {
   const [head = '', tail = ''] = Buffer.from(message).toString('latin1').split('ID')

@@ -1,8 +1,8 @@
 import type { HttpOptions } from '../../src/api/limits.js'
+import { empty } from '../support/fake-bus.js'
+import { RawConnection } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { empty } from './fake-bus.js'
-import { RawConnection } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 /**
  * The answer must not depend on the parser of a request. So each text goes, in the same pieces, to two servers. One of

@@ -8,10 +8,10 @@ import type { Stream } from '../../src/http/streaming/stream.js'
 import { Streams } from '../../src/http/streaming/streams.js'
 import { JsonReader } from '../../src/json/reader.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
-import { SocketReader } from '../stream/stream-readers.js'
+import { RawConnection } from '../support/raw-connection.js'
+import { SocketReader } from '../support/stream-clients.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { RawConnection } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 const authenticatorOf = (admit: Authenticator['admit']): Authenticator => ({
   validMs: Number.POSITIVE_INFINITY,

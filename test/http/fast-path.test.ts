@@ -1,6 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import { maxHeadLength } from '../../src/http/fast-path/known-heads.js'
+import { codeOf, jsonOf, type RawConnection } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 import {
   compare,
@@ -17,8 +19,6 @@ import {
   smuggled,
   waits,
 } from './compare-paths.js'
-import { codeOf, jsonOf, type RawConnection } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 test('requests of which each byte is understood are answered alike', async (t) => {
   const stages = await pair(t)

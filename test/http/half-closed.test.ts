@@ -9,9 +9,9 @@ import { httpDefaults } from '../../src/api/limits.js'
 import type { ResultHandler } from '../../src/core/bus.js'
 import { HttpServer } from '../../src/http/server.js'
 import { Authority } from '../support/certificates.js'
+import { FakeBus } from '../support/fake-bus.js'
 import { until } from '../support/until.js'
 import { message, post, waits } from './compare-paths.js'
-import { FakeBus } from './fake-bus.js'
 
 tap.setTimeout(240_000)
 

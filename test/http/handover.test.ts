@@ -1,8 +1,8 @@
 import { type Test, test } from 'tap'
-import { frame } from '../stream/raw-socket.js'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { jsonOf, RawConnection } from '../support/raw-connection.js'
+import { frame } from '../support/raw-socket.js'
+import { StreamingNode } from '../support/streaming-node.js'
 import { until } from '../support/until.js'
-import { jsonOf, RawConnection } from './raw-connection.js'
 
 const poll = '{"channels":["a"],"last_message":null}'
 

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import type { HttpOptions } from '../../src/api/limits.js'
+import { codeOf, type RawConnection, type Reply } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { codeOf, type RawConnection, type Reply } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 /** The bytes to send and the expected answer; `open` if the connection must stay open. */
 type Row = readonly [name: string, bytes: string | Buffer, status: number, code: string, state?: 'open']

@@ -1,7 +1,7 @@
 import { test } from 'tap'
+import { codeOf, jsonOf, type RawConnection } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { codeOf, jsonOf, type RawConnection } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 const poll = '{"channels":["a"]}'
 const now = '{"channels":["a"],"timeout":0}'

@@ -1,8 +1,8 @@
 import { test } from 'tap'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { empty } from '../support/fake-bus.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { empty } from './fake-bus.js'
-import { TestServer } from './test-server.js'
 
 const poll = '{"channels":["a"]}'
 

@@ -5,11 +5,11 @@ import { clientNameOf } from '../../src/http/client-id.js'
 import { PublishRate } from '../../src/http/publish-rate.js'
 import { TrustedProxies } from '../../src/http/trusted-proxies.js'
 import { isNetwork } from '../../src/runtime/cidr.js'
-import { bearer, door, mint } from '../auth/door.js'
-import { reload } from '../live/test-nodes.js'
-import { StreamingNode } from '../stream/streaming-node.js'
-import { codeOf, jsonOf, type Reply } from './raw-connection.js'
-import { TestServer } from './test-server.js'
+import { bearer, door, mint } from '../support/auth-server.js'
+import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { reload } from '../support/test-nodes.js'
+import { TestServer } from '../support/test-server.js'
 
 const from = (address: string, forwarded?: string) => ({
   address,

@@ -2,9 +2,9 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
 import type { Connection } from '../../src/http/connection.js'
 import { RequestMemory } from '../../src/http/request-memory.js'
-import { upgrade } from '../live/raw-requests.js'
+import { upgrade } from '../node/raw-requests.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { TestServer } from './test-server.js'
 
 const limits = { requestMemoryBytes: 50_000 }
 const large = `Cookie: ${'x'.repeat(14_000)}`

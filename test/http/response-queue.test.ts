@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import type { Answer } from '../../src/core/protocol.js'
 import { ResponseQueue } from '../../src/http/response.js'
-import { TestServer } from './test-server.js'
+import { TestServer } from '../support/test-server.js'
 
 const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
 const large: Answer = { messages: [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }], cursor: 'i' }

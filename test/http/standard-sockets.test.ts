@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { createNode } from '../../src/index.js'
-import { TestServer } from './test-server.js'
+import { TestServer } from '../support/test-server.js'
 
 // The same tests as for other nodes, but without undocumented functions of Node.js.
 TestServer.options = { standardSockets: true }

@@ -2,9 +2,9 @@ import { test } from 'tap'
 import { anonymous } from '../../src/api/authenticator.js'
 import { clientNameOf } from '../../src/http/client-id.js'
 import { TrustedProxies } from '../../src/http/trusted-proxies.js'
+import { codeOf } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
-import { codeOf } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 /** The client of a request that comes from `address` with these entries in X-Forwarded-For. */
 const clientOf = (proxies: TrustedProxies, forwarded: string | undefined, address = '10.0.0.1'): string =>

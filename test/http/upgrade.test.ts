@@ -1,9 +1,9 @@
 import { type Test, test } from 'tap'
-import { StreamingNode } from '../stream/streaming-node.js'
+import { RawConnection, type Reply } from '../support/raw-connection.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 import { message, post } from './compare-paths.js'
-import { RawConnection, type Reply } from './raw-connection.js'
-import { TestServer } from './test-server.js'
 
 /** Headers of clients that offer another protocol on plain HTTP. */
 const offers: readonly (readonly string[])[] = [

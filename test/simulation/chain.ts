@@ -1,6 +1,6 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { Answer } from '../../src/core/protocol.js'
-import { type Attempt, precedes, type Truth, type Vector, vectorOf } from './truth.js'
+import { type Attempt, precedes, type Truth, type Vector, vectorOf } from './model.js'
 import { Violation } from './violation.js'
 
 /** A cursor, and when a node gave it. */

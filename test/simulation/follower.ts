@@ -2,9 +2,9 @@ import type { Answer, From } from '../../src/core/protocol.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given } from './chain.js'
 import type { Host, Life } from './life.js'
+import type { Vector } from './model.js'
 import type { Run } from './run.js'
 import { Subscription } from './subscription.js'
-import type { Vector } from './truth.js'
 
 /**
  * One client with a stream: it stays with a node for a while, cuts the stream at any message, or loses it, and goes on

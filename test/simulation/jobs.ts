@@ -13,10 +13,7 @@ export interface Done {
   readonly unsteady: boolean
 }
 
-const isSource = import.meta.url.endsWith('.ts')
-const worker = new URL(`./worker${isSource ? '.ts' : '.js'}`, import.meta.url)
-/** Threads leave out the options of the test runner: recording coverage would cost them a quarter of their time. */
-const execArgv = isSource ? [`--import=${new URL('../support/typescript.js', import.meta.url)}`] : []
+const worker = new URL('./worker.js', import.meta.url)
 
 /** One run in twenty is repeated: a difference means that something besides the seed has a say. */
 export const tasksFor = (profile: string, from: number, count: number, options: Pick<Options, 'rules'> = {}): Task[] =>
@@ -36,7 +33,7 @@ export const runAll = async (
   }
   const one = (): Promise<void> =>
     new Promise((resolve, reject) => {
-      const thread = new Worker(worker, { execArgv })
+      const thread = new Worker(worker)
       const give = (): void => {
         const task = next()
         if (task) thread.postMessage(task)

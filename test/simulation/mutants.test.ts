@@ -1,8 +1,8 @@
 import tap, { test } from 'tap'
 import type { Rules } from '../../src/core/rule-switches.js'
-import { killInBatch } from '../engine/batch-stories.js'
-import * as keyStories from '../engine/key-stories.js'
-import * as stories from '../engine/stories.js'
+import { killInBatch } from '../core/batch-scenarios.js'
+import * as keyStories from '../core/key-scenarios.js'
+import * as stories from '../core/scenarios.js'
 import { runAll, tasksFor } from './jobs.js'
 
 // For the file as a whole: the runner's own limit is shorter.

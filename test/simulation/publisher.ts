@@ -3,9 +3,9 @@ import type { Prng } from '../../src/verify/prng.js'
 import { asRead } from '../support/pieces.js'
 import type { Issued } from './chain.js'
 import type { Host, Life } from './life.js'
+import { type Attempt, Key, type Payload, precedes, vectorOf } from './model.js'
 import { Request, type Result, type Settled } from './request.js'
 import type { Run } from './run.js'
-import { type Attempt, Key, type Payload, precedes, vectorOf } from './truth.js'
 import { Violation } from './violation.js'
 
 const triesMost = 8

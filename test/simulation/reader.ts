@@ -2,9 +2,9 @@ import type { Answer, From, Poll } from '../../src/core/protocol.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given, type Issued } from './chain.js'
 import type { Host, Life } from './life.js'
+import type { Attempt, Vector } from './model.js'
 import { Request, type Result, type Settled } from './request.js'
 import type { Run } from './run.js'
-import type { Attempt, Vector } from './truth.js'
 import { Violation } from './violation.js'
 
 /** How it starts: the three words, an id that a publisher was told, or a cursor that another reader had. */

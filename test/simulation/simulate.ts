@@ -1,10 +1,10 @@
 import type { Rules } from '../../src/core/rule-switches.js'
-import { askEveryNode } from './farewell.js'
-import { keptByAll, stillKept, unsettled } from './finale.js'
+import { keptByAll, stillKept, unsettled } from './final-checks.js'
+import { askEveryNode } from './final-publishes.js'
+import { vectorOf } from './model.js'
 import { Run } from './run.js'
 import { type Scenario, scenarioOf } from './scenario.js'
 import { Trace } from './trace.js'
-import { vectorOf } from './truth.js'
 import { Violation } from './violation.js'
 
 export interface Options {

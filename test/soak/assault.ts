@@ -1,7 +1,7 @@
 import { connect, type Socket } from 'node:net'
-import { frames, greetings, http, peerHttp } from '../live/bad-input.js'
-import { get, post, refusalOf, statusOf, talk, upgrade } from '../live/raw-requests.js'
-import { frame } from '../stream/raw-socket.js'
+import { frames, greetings, http, peerHttp } from '../node/bad-input.js'
+import { get, post, refusalOf, statusOf, talk, upgrade } from '../node/raw-requests.js'
+import { frame } from '../support/raw-socket.js'
 
 export interface Target {
   readonly port: number

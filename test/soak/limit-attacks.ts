@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
 import { connect, createSecureContext } from 'node:tls'
 import type { Limit } from '../../src/core/errors.js'
-import { frame } from '../stream/raw-socket.js'
+import { frame } from '../support/raw-socket.js'
 import { type Assault, Crowd, socketUpgrade } from './assault.js'
 
 /** A node with TLS and tokens. */

@@ -7,7 +7,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { SignJWT } from 'jose'
 import { sum } from '../../bench/workload/run.js'
 import { Authority } from '../support/certificates.js'
-import { loaders } from '../support/cli.js'
 import { host } from '../support/free-port.js'
 import { until } from '../support/until.js'
 import { type LimitAttack, limitAttacks, type SecureTarget } from './limit-attacks.js'
@@ -75,7 +74,7 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
     return bytesInUse(await node.inspector.memory()) <= before + keptBytesMax
   }
   const results = new Map<string, Sample[]>()
-  const attackers = fork(program('./attackers'), { execArgv: [...loaders] })
+  const attackers = fork(program('./attackers'))
   try {
     for (const name of Object.keys(limitAttacks) as LimitAttack[]) {
       const { limits } = limitAttacks[name]

@@ -1,12 +1,10 @@
 import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { Status } from '../../src/core/protocol.js'
 import type { Faults } from '../../bench/workload/sequence-check.js'
-import { ask } from '../live/request.js'
-import { loaders } from '../support/cli.js'
+import type { Status } from '../../src/core/protocol.js'
 import { freePort, host } from '../support/free-port.js'
+import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
 import type { AttackCounts, Order } from './attackers.js'
 import { comeFirst, moveMainThread, moveTo, shareOut } from './cores.js'
@@ -14,8 +12,7 @@ import { Inspector, type Memory } from './inspector.js'
 import { type Latencies, NormalClients, normalClientPairs } from './normal-clients.js'
 
 /** From source in tests, built otherwise. */
-export const program = (path: string): string =>
-  fileURLToPath(new URL(`${path}${extname(import.meta.url)}`, import.meta.url))
+export const program = (path: string): string => fileURLToPath(new URL(`${path}.js`, import.meta.url))
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
@@ -77,7 +74,7 @@ export class AttackedNode {
   ) {
     const own = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`]
     const args = ['start', '--log-format', 'json', '--admin-listen', `${host}:${adminPort}`, ...own, ...flags]
-    const node = [...loaders, `--inspect=${host}:0`, program('../../bin/carillon')]
+    const node = [`--inspect=${host}:0`, program('../../bin/carillon')]
     const env = { ...process.env, ...variables, CARILLON_SECRET: 'a secret that only the tests know' }
     this.#process = spawn(process.execPath, [...node, ...args], { env, stdio: ['ignore', 'ignore', 'pipe'] })
     this.#process.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -165,7 +162,7 @@ export const soak = async (plan: Plan): Promise<Outcome> => {
   // Node and attackers are children of this process, so they inherit its cores.
   if (cores) moveTo(cores.others)
   const node = await AttackedNode.launch(shortLimits, {}, cores?.node)
-  const attackers = fork(program('./attackers'), plan.isAlone ? ['yield'] : [], { execArgv: [...loaders] })
+  const attackers = fork(program('./attackers'), plan.isAlone ? ['yield'] : [])
   if (cores && !comeFirst()) plan.say('helper threads of the node can delay the measuring clients')
   let clients: NormalClients | undefined
   try {

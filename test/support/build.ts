@@ -1,27 +1,22 @@
 import { execFileSync } from 'node:child_process'
-import { createHash } from 'node:crypto'
 import {
   chmodSync,
   cpSync,
   existsSync,
-  mkdirSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
   realpathSync,
-  renameSync,
   rmSync,
-  statSync,
   symlinkSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { buildSync } from 'esbuild'
 import type { Test } from 'tap'
+import { root } from './paths.js'
 
-const root = fileURLToPath(new URL('../..', import.meta.url))
-const sources = ['src', 'bin', 'package.json']
+const sources = ['src', 'bin', 'bench', 'package.json']
 
 /** This package as JavaScript, which runs without a TypeScript loader. */
 export interface Build {
@@ -66,54 +61,10 @@ const strip = (folder: string, modules: readonly string[], outdir: string, sourc
 }
 
 const compile = (folder: string): Build => {
-  strip(folder, modulesIn(folder, ['src', 'bin']), join(folder, 'dist'))
+  strip(folder, modulesIn(folder, ['src', 'bin', 'bench']), join(folder, 'dist'))
   const program = join(folder, JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')).bin.carillon)
   chmodSync(program, 0o755)
   return { folder, program }
-}
-
-/** A hash of all source files. */
-const digestOf = (paths: readonly string[]): string => {
-  const hash = createHash('sha256')
-  for (const path of paths) {
-    const { size, mtimeMs } = statSync(path)
-    hash.update(`${path} ${size} ${mtimeMs}\n`)
-  }
-  return hash.digest('hex').slice(0, 16)
-}
-
-const oldMs = 3_600_000
-
-/** Removes builds of older sources. Young ones may still be in use. */
-const removeOld = (folder: string): void => {
-  for (const name of readdirSync(folder)) {
-    const path = join(folder, name)
-    const isOne = name.startsWith('built-') || name.startsWith('making-')
-    if (isOne && Date.now() - statSync(path).mtimeMs > oldMs) rmSync(path, { recursive: true, force: true })
-  }
-}
-
-/**
- * The folder with this source as JavaScript. The first caller builds it. Processes start from it in a tenth of the time
- * that they need from source. Coverage still refers to the sources.
- */
-export const builtFolder = (): string => {
-  const modules = modulesIn(root, ['src', 'bin'])
-  const folder = join(root, 'dist', `built-${digestOf(modules)}`)
-  if (existsSync(folder)) return folder
-  mkdirSync(join(root, 'dist'), { recursive: true })
-  removeOld(join(root, 'dist'))
-  const making = mkdtempSync(join(root, 'dist', 'making-'))
-  strip(root, modules, making, true)
-  for (const part of ['page', 'client']) symlinkSync(`../${part}`, join(making, part))
-  try {
-    renameSync(making, folder)
-  } catch (error) {
-    // Another process has built it meanwhile.
-    rmSync(making, { recursive: true })
-    if (!existsSync(folder)) throw error
-  }
-  return folder
 }
 
 const newFolder = (t: Pick<Test, 'teardown'>): string => {

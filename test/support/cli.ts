@@ -1,28 +1,13 @@
 import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
-import { isAbsolute, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
-import { builtFolder } from './build.js'
+import { isAbsolute } from 'node:path'
+import { fromRoot } from './paths.js'
 import { until } from './until.js'
 
-const sourceOf = (path: string): string => fileURLToPath(new URL(`../../${path}`, import.meta.url))
 const bin = 'bin/carillon.ts'
 
-const typescript = new URL('./typescript.js', import.meta.url)
-/** Options with which Node.js runs a file beside this one. Built files need no compiler. */
-export const loaders = ['--enable-source-maps', ...(existsSync(typescript) ? [`--import=${typescript}`] : [])]
-
-const builtOf = (program: string): readonly string[] => [
-  '--enable-source-maps',
-  join(builtFolder(), program.replace(/\.ts$/, '.js')),
-]
-
-/** Installed programs run as they are. Programs outside of the package run from source. */
-const commandOf = (program: string): readonly [string, ...string[]] => {
-  if (isAbsolute(program)) return [program]
-  const isOurs = program.startsWith('bin/')
-  return [process.execPath, ...(isOurs ? builtOf(program) : [...loaders, sourceOf(program)])]
-}
+/** Installed programs run as they are. Programs of this repository run from their build. */
+const commandOf = (program: string): readonly [string, ...string[]] =>
+  isAbsolute(program) ? [program] : [process.execPath, fromRoot('dist', program.replace(/\.ts$/, '.js'))]
 
 /** The environment of the test without the user's own Carillon variables. */
 const environment = (): NodeJS.ProcessEnv =>
@@ -35,7 +20,7 @@ export interface Ended {
   readonly stderr: string
 }
 
-/** The command line as a process, run from source just as the test is. */
+/** The command line as a process. */
 export class Cli {
   readonly process: ChildProcess
   readonly ended: Promise<Ended>

@@ -1,6 +1,6 @@
 import type { Test } from 'tap'
-import { ask } from '../live/request.js'
 import { Cli } from './cli.js'
+import { ask } from './request.js'
 
 /** `carillon cluster` as a process, with its output. */
 export class TestCluster {

@@ -28,7 +28,7 @@ export class TokenBox {
   readonly #button = elementById<HTMLButtonElement>('token-button')
 
   constructor(changed: () => void) {
-    this.#button.addEventListener('click', () => this.#open(this.#form.hidden))
+    this.#button.addEventListener('click', () => this.#open(this.#form.hidden !== false))
     this.#form.addEventListener('submit', (event) => {
       event.preventDefault()
       this.#take(this.#field.value.trim(), changed)

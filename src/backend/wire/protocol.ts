@@ -8,7 +8,7 @@ export interface Protocols {
 
 /**
  * The protocols that this node supports. Each change of a frame or its meaning raises `max`.
- * `min` must include the previous release, so that nodes can be upgraded one by one (test/live/upgrade.test.ts).
+ * `min` must include the previous release, so that nodes can be upgraded one by one (test/process/upgrade.test.ts).
  * 1: first version. 2: a record may have `traceparent`. 3: `state` names forgotten origins, `sync` those that
  * returned. 4: a record with a key has `seen` and `holdMs`. 5: a claim has `clocks`. 6: the first record of a batch
  * has `more`, the number of records that follow. 7: observers can follow a node. 8: they say so

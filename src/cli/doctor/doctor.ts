@@ -1,7 +1,7 @@
+import { examine } from '../../protocols/tryton/doctor.js'
 import { Failure } from '../failure.js'
 import { print } from '../terminal.js'
 import { type ClusterFlags, examineCluster } from './cluster.js'
-import { examine } from '../../protocols/tryton/doctor.js'
 
 export interface DoctorFlags extends ClusterFlags {
   /** URL of a Tryton site to check in place of a cluster. */

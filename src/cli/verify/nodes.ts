@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
+import { nodePlanFor, observerPlansFor, type Place, placesFor, urlOf } from '../../node/node-plans.js'
 import { ProxyNetwork } from '../../verify/fault-network.js'
 import type { NodePlan } from '../../verify/local-cluster.js'
-import { nodePlanFor, observerPlansFor, type Place, placesFor, urlOf } from '../../node/node-plans.js'
 
 export interface OwnNodes {
   readonly plans: readonly NodePlan[]

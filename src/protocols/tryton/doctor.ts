@@ -1,6 +1,6 @@
-import { Trytond } from './trytond-client.js'
-import { Failure } from '../../cli/failure.js'
 import { check, type Finding, missing, ok } from '../../cli/doctor/finding.js'
+import { Failure } from '../../cli/failure.js'
+import { Trytond } from './trytond-client.js'
 
 export interface TrytonFlags {
   /** URL that Tryton clients use. */

@@ -1,0 +1,88 @@
+import { test } from 'tap'
+import { connectionsToMove, endedWorker, plusWorker } from '../../src/admin/combine.js'
+import type { Snapshot } from '../../src/admin/metrics/families.js'
+import { Histogram } from '../../src/core/log/histogram.js'
+import type { Status } from '../../src/core/protocol.js'
+
+const spreadOf = (...ms: readonly number[]) => {
+  const histogram = new Histogram()
+  for (const each of ms) histogram.add(each)
+  return histogram.spread()
+}
+
+const snapshotOf = (name: string, n: number): Snapshot => ({
+  version: '1.2.3',
+  status: {
+    id: name as Status['id'],
+    name,
+    ready: true,
+    state: 'ready',
+    view: { id: '1', members: [name] },
+    members: [],
+    counters: { published: n, shown: n, delivered: n, http_requests: n, peer_frames_sent: n },
+    gauges: { waiters: n, retained_messages: n },
+    log: { kind: 'mesh' },
+    times: { publish: spreadOf(n), delivery: spreadOf(n) },
+  },
+  traffic: {
+    requests: n,
+    refusals: new Map([['bad_json', n]]),
+    cuts: new Map([[name, n]]),
+    limits: new Map(),
+    connections: n,
+    secretUses: [{ secret: 'api_key', line: n, uses: n }],
+    streams: { sse: n, ws: 0 },
+    delivered: { sse: 0, ws: n },
+  },
+})
+
+test('a node counts its messages once, and the clients of all its workers', (t) => {
+  const total = [snapshotOf('x', 2), snapshotOf('y', 2)].reduce(plusWorker, snapshotOf('node', 1))
+  t.equal(total.status.name, 'node')
+  t.same(total.status.counters, { published: 1, shown: 1, delivered: 5, http_requests: 5, peer_frames_sent: 1 })
+  t.same(total.status.gauges, { waiters: 5, retained_messages: 1 })
+  t.same(total.status.times, { publish: spreadOf(1), delivery: spreadOf(1, 2, 2) })
+  t.same(total.traffic, {
+    requests: 5,
+    refusals: new Map([['bad_json', 5]]),
+    cuts: new Map([
+      ['node', 1],
+      ['x', 2],
+      ['y', 2],
+    ]),
+    limits: new Map(),
+    connections: 5,
+    secretUses: [
+      { secret: 'api_key', line: 1, uses: 1 },
+      { secret: 'api_key', line: 2, uses: 4 },
+    ],
+    streams: { sse: 5, ws: 0 },
+    delivered: { sse: 0, ws: 5 },
+  })
+  t.end()
+})
+
+test('what an ended worker did still counts, but it has no clients', (t) => {
+  const { status, traffic } = plusWorker(snapshotOf('node', 1), endedWorker(snapshotOf('x', 2)))
+  t.match(status, { counters: { delivered: 3 }, gauges: { waiters: 1 } })
+  t.match(traffic, { requests: 3, connections: 1, streams: { sse: 1 }, delivered: { ws: 3 } })
+  t.end()
+})
+
+test('workers pass connections on until none differs from the average by a fifth', (t) => {
+  t.same(connectionsToMove([]), [])
+  t.same(connectionsToMove([100, 100, 100, 80]), [0, 0, 0, 0])
+  t.same(connectionsToMove([80, 80, 80, 80, 80, 80, 80, 0]), [3, 3, 3, 3, 3, 3, 3, 0], 'one of many was replaced')
+  t.same(connectionsToMove([1, 5]), [0, 0], 'a few connections do not matter')
+  t.same(connectionsToMove([900, 400], [300, 0]), [0, 0], 'many clients arrive, and one count is older')
+  // A worker was replaced, and its clients came back to all of them.
+  let counts: readonly number[] = [333, 333, 333, 1]
+  for (let round = 0; round < 40; round++) {
+    const moved = connectionsToMove(counts)
+    const back = moved.reduce((sum, count) => sum + count, 0) / counts.length
+    counts = counts.map((count, i) => count - (moved[i] ?? 0) + back)
+  }
+  t.same(connectionsToMove(counts), [0, 0, 0, 0])
+  t.ok(Math.max(...counts) <= 300, String(counts))
+  t.end()
+})

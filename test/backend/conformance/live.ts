@@ -1,0 +1,76 @@
+import type { Node } from '../../../src/index.js'
+import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
+import { ask, type Reply } from '../../support/request.js'
+import { draft, SingleNode } from '../../support/single-node.js'
+import type { Page, Published, Refused, Wish } from './world.js'
+
+/** A cursor of another mesh. */
+export const ofAnotherMesh = (): string => {
+  const stranger = new SingleNode({ name: 'stranger' })
+  stranger.publish(draft('a', 'elsewhere'))
+  return stranger.poll('earliest', ['a'], { waitMs: 0 }).cursor
+}
+
+/** A cursor of another stream. */
+export const ofAStream = (): string => {
+  const site = new SimulatedCluster()
+  const seat = site.start('stranger')
+  seat.publish(draft('a', 'elsewhere'))
+  site.pass(200)
+  return seat.ask('earliest', ['a'])?.cursor ?? ''
+}
+
+interface Told {
+  readonly message_ids?: readonly string[]
+  readonly copies?: number
+  readonly duplicates?: readonly number[]
+  readonly error?: { readonly code: string }
+  readonly outcome?: string
+}
+
+/** A client that waits longer than the node's own limit. A node that is restarted refuses connections for a moment. */
+const post = async (url: string, path: string, body: object): Promise<Reply> => {
+  try {
+    return await ask(url, 'POST', path, body, 15_000)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ECONNREFUSED') throw error
+    return { status: 503, text: '{"error":{"code":"not_ready"}}' }
+  }
+}
+
+export const publishTo = async (
+  { url }: Node,
+  database: string,
+  wishes: readonly Wish[],
+  minCopies = 1,
+): Promise<Published> => {
+  const messages = wishes.map(({ channel, text, key }) => ({ channel, message: { text }, ...(key && { key }) }))
+  const reply = await post(url, `/${database}/bus/publish`, { messages, min_copies: minCopies })
+  const { message_ids: ids, copies, duplicates = [], error, outcome }: Told = JSON.parse(reply.text)
+  if (!ids || copies === undefined) return { code: error?.code ?? reply.text, unknown: outcome === 'unknown' }
+  return { ids, copies, duplicates: ids.map((_, i) => duplicates.includes(i)) }
+}
+
+interface ToldPage {
+  readonly messages?: readonly { readonly message: { readonly message_id: string; readonly text: unknown } }[]
+  readonly cursor: string
+  readonly reason?: string
+  readonly oldest?: string
+  readonly error?: { readonly code: string }
+}
+
+export const pollAt = async (
+  { url }: Node,
+  database: string,
+  channels: readonly string[],
+  cursor: string,
+  limit = 1000,
+): Promise<Page | Refused> => {
+  const wanted = { channels, cursor, limit, timeout: 0 }
+  const reply = await post(url, `/${database}/bus/poll`, wanted)
+  const told: ToldPage = JSON.parse(reply.text)
+  if (!told.messages) return { code: told.error?.code ?? reply.text }
+  const texts = told.messages.map(({ message }) => message.text)
+  const ids = told.messages.map(({ message }) => message.message_id)
+  return { texts, ids, cursor: told.cursor, gap: told.reason, oldest: told.oldest }
+}

@@ -1,0 +1,162 @@
+import fc, { type Arbitrary } from 'fast-check'
+import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
+import type { Position, Record, ReplicatedRecord } from '../../../src/core/log/record.js'
+import type { Direct, Floor, LogEnd, MemberState, Message, ViewId } from '../../../src/core/mesh/message.js'
+
+import { observerMessages } from './observer-messages.js'
+
+/** Any message that a node may send. */
+const count = fc.oneof(fc.maxSafeNat(), fc.nat(200), fc.nat(70_000))
+const small = fc.nat(2 ** 40)
+const id: Arbitrary<NodeId> = fc
+  .tuple(fc.nat(2 ** 31 - 1), fc.nat(999))
+  .map(([ms, chance]) => makeNodeId(ms * 1000, () => chance / 1000))
+const ids = fc.array(id, { maxLength: 6 })
+const ascending = fc.uniqueArray(id, { maxLength: 6 }).map((list) => list.toSorted())
+const viewId: Arbitrary<ViewId> = fc.record({ ballot: count, proposer: id })
+const reach: Arbitrary<LogEnd> = fc.tuple(id, count)
+const reaches = fc.array(reach, { maxLength: 6 })
+const text = fc.oneof(
+  fc.string({ unit: 'binary', maxLength: 60 }),
+  fc.constantFrom('__proto__', '\ufeffmark', 'ünïcode'),
+)
+const name = fc.oneof(
+  text.filter((some) => some !== ''),
+  fc.constantFrom('main', 'user:1', 'x'.repeat(256), `\ufeff${'é'.repeat(126)}`),
+)
+
+const claim: Arbitrary<MemberState> = fc.record({
+  id,
+  name: text,
+  address: text,
+  url: text,
+  counter: count,
+  ready: fc.boolean(),
+  leaving: fc.boolean(),
+  view: viewId,
+  members: ids,
+  hears: ids,
+  have: reaches,
+  waiters: count,
+})
+
+/** One character for each byte. */
+const content = fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(bytes).toString('latin1'))
+
+const draft = fc.record(
+  {
+    database: name,
+    channel: name,
+    head: content,
+    tail: content,
+    key: name,
+    digest: fc.stringMatching(/^[0-9a-f]{40}$/),
+    traceparent: fc.stringMatching(/^00-1[0-9a-f]{31}-2[0-9a-f]{15}-0[01]$/),
+  },
+  { requiredKeys: ['database', 'channel', 'head', 'tail'] },
+)
+
+/** How long before the record its node had seen the order, and how long the key is held. */
+const keyTerms = fc.option(fc.tuple(fc.nat(1), small))
+const more = fc.option(small, { nil: undefined })
+
+/** Records with rising times and numbers without a hole. */
+const records = (first: number): Arbitrary<Record[]> =>
+  fc.array(fc.tuple(draft, fc.integer({ min: 1, max: 2 ** 40 }), keyTerms, more), { maxLength: 8 }).map((list) => {
+    let time = 0
+    return list.map(([some, step, terms, more], i) => {
+      time += step
+      const own = some.key !== undefined && terms && { seen: time - terms[0], holdMs: terms[1] }
+      return { ...some, seq: first + i, time, ...own, ...(more !== undefined && { more }) }
+    })
+  })
+
+const position: Arbitrary<Position> = fc
+  .tuple(count, ascending, fc.array(count, { minLength: 6, maxLength: 6 }))
+  .map(([time, origins, seqs]) => ({ time, origins, seqs: seqs.slice(0, origins.length) }))
+
+const copies = (after: number): Arbitrary<ReplicatedRecord[]> =>
+  fc
+    .tuple(records(0), fc.array(fc.tuple(fc.nat(5), small, fc.option(position)), { minLength: 8, maxLength: 8 }))
+    .map(([list, more]) => {
+      let seq = after
+      return list.map((record, i) => {
+        const [holes = 0, ageMs = 0, at] = more[i] ?? []
+        seq += 1 + holes
+        return { ...record, seq, ageMs, ...(at && { position: at }) }
+      })
+    })
+
+const floor: Arbitrary<Floor> = fc.record({ database: name, channel: name, seq: count })
+
+const direct: readonly Arbitrary<Direct>[] = [
+  fc.record({ type: fc.constant('heartbeat'), claims: fc.array(claim, { maxLength: 4 }) }),
+  small.chain((first) =>
+    fc.record({
+      type: fc.constant('batch'),
+      view: viewId,
+      row: fc.array(count, { maxLength: 5 }),
+      first: fc.constant(first),
+      records: records(first),
+    }),
+  ),
+  fc.record({ type: fc.constant('propose'), id: viewId, members: ascending }),
+  fc.record({ type: fc.constant('nack'), id: viewId, ballot: count }),
+  reaches.chain((have) =>
+    fc.record({
+      type: fc.constant('state'),
+      id: viewId,
+      view: viewId,
+      have: fc.constant(have),
+      shown: fc.constant(have.map(([, seq]) => seq)),
+      time: count,
+      ready: fc.boolean(),
+      expired: reaches,
+      horizon: count,
+      forgotten: reaches,
+    }),
+  ),
+  fc.tuple(reaches, id, ids, viewId).chain(([target, holder, members, view]) =>
+    fc.record({
+      type: fc.constant('sync'),
+      id: viewId,
+      members: fc.constant(members),
+      target: fc.constant(target),
+      holders: fc.constant(target.map(() => holder)),
+      decided: fc.constant(target.map(([, seq]) => seq)),
+      deciders: fc.constant(target.map(() => holder)),
+      views: fc.constant(members.map(() => view)),
+      time: count,
+      ready: fc.boolean(),
+      forget: reaches,
+      horizon: count,
+      returned: reaches,
+      ends: fc.array(fc.record({ id, seq: count, after: reaches }), { maxLength: 3 }),
+    }),
+  ),
+  fc.record({ type: fc.constant('synced'), id: viewId }),
+  fc.record({ type: fc.constant('install'), id: viewId }),
+  fc.record({ type: fc.constant('want'), wants: fc.array(fc.record({ origin: id, after: count, to: count })) }),
+  small.chain((after) =>
+    fc.record({
+      type: fc.constant('copies'),
+      origin: id,
+      after: fc.constant(after),
+      to: fc.constant(after + 1000),
+      time: count,
+      records: copies(after),
+      floors: fc.array(floor, { maxLength: 3 }),
+      lost: count,
+      last: fc.boolean(),
+    }),
+  ),
+  fc.record({ type: fc.constant('leave') }),
+]
+
+export const anyDirect: Arbitrary<Direct> = fc.oneof(...direct)
+
+export const anyMessage: Arbitrary<Message> = fc.oneof(
+  anyDirect,
+  fc.record({ type: fc.constant('relay'), from: id, to: id, message: anyDirect }),
+  observerMessages({ id, count, text, ends: reaches, draft, records }),
+)

@@ -1,0 +1,80 @@
+import fc, { type Arbitrary } from 'fast-check'
+import type { NodeId } from '../../../src/core/log/node-id.js'
+import type { OwnedMessage, Record } from '../../../src/core/log/record.js'
+import type { LogEnd } from '../../../src/core/mesh/message.js'
+import type { ObserverMessage } from '../../../src/core/observer/message.js'
+import type { Outcome } from '../../../src/core/protocol.js'
+
+interface Parts {
+  readonly id: Arbitrary<NodeId>
+  readonly count: Arbitrary<number>
+  readonly text: Arbitrary<string>
+  readonly ends: Arbitrary<readonly LogEnd[]>
+  readonly draft: Arbitrary<OwnedMessage>
+  records(first: number): Arbitrary<readonly Record[]>
+}
+
+/** What observers and their sources may send. */
+export const observerMessages = ({ id, count, text, ends, draft, records }: Parts): Arbitrary<ObserverMessage> => {
+  const pulse = fc.record({ member: id, counter: count })
+  const clock = fc.nat(2 ** 40)
+  const run = fc
+    .nat(2 ** 40)
+    .chain((first) => fc.record({ origin: id, first: fc.constant(first), records: records(first) }))
+  const accepted: Arbitrary<Outcome> = fc.record({
+    ok: fc.constant(true),
+    ids: fc.array(text, { maxLength: 4 }),
+    copies: count,
+    duplicates: fc.array(fc.boolean(), { maxLength: 4 }),
+  })
+  const refused: Arbitrary<Outcome> = fc.record({
+    ok: fc.constant(false),
+    code: fc.constantFrom('not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'),
+    reason: text,
+    unknown: fc.boolean(),
+    limit: fc.constantFrom(undefined, 'channels', 'publish_queue', 'unstable_bytes'),
+  })
+  return fc.oneof(
+    fc.record({ type: fc.constant('follow' as const), number: count, have: ends }),
+    fc.record({ type: fc.constant('unfollow' as const) }),
+    fc.record({
+      type: fc.constant('presence' as const),
+      observers: fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), waiters: count }), {
+        maxLength: 3,
+      }),
+    }),
+    ends.chain((committed) =>
+      fc.record({
+        type: fc.constant('following' as const),
+        number: count,
+        pulse,
+        committed: fc.constant(committed),
+        lost: fc.constant(committed.map(([, seq]) => seq)),
+        time: count,
+        forgotten: ends,
+        horizon: count,
+        deadEnds: fc.array(fc.record({ id, seq: count, after: ends }), { maxLength: 3 }),
+        clocks: fc.record({ clusterMs: clock, viewSinceMs: clock, latestMs: clock }),
+        members: fc.array(fc.record({ id, name: text, address: text, url: text }), { maxLength: 3 }),
+      }),
+    ),
+    fc.record({ type: fc.constant('committed' as const), pulse, before: ends, runs: fc.array(run, { maxLength: 3 }) }),
+    fc.record({ type: fc.constant('unfollowed' as const), ready: fc.boolean() }),
+    fc.record({
+      type: fc.constant('forward' as const),
+      observer: id,
+      number: count,
+      ageMs: clock,
+      ack: fc.constantFrom('all' as const, 'local' as const),
+      minCopies: count,
+      drafts: fc.array(draft, { minLength: 1, maxLength: 4 }),
+      more: fc.boolean(),
+    }),
+    fc.record({
+      type: fc.constant('forwarded' as const),
+      observer: id,
+      number: count,
+      outcome: fc.oneof(accepted, refused),
+    }),
+  )
+}

@@ -1,0 +1,191 @@
+import { test } from 'tap'
+import { closeCodes, Refusal } from '../../../src/backend/mesh/close-codes.js'
+import { decode, encode } from '../../../src/backend/wire/codec.js'
+import { agree, announce, protocols, unannounced } from '../../../src/backend/wire/protocol.js'
+import { type Limit, overloaded } from '../../../src/core/errors.js'
+import type { Message } from '../../../src/core/mesh/message.js'
+import { SimulatedNetwork } from '../../support/simulated-network.js'
+import { closeOf, handshakeOf, knock } from '../mesh/raw.js'
+import { heartbeat, idOf, open } from '../mesh/support.js'
+
+test('two nodes speak the highest protocol that both know', (t) => {
+  const own = { min: 2, max: 4 }
+  const rows: readonly (readonly [header: unknown, spoken: number])[] = [
+    ['2-4', 4],
+    ['1-2', 2],
+    ['3-9', 4],
+    ['4-4', 4],
+  ]
+  for (const [header, spoken] of rows) t.equal(agree(own, header), spoken, String(header))
+  t.equal(agree({ min: 1, max: 3 }, undefined), unannounced.max, 'who says nothing speaks the first')
+  t.match(agree(own, '5-6'), {
+    code: closeCodes.wrongVersion,
+    message: 'it speaks protocols 5 to 6, and this node protocols 2 to 4',
+  })
+  t.match(agree(own, undefined), { code: closeCodes.wrongVersion, message: /^it speaks protocol 1,/ })
+  for (const header of ['', '3', '4-3', '1-', '1-2, 1-2', 'a-b', '1-99999999']) {
+    const answer = agree(own, header)
+    t.equal(answer instanceof Refusal && answer.code, closeCodes.badFrame, JSON.stringify(header))
+  }
+  t.end()
+})
+
+test('the protocols of this build', (t) => {
+  t.ok(protocols.min >= 1 && protocols.min <= protocols.max)
+  t.equal(agree(protocols, announce(protocols)), protocols.max)
+  t.end()
+})
+
+test('nodes with a common protocol are linked, whichever dials', async (t) => {
+  const older = await open(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
+  const newer = await open(t, { id: idOf(2), protocols: { min: 2, max: 3 } })
+  const newest = await open(t, { id: idOf(3), protocols: { min: 2, max: 3 } })
+  newer.links.seeds([older.address, newest.address])
+  await Promise.all([newer.linkedTo(older), newer.linkedTo(newest), older.linkedTo(newer)])
+  const spoken = newer.links.status().links.map(({ id, protocol }) => [id, protocol])
+  t.same(
+    new Map(spoken as [string, number][]),
+    new Map([
+      [older.id, 2],
+      [newest.id, 3],
+    ]),
+  )
+  newer.links.send([older.id], heartbeat)
+  older.links.send([newer.id], heartbeat)
+  await Promise.all([older.had('message'), newer.had('message')])
+})
+
+test('nodes whose ranges do not meet are not linked: both say so, until one of them is another', async (t) => {
+  const soon = { dialMinMs: 5, dialMaxMs: 10 }
+  const older = await open(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
+  const newer = await open(t, { id: idOf(2), protocols: { min: 3, max: 4 }, options: soon })
+  newer.links.seeds([older.address])
+  await Promise.all([newer.had('refusal'), older.had('report')])
+  t.match(newer.all('dialled').at(-1)?.refusals, [{ address: older.address, reason: /speaks protocols 1 to 2/ }])
+  const code = closeCodes.wrongVersion
+  t.match(newer.reports('peer_rejected'), [
+    { detail: { address: older.address, code, reason: 'it speaks protocols 1 to 2, and this node protocols 3 to 4' } },
+  ])
+  t.match(older.reports('peer_rejected'), [
+    { detail: { address: '127.0.0.1', code, reason: 'it speaks protocols 3 to 4, and this node protocols 1 to 2' } },
+  ])
+  t.same([...newer.all('linked'), ...older.all('linked')], [])
+  await older.links.close()
+  const upgraded = await open(t, { id: idOf(3), port: older.port, protocols: { min: 2, max: 4 } })
+  await newer.linkedTo(upgraded)
+  t.same(newer.all('dialled').at(-1)?.refusals, [])
+})
+
+test('invalid protocol ranges and greetings are refused', async (t) => {
+  const side = await open(t, { id: idOf(1) })
+  const nonsense = await knock(t, side, { headers: { 'Carillon-Protocol': 'all of them' } })
+  t.equal(await closeOf(nonsense), closeCodes.badFrame)
+  const liar = await knock(t, side, { headers: { 'Carillon-Protocol': `${protocols.max + 1}-${protocols.max + 3}` } })
+  t.equal(await closeOf(liar), closeCodes.wrongVersion)
+  const newer = await open(t, { id: idOf(2), protocols: { min: 2, max: 2 } })
+  const turncoat = await knock(t, newer, { headers: { 'Carillon-Protocol': '2-2' } })
+  turncoat.send(handshakeOf(idOf(3)).hello)
+  t.equal(await closeOf(turncoat), closeCodes.wrongVersion)
+})
+
+test('a node that reaches others and can not talk to them is not ready, so there are no two clusters', (t) => {
+  const net = new SimulatedNetwork()
+  const refusals = [{ address: 'b:1', reason: 'it is of another cluster (--cluster)' }]
+  const box = net.add('a', { founder: false, bootstrapMs: 2000 })
+  net.step(box, { type: 'dialled', refusals: [], isUndecided: true })
+  net.pass(10_000)
+  t.equal(box.state, 'joining', 'it does not know yet whether anything answers')
+  net.step(box, { type: 'dialled', refusals, isUndecided: false })
+  net.pass(10_000)
+  t.equal(box.state, 'joining')
+  t.same(box.status.refusals, refusals)
+  net.step(box, { type: 'dialled', refusals: [], isUndecided: false })
+  net.pass(200)
+  t.equal(box.state, 'ready')
+  t.equal(box.status.refusals, undefined)
+  const [, other] = [box, net.add('c', { founder: false, bootstrapMs: 2000 })]
+  net.step(other, { type: 'dialled', refusals, isUndecided: false })
+  net.link(box, other)
+  net.until(() => other.state === 'ready' && box.view === 'ac')
+  t.pass('beside a node that is ready it is, too')
+  t.end()
+})
+
+test('a peer with an older protocol gets frames that it understands', async (t) => {
+  const [sender, older, newer] = [
+    await open(t, { id: idOf(1) }),
+    await open(t, { id: idOf(2), protocols: { min: 1, max: 1 } }),
+    await open(t, { id: idOf(3) }),
+  ]
+  sender.links.seeds([older.address, newer.address])
+  await Promise.all([sender.linkedTo(older), sender.linkedTo(newer)])
+  const plain = { database: 'main', channel: 'c', head: '', tail: '"n":1}', seq: 1, time: 1 }
+  const traced = { ...plain, traceparent: '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01' }
+  const batch = { type: 'batch', view: { ballot: 1, proposer: idOf(1) }, row: [1], first: 1 } as const
+  const relay = { type: 'relay', from: idOf(1), to: idOf(9) } as const
+  for (const message of [
+    { ...batch, records: [traced] },
+    { ...relay, message: { ...batch, records: [traced] } },
+  ]) {
+    sender.links.send([older.id, newer.id, older.id], message)
+  }
+  await Promise.all([older.had('message', sender.id, 4), newer.had('message', sender.id, 2)])
+  const got = (side: typeof older) => side.all('message').map(({ message }) => message)
+  const untraced = { ...batch, records: [plain] }
+  t.same(got(newer), [
+    { ...batch, records: [traced] },
+    { ...relay, message: { ...batch, records: [traced] } },
+  ])
+  t.same(got(older), [untraced, untraced, { ...relay, message: untraced }, { ...relay, message: untraced }])
+})
+
+test('a view change with a node that speaks protocol 2 does without the origins that came back', (t) => {
+  const view = { ballot: 1, proposer: idOf(1) }
+  const state: Message = {
+    type: 'state',
+    id: view,
+    view,
+    have: [],
+    shown: [],
+    time: 1,
+    ready: true,
+    expired: [],
+    horizon: 0,
+    forgotten: [[idOf(2), 5]],
+  }
+  const { forgotten, ...older } = state
+  t.same(decode(encode(state)), state)
+  t.same(decode(encode(state, 2)), older)
+  t.same(decode(encode({ type: 'relay', from: idOf(1), to: idOf(2), message: state }, 2)), {
+    type: 'relay',
+    from: idOf(1),
+    to: idOf(2),
+    message: older,
+  })
+  t.end()
+})
+
+test('only peers with protocol 10 get the id of a forwarded publish', (t) => {
+  const draft = { database: 'main', channel: 'c', head: '', tail: '"n":1}', key: 'k', digest: 'd' }
+  const request = { observer: idOf(2), number: 1, ageMs: 0, ack: 'all', minCopies: 1, more: false } as const
+  const view = { ballot: 1, proposer: idOf(1) }
+  const messagesOf = (added: { readonly forwardId?: string }): Message[] => [
+    { type: 'forward', ...request, drafts: [{ ...draft, ...added }] },
+    { type: 'batch', view, row: [1], first: 1, records: [{ ...draft, ...added, seq: 1, time: 1, more: 1 }] },
+  ]
+  const named = messagesOf({ forwardId: `${idOf(2)}1.0` })
+  const receivedWith = (protocol: number) => named.map((message) => decode(encode(message, protocol)))
+  t.same(receivedWith(10), named)
+  t.same(receivedWith(9), messagesOf({}))
+  t.end()
+})
+
+test('an observer can read a refusal by any limit', (t) => {
+  const refusal = (limit: Limit): Message => {
+    const outcome = { ok: false, ...overloaded(limit, 'full'), unknown: false } as const
+    return { type: 'forwarded', observer: idOf(2), number: 1, outcome }
+  }
+  t.same(decode(encode(refusal('memory'))), refusal('memory'))
+  t.match(decode(encode(refusal('streams'))), { outcome: { code: 'overloaded' } })
+  t.end()
+})

@@ -1,0 +1,33 @@
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { draft } from '../support/single-node.js'
+import type { Story } from './scenarios.js'
+
+export const size = 20
+
+/** Three nodes. The third publishes a batch, of which only the first frame gets to the others. */
+export const sendHalf = (
+  rules?: Parameters<Story>[0],
+): { net: SimulatedNetwork; boxes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
+  const net = new SimulatedNetwork(rules)
+  const boxes = net.start(['a', 'b', 'c'], { frameBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const [, , c] = boxes
+  let first: number | undefined
+  net.lose = (from, _, message) => {
+    if (from !== c || message.type !== 'batch' || message.records.length === 0) return false
+    first ??= message.first
+    return message.first > first
+  }
+  c.publish(Array.from({ length: size }, (_, i) => draft('a', i)))
+  net.pass(50)
+  return { net, boxes }
+}
+
+/** The process of the publisher's node ends in the middle of a batch. */
+export const killInBatch: Story = (rules) => {
+  const { net, boxes } = sendHalf(rules)
+  const [a, b, c] = boxes
+  net.kill(c)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  const kept = [a, b].map((box) => box.texts().length)
+  return kept.every((count) => count === 0) ? undefined : `${kept} of ${size} messages of a batch are kept`
+}

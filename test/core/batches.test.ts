@@ -1,0 +1,54 @@
+import { test } from 'tap'
+import { draft } from '../support/single-node.js'
+import { killInBatch, sendHalf, size } from './batch-scenarios.js'
+
+const all = Array.from({ length: size }, (_, i) => i)
+
+test('a batch whose node dies while it is on its way is kept by none', (t) => {
+  t.equal(killInBatch(), undefined)
+  t.end()
+})
+
+test('no part of a batch is shown before all members hold all of it', (t) => {
+  const { net, boxes } = sendHalf()
+  for (const box of boxes) t.same(box.texts(), [], box.name)
+  net.lose = () => false
+  net.until(() => boxes.every((box) => box.texts().length > 0))
+  for (const box of boxes) t.same(box.texts(), all, box.name)
+  t.end()
+})
+
+test('a node that was only cut off in the middle of a batch brings all of it', (t) => {
+  const { net, boxes } = sendHalf()
+  const [a, b, c] = boxes
+  net.lose = () => false
+  for (const box of [a, b]) net.cut(box, c)
+  net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
+  t.same([a.texts(), b.texts(), c.texts()], [[], [], all])
+  a.publish(draft('a', 'meanwhile'))
+  for (const box of [a, b]) net.mend(box, c)
+  net.until(() => boxes.every((box) => box.view === 'abc'))
+  net.pass(100)
+  for (const box of boxes) {
+    t.same(box.texts(), [...all, 'meanwhile'], box.name)
+    t.same(box.engine.audit(), [])
+  }
+  t.end()
+})
+
+test('publishing continues after a partial batch was dropped', (t) => {
+  const { net, boxes } = sendHalf()
+  const [a, b, c] = boxes
+  net.lose = () => false
+  net.kill(c)
+  const publisher = a.publish(draft('a', 'next'))
+  net.until(() => a.outcomes.has(publisher))
+  const d = net.add('d', { founder: false })
+  net.link(a, d)
+  net.until(() => d.view === 'abd' && d.engine.ready)
+  for (const box of [a, b, d]) {
+    t.same(box.texts(), ['next'], box.name)
+    t.same(box.engine.audit(), [])
+  }
+  t.end()
+})

@@ -1,0 +1,32 @@
+import t from 'tap'
+import { Channels } from '../../../src/core/channels/channels.js'
+import { OrderedLog } from '../../../src/core/log/ordered-log.js'
+import { entryOf } from '../../../src/core/log/store/entry.js'
+import { coreDefaults } from '../../../src/core/options.js'
+import { allRules } from '../../../src/core/rule-switches.js'
+import { draft, nodeId } from '../../support/single-node.js'
+
+t.test('a message whose channel is deleted before its commit goes to the next channel of that name', (t) => {
+  const orderedLog = new OrderedLog()
+  const origin = orderedLog.add(nodeId(1))
+  const channels = new Channels(orderedLog, coreDefaults, allRules)
+  const before = channels.open('main', 'a')
+  const accept = (seq: number) => {
+    const entry = entryOf(origin, seq, seq, draft('a', seq), 0, channels.find('main', 'a'))
+    origin.append(entry)
+    return entry
+  }
+  const [first, second] = [accept(1), accept(2)]
+  t.equal(first.home, before)
+  for (let i = 0; i < 2; i++) channels.tidy(0)
+  t.equal(channels.find('main', 'a'), undefined, 'nobody waits on it, and it has nothing')
+  channels.keep(first, 0)
+  const after = channels.find('main', 'a')
+  t.ok(after && after !== before)
+  t.equal(first.home, after)
+  channels.keep(second, 0)
+  t.equal(after?.ring.length, 2)
+  t.equal(before.ring.length, 0)
+  t.equal(channels.size, 1)
+  t.end()
+})

@@ -1,0 +1,186 @@
+import { test } from 'tap'
+import { decode, encode } from '../../src/backend/wire/codec.js'
+import { observerKeyMark } from '../../src/core/channels/idempotency-keys.js'
+import type { NewMessage } from '../../src/core/log/record.js'
+import type { Outcome } from '../../src/core/protocol.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { draft, SingleNode } from '../support/single-node.js'
+import { useKeyAgain } from './key-scenarios.js'
+
+const retentionMs = 15_000
+
+const keyed = (text: unknown, key = 'k'): NewMessage => draft('a', text, { key, digest: String(text) })
+
+/** Publishes, waits for the outcome, and says what it was. */
+const publish = (net: SimulatedNetwork, box: SimulatedNode, drafts: NewMessage | readonly NewMessage[]): Outcome => {
+  const publisher = box.publish(drafts)
+  net.until(() => box.outcomes.has(publisher))
+  net.pass(20)
+  return box.outcomes.get(publisher) as Outcome
+}
+
+const isNew = { ok: true, duplicates: [false] }
+const isDuplicate = { ok: true, duplicates: [true] }
+
+test('a key is free after the retention time, though nothing else is published', (t) => {
+  const lone = new SingleNode({ retentionMs })
+  t.match(lone.publish(keyed(1)), isNew)
+  lone.pass(retentionMs - 10)
+  t.match(lone.publish(keyed(1)), isDuplicate)
+  lone.pass(20)
+  t.match(lone.publish(keyed(1)), isNew, 'the same again')
+  lone.pass(retentionMs + 20)
+  t.match(lone.publish(keyed('other')), isNew, 'another body is no conflict')
+  lone.pass(retentionMs + 20)
+  t.match(lone.publish([keyed(1), keyed(2, 'k2')]), { ok: true, duplicates: [false, false] }, 'in a batch')
+  lone.pass(retentionMs + 10_500)
+  t.equal(lone.gauge('keys'), 0, 'and no record of it stays in memory')
+  t.same(lone.engine.audit(), [])
+  t.end()
+})
+
+test('a key that is used again is shown on a node with a longer retention time', (t) => {
+  t.equal(useKeyAgain(), undefined)
+  t.end()
+})
+
+test('nodes with other retention times agree on every message', (t) => {
+  const net = new SimulatedNetwork()
+  const a = net.add('a', { retentionMs })
+  const b = net.add('b', { retentionMs: 4 * retentionMs, founder: false })
+  net.link(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab' && b.engine.ready)
+  const cursor = { cursor: b.answers.get(b.poll('now', ['a']))?.cursor ?? '' }
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.match(publish(net, b, keyed('long', 'k2')), isNew)
+  net.pass(retentionMs)
+  t.match(publish(net, b, keyed(1)), isNew, 'what counts is the time of the node that took it')
+  t.match(publish(net, a, keyed('long', 'k2')), isDuplicate)
+  t.equal(b.answers.get(b.poll(cursor, ['a']))?.messages.length, 3)
+  t.end()
+})
+
+test('after a split and a heal a key is free for all nodes or for none', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  publish(net, a, keyed(1))
+  net.pass(5000)
+  publish(net, b, keyed('other', 'other'))
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  net.pass(retentionMs - 4000)
+  publish(net, b, keyed('third', 'third'))
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.same(a.texts().at(-1), 1)
+  t.same(a.texts(), b.texts())
+  t.end()
+})
+
+test('if both sides of a split accepted a key, every node names the same message', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  publish(net, a, keyed(1))
+  net.pass(5000)
+  const later = publish(net, b, keyed(1))
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  for (const box of [a, b]) t.match(publish(net, box, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
+  net.pass(retentionMs - 5000)
+  t.match(publish(net, a, keyed(1)), isDuplicate, 'for the whole time of the later one')
+  net.pass(5000)
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.same(a.texts(), b.texts())
+  t.end()
+})
+
+test('two publishes at the same moment, by nodes whose clocks differ: one message', (t) => {
+  for (const aheadMs of [0, 600_000]) {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+    publish(net, a, draft('a', 0))
+    b.aheadMs = aheadMs
+    const publishers = [a, b].map((box) => [box, box.publish(keyed(1))] as const)
+    net.pass(1000)
+    const outcomes = publishers.map(([box, publisher]) => box.outcomes.get(publisher))
+    const duplicates = outcomes.map((outcome) => outcome?.ok && outcome.duplicates[0])
+    t.same(duplicates.sort(), [false, true], `${aheadMs} ms ahead`)
+    for (const box of [a, b]) t.same(box.texts(), [0, 1], box.name)
+  }
+  t.end()
+})
+
+test('a node with a clock ten minutes ahead ends no keys', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  c.aheadMs = 600_000
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.match(publish(net, c, keyed(2, 'other')), isNew)
+  net.pass(1000)
+  for (const box of [a, b, c]) t.match(publish(net, box, keyed(1)), isDuplicate, box.name)
+  t.same(b.texts(), [1, 2])
+  t.end()
+})
+
+test('a clock that was ahead for a moment makes no key last longer', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  b.aheadMs = 120_000
+  publish(net, b, keyed(0, 'other'))
+  b.aheadMs = 0
+  t.match(publish(net, a, keyed(1)), isNew)
+  net.pass(retentionMs)
+  t.match(publish(net, a, keyed(1)), isNew)
+  for (const box of [a, b]) t.same(box.texts(), [0, 1, 1], box.name)
+  t.end()
+})
+
+test('a node that joins near the end of a key decides like the others', (t) => {
+  for (const aheadMs of [0, 60_000]) {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+    b.aheadMs = aheadMs
+    publish(net, a, keyed(1))
+    publish(net, b, keyed(2, 'other'))
+    net.pass(retentionMs - 1000)
+    const c = net.add('c', { retentionMs, founder: false })
+    net.link(a, c)
+    net.until(() => c.view === 'abc' && c.engine.ready)
+    t.match(publish(net, c, keyed(1)), isDuplicate)
+    net.pass(1500)
+    t.match(publish(net, c, keyed(1)), isNew)
+    t.match(publish(net, a, keyed(1)), isDuplicate)
+    for (const box of [a, b, c]) t.same(box.texts().at(-1), 1, `${box.name}, ${aheadMs} ms ahead`)
+  }
+  t.end()
+})
+
+test('a retention time with a fraction of a millisecond fits into a frame', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1500.5 }) as [SimulatedNode, SimulatedNode]
+  net.lose = (_, __, message) => {
+    t.notOk(decode(encode(message)) instanceof Error)
+    return false
+  }
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.same(b.texts(), [1])
+  t.end()
+})
+
+test('keys of observers do not fill the memory', (t) => {
+  const lone = new SingleNode({ memoryBytes: 500_000, publishTimeoutMs: 10_000 })
+  const forward = (number: number) => lone.publish(keyed(number, observerKeyMark + number))
+  lone.publish(keyed(1))
+  let accepted = 0
+  for (let number = 0; number < 2000; number++) {
+    if (forward(number)?.ok) accepted++
+    lone.pass(50)
+  }
+  t.equal(accepted, 2000)
+  t.match(forward(1801), isDuplicate, 'a key stays while its observer may send it again')
+  t.match(lone.publish(keyed(1)), isDuplicate, 'the key of a client stays')
+  t.end()
+})

@@ -1,0 +1,34 @@
+import { test } from 'tap'
+import { OrderedLog } from '../../../src/core/log/ordered-log.js'
+import { OriginLog } from '../../../src/core/log/origin-log.js'
+import { detachMessage, entryOf, sizeOf } from '../../../src/core/log/store/entry.js'
+import { ByteSlice } from '../../../src/json/byte-slice.js'
+import { nodeId } from '../../support/single-node.js'
+
+const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
+
+test('a slice of a read buffer is kept as the text that it was', (t) => {
+  const origin = new OriginLog(nodeId(1), new OrderedLog().slabs)
+  const bytes = Buffer.alloc(600_000)
+  for (const [seq, [from, to]] of [
+    [0, 256],
+    [3, 1003],
+    [1, 262_145], // as long as an arena takes
+    [1, 262_146],
+    [7, 600_000],
+  ].entries() as IterableIterator<[number, [number, number]]>) {
+    bytes.fill(everyByte)
+    const text = bytes.toString('latin1', from, to)
+    const draft = { database: 'main', channel: 'c', head: '', tail: new ByteSlice(bytes, from, to) }
+    t.equal(draft.tail.length, text.length)
+    t.ok(draft.tail.bytes.equals(bytes.subarray(from, to)))
+    const kept = detachMessage(draft)
+    const entry = entryOf(origin, seq + 1, seq + 1, draft, 0)
+    t.equal(entry.size, sizeOf({ ...draft, tail: text }))
+    // The next request overwrites the buffer.
+    bytes.fill('?')
+    t.ok(entry.tail === text && entry.weight === text.length)
+    t.ok(kept.tail === text)
+  }
+  t.end()
+})

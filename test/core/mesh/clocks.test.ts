@@ -1,0 +1,164 @@
+import { type Test, test } from 'tap'
+import type { Outcome } from '../../../src/core/protocol.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { draft, textsOf } from '../../support/single-node.js'
+
+const minute = 60_000
+const hour = 60 * minute
+
+const settled = (net: SimulatedNetwork, box: SimulatedNode, publisher: object): Outcome | undefined => {
+  net.until(() => box.outcomes.has(publisher))
+  return box.outcomes.get(publisher)
+}
+
+/** Each node publishes, all of them hold it, and no link closes. */
+const agree = (t: Test, net: SimulatedNetwork, boxes: readonly SimulatedNode[], what: string): void => {
+  const channel = `${what}-${net.ms}`
+  for (const box of boxes) {
+    const outcome = settled(net, box, box.publish(draft(channel, box.name)))
+    t.match(outcome, { ok: true, copies: boxes.length }, `${what}: published at ${box.name}`)
+  }
+  net.pass(200)
+  const [first] = boxes
+  for (const box of boxes) t.same(box.texts(channel), first?.texts(channel), `${what}: read at ${box.name}`)
+  t.same(first?.texts(channel).length, boxes.length)
+  t.same(
+    boxes.flatMap(({ hangups }) => hangups),
+    [],
+    `${what}: nobody hangs up`,
+  )
+}
+
+const join = (net: SimulatedNetwork, name: string, others: readonly SimulatedNode[], aheadMs = 0): SimulatedNode => {
+  const box = net.add(name, { founder: false }, aheadMs)
+  for (const other of others) net.link(box, other)
+  return box
+}
+
+const together = (net: SimulatedNetwork, boxes: readonly SimulatedNode[]): void => {
+  const all = boxes.map(({ name }) => name).sort()
+  net.until(() => boxes.every((box) => box.engine.ready && box.view === all.join('')))
+}
+
+const abandoned = (boxes: readonly SimulatedNode[]): number =>
+  boxes.flatMap(({ reports }) => reports).filter(({ event }) => event === 'view_abandoned').length
+
+for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * minute])
+  test(`a node whose clock is off by ${aheadMs / hour} hours joins, and is heard by all`, (t) => {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+    const c = join(net, 'c', [a, b], aheadMs)
+    const boxes = [a, b, c]
+    together(net, boxes)
+    agree(t, net, boxes, 'joined')
+    net.pass(5000)
+    t.equal(c.status.clockAheadSeconds, aheadMs / 1000, 'it says that its clock is wrong')
+    t.match(
+      c.reports.filter(({ event }) => event === 'clock_differs'),
+      [{ detail: { ahead_seconds: aheadMs / 1000 } }],
+      'once in its log',
+    )
+    for (const box of [a, b]) t.equal(box.status.clockAheadSeconds, undefined, `${box.name} says nothing`)
+    c.aheadMs = 0
+    net.pass(5000)
+    t.equal(c.status.clockAheadSeconds, undefined, 'until it is set right')
+    t.end()
+  })
+
+test('after all clocks are set back by hours every node can be restarted', (t) => {
+  const net = new SimulatedNetwork()
+  net.wallMs += 2 * hour
+  let boxes = net.start(['a', 'b', 'c'])
+  agree(t, net, boxes, 'ahead')
+  net.wallMs -= 2 * hour
+  agree(t, net, boxes, 'set right')
+  for (const old of [...boxes]) {
+    net.kill(old)
+    const others = boxes.filter((box) => box !== old)
+    boxes = [...others, join(net, old.name, others)]
+    together(net, boxes)
+    agree(t, net, boxes, `${old.name} restarted`)
+  }
+  t.equal(abandoned(boxes), 0, 'no view change failed')
+  for (const box of boxes) t.equal(box.status.clockAheadSeconds, undefined, 'all clocks are right by now')
+  t.end()
+})
+
+test('a clock that jumps while its node runs changes neither the order nor the age of keys', (t) => {
+  const net = new SimulatedNetwork()
+  const boxes = net.start(['a', 'b', 'c'])
+  const [a, b, c] = boxes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const keyed = (n: number) => ({ ...draft('keyed', n), key: 'k', digest: 'd' })
+  settled(net, a, a.publish(keyed(1)))
+  for (const jumpMs of [10 * minute, 2 * hour, -5 * hour]) {
+    b.aheadMs += jumpMs
+    agree(t, net, boxes, `after ${jumpMs / minute} minutes`)
+    const other = { ...draft('keyed', 'other'), key: `other-${jumpMs}`, digest: 'd' }
+    settled(net, b, b.publish(other))
+    t.match(settled(net, c, c.publish(keyed(1))), { duplicates: [true] }, 'the key holds')
+  }
+  t.end()
+})
+
+test('nodes that start together with different clocks begin with the middle one', (t) => {
+  for (const skews of [
+    [0, 0, 2 * hour],
+    [0, 2 * hour, 2 * hour],
+    [-2 * hour, 0, 2 * hour],
+  ]) {
+    const net = new SimulatedNetwork()
+    const boxes = skews.map((aheadMs, i) => net.add('abc'.charAt(i), { founder: false }, aheadMs))
+    const [a, b, c] = boxes as [SimulatedNode, SimulatedNode, SimulatedNode]
+    net.link(a, b)
+    net.link(b, c)
+    net.link(a, c)
+    together(net, boxes)
+    agree(t, net, boxes, `clocks ${skews}`)
+    const middle = skews.toSorted((x, y) => x - y)[1] ?? 0
+    const wrong = boxes.filter(({ aheadMs }) => aheadMs !== middle)
+    net.pass(5000)
+    for (const box of boxes)
+      t.equal(box.status.clockAheadSeconds !== undefined, wrong.includes(box) || new Set(skews).size === 3, box.name)
+  }
+  t.end()
+})
+
+test('two clusters whose clocks are hours apart become one', (t) => {
+  const net = new SimulatedNetwork()
+  const a = net.add('a')
+  const b = net.add('b', {}, 3 * hour)
+  for (const box of [a, b]) settled(net, box, box.publish(draft('before', box.name)))
+  net.link(a, b)
+  together(net, [a, b])
+  agree(t, net, [a, b], 'merged')
+  for (const box of [a, b]) t.same(box.texts('before').toSorted(), ['a', 'b'])
+  t.end()
+})
+
+test('a reader loses nothing when all nodes restart with clocks that were set back', (t) => {
+  const net = new SimulatedNetwork()
+  net.wallMs += 2 * hour
+  const old = net.start(['a', 'b'])
+  agree(t, net, old, 'ahead')
+  const [first] = old as [SimulatedNode]
+  const before = first.answers.get(first.poll('now', ['news']))
+  for (const box of old) net.kill(box)
+  net.wallMs -= 2 * hour
+  const boxes = net.start(['a', 'b'])
+  const seen: unknown[] = []
+  let cursor = before?.cursor ?? ''
+  const gaps: unknown[] = []
+  for (const box of [...boxes, ...boxes]) {
+    settled(net, box, box.publish(draft('news', seen.length)))
+    // Nodes that seem to be younger than the view may be news that is on its way: that is no gap for some seconds.
+    net.pass(2000)
+    const answer = boxes[1]?.answers.get(boxes[1].poll({ cursor }, ['news']))
+    if (!answer) break
+    cursor = answer.cursor
+    seen.push(...textsOf(answer))
+    if (answer.gap) gaps.push(answer.gap.reason)
+  }
+  t.same(seen, [0, 1, 2, 3])
+  t.same(gaps, ['unknown_origin'], 'told once')
+  t.end()
+})

@@ -1,0 +1,48 @@
+import { test } from 'tap'
+import type { NodeId } from '../../../src/core/log/node-id.js'
+import { KnownObservers } from '../../../src/core/observer/followers.js'
+import type { ObserverState } from '../../../src/core/observer/message.js'
+import { SimulatedNetwork } from '../../support/simulated-network.js'
+
+const stateOf = (name: string): ObserverState => ({
+  id: name as NodeId,
+  name,
+  url: `http://${name}`,
+  ready: true,
+  waiters: 0,
+})
+
+test('observers that follow each other in a ring are known once each', (t) => {
+  const [a, b, c] = ['a', 'b', 'c'].map(stateOf) as [ObserverState, ObserverState, ObserverState]
+  const known = new KnownObservers(a.id)
+  known.heard(b.id, [b, a, c, b])
+  known.heard(c.id, [c])
+  t.same(known.all, [b, c])
+  known.unlinked(b.id)
+  t.same(known.all, [c])
+  t.end()
+})
+
+test('a member stops listing an observer that follows another member', (t) => {
+  const net = new SimulatedNetwork()
+  const members = net.start(['a', 'b'])
+  const observer = net.observe('web', members)
+  const counts = (): number[] => members.map((member) => member.gauge('observers'))
+  net.pass(2000)
+  t.same(counts(), [1, 0])
+  net.lose = (from, to) => from.name === 'a' && to === observer
+  net.pass(6000)
+  t.same(counts(), [0, 1])
+  t.end()
+})
+
+test('an observer shows members as suspect when it hears none', (t) => {
+  const net = new SimulatedNetwork()
+  const observer = net.observe('web', net.start(['a']))
+  net.pass(1000)
+  t.match(observer.status.members, [{ name: 'a', state: 'alive' }])
+  net.lose = () => true
+  net.pass(4000)
+  t.match(observer.status.members, [{ name: 'a', state: 'suspect' }])
+  t.end()
+})

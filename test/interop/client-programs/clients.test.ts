@@ -1,0 +1,116 @@
+import { rmSync } from 'node:fs'
+import tap, { type Test, test } from 'tap'
+import { TestProcesses } from '../../support/node-processes.js'
+import { readText } from '../../support/paths.js'
+import { ask, hangUp } from '../../support/request.js'
+import { until } from '../../support/until.js'
+import { Site } from '../tryton/site.js'
+import { startApache } from './apache.js'
+import { ClientProcess } from './client-process.js'
+import { build, missing, missingFor } from './installed.js'
+import { programs, table } from './programs.js'
+
+// Some 50 programs at a time, on a machine that may be busy.
+tap.setTimeout(600_000)
+
+const read = (path: string): string => readText('test/interop/client-programs', path)
+
+/** A documented configuration without its third node: there are two here. */
+const withTwoNodes = (name: string): string => read(`../proxies/${name}`).replace(/^.*:7402.*\n/gm, '')
+
+interface Route {
+  readonly needs: readonly string[]
+  /** Returns the URL for the clients: of the first node, or of a proxy before all nodes. */
+  open(t: Test, nodes: readonly string[]): Promise<string> | string
+}
+
+const routes: { readonly [name: string]: Route } = {
+  directly: { needs: [], open: (_, [first = '']) => first },
+  nginx: {
+    needs: ['nginx-light'],
+    open: (t, nodes) => Site.bare(t).nginx(nodes, nodes[0] ?? '', withTwoNodes('nginx.conf')),
+  },
+  haproxy: {
+    needs: ['haproxy'],
+    open: (t, nodes) => Site.bare(t).haproxy(nodes, nodes[0] ?? '', withTwoNodes('haproxy.cfg')),
+  },
+  apache: { needs: ['apache2-bin'], open: (t, nodes) => startApache(Site.bare(t), nodes) },
+}
+
+/** CARILLON_CLIENTS is a regular expression: only these programs are tested. */
+const wanted = programs.filter(({ name }) => new RegExp(process.env['CARILLON_CLIENTS'] ?? '').test(name))
+
+const startAll = (t: Test, url: string, route: string, folder: string): readonly ClientProcess[] => {
+  const clients = wanted
+    .filter((program) => missingFor(program).length === 0)
+    .flatMap((program) =>
+      program.can.map((action) => {
+        const channel = action === 'publish' ? `${route}-${program.name.replace(/\W+/g, '-')}` : route
+        return new ClientProcess(program, action, `${url}/main/bus`, channel, folder)
+      }),
+    )
+  t.teardown(() => Promise.all(clients.map((client) => client.end())))
+  return clients
+}
+
+/** The numbers of all messages of a channel. */
+const published = async (node: string, channel: string): Promise<readonly number[]> => {
+  const reply = await ask(node, 'POST', '/main/bus/poll', { channels: [channel], cursor: 'earliest', timeout: 0 })
+  const { messages } = JSON.parse(reply.text) as { messages: readonly { message: { n: number } }[] }
+  return messages.map(({ message }) => message.n)
+}
+
+test('the documents have the programs and the configuration of Apache as they are tested', (t) => {
+  t.ok(read('../../docs/clients.md').includes(table()), table())
+  const apache = read('apache.conf').replace(/^(#.*\n)+\n/, '')
+  t.ok(read('../../docs/proxies.md').includes(`\`\`\`apache\n${apache}\`\`\``), apache)
+  t.end()
+})
+
+test("other people's clients get and publish each message once while a node restarts", async (t) => {
+  for (const program of wanted) {
+    const names = missingFor(program)
+    if (names.length > 0) t.comment(`skipped: ${program.name}, not installed: ${names.join(' ')}`)
+  }
+  const folder = build()
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
+  const fleet = await TestProcesses.launch(2, ['--stream-heartbeat', '1'])
+  t.teardown(async () => {
+    hangUp()
+    await fleet.sink()
+  })
+  const [first, second = first] = fleet.ships
+  if (!first || !second) throw new Error('there are no nodes')
+
+  for (const [route, { needs, open }] of Object.entries(routes)) {
+    const names = missing(needs)
+    const skip = names.length > 0 && `not installed: ${names.join(' ')}`
+    await t.test(route, { skip }, async (t) => {
+      const clients = startAll(t, await open(t, fleet.urls), route, folder)
+      const expected: number[] = []
+      const publish = async (): Promise<void> => {
+        const n = expected.push(expected.length + 1)
+        for (const client of clients) if (client.action === 'publish') client.publish(n)
+        const reply = await ask(second.url, 'POST', '/main/bus/publish', { channel: route, message: { n } }, 30_000)
+        t.equal(reply.status, 200, reply.text)
+      }
+      /** Stops waiting for slow clients after a while. The comparison below names them. */
+      const arrived = async (): Promise<void> => {
+        const isDone = (): boolean => clients.every(({ seen }) => seen.length >= expected.length)
+        await until('all have all messages', isDone, 60_000).catch(() => {})
+      }
+      await publish()
+      await arrived()
+      await first.stop()
+      await publish()
+      first.start()
+      await fleet.joined()
+      await publish()
+      await arrived()
+      for (const { action, channel, program, seen, errors } of clients) {
+        const numbers = action === 'publish' ? await published(second.url, channel) : seen
+        t.same(numbers, expected, `${program.name}: ${action}`, { errors })
+      }
+    })
+  }
+})

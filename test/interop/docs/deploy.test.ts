@@ -1,0 +1,67 @@
+import { spawnSync } from 'node:child_process'
+import { copyFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import tap, { test } from 'tap'
+import { fromRoot } from '../../support/paths.js'
+import { type CodeBlock, codeBlocks, read, root } from './markdown.js'
+
+tap.setTimeout(300_000)
+
+const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
+const skip =
+  spawnSync('unshare', [...namespaces, 'ip', 'link', 'set', 'lo', 'up']).status === 0
+    ? false
+    : 'only root can make users and namespaces'
+
+/** A machine with a copy of `/etc`, the three addresses of the guide, and this package where every user can read it. */
+const machine = `
+mount -t tmpfs none /mnt
+cp -a /etc /mnt/etc
+mkdir -p /mnt/etc/systemd/system /mnt/carillon/node_modules
+cp -r "${root}package.json" "${root}bin" /mnt/carillon
+cp -r "${fromRoot('dist')}" /mnt/carillon/dist
+chmod -R a+rX /mnt/carillon
+mount --bind "${root}node_modules" /mnt/carillon/node_modules
+mount --bind /mnt/etc /etc
+ip link set lo up
+for i in 1 2 3; do ip address add 10.0.0.$i/32 dev lo; done
+`
+
+/** What the guide tells to do for the first node, for the other two as well. */
+const forEachNode = (code: string): string =>
+  ['a', 'b', 'c']
+    .map((name, i) =>
+      code
+        .replaceAll(/\ba(-key)?\.pem/g, `${name}$1.pem`)
+        .replace('node=a address=10.0.0.1', `node=${name} address=10.0.0.${i + 1}`),
+    )
+    .join('')
+
+const commandOf = ({ language, code, line }: CodeBlock): string => {
+  const command = language === 'toml' ? `cat >> /etc/carillon/carillon.toml <<'END'\n${code}END\n` : code
+  return `echo "== line ${line}"\n${/node=a|\ba\.pem/.test(command) && language === 'sh' ? forEachNode(command) : command}`
+}
+
+test('the guide for three machines works, up to TLS', { skip }, (t) => {
+  const folder = t.testdir({})
+  const program = (name: string, text: string): void =>
+    writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
+  program('carillon', `exec "${process.execPath}" /mnt/carillon/dist/bin/carillon.js "$@"`)
+  program('npm', 'echo /mnt')
+  copyFileSync(fromRoot('test/interop/docs/systemctl.sh'), join(folder, 'systemctl'))
+  const blocks = codeBlocks(read('docs/deploy.md')).filter(({ notRun = '' }) => !notRun.startsWith('installs'))
+  writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
+  // Not the variables of the test: they would also load its modules.
+  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder }
+  const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', 'guide.sh'], {
+    cwd: folder,
+    env,
+    encoding: 'utf8',
+    timeout: 280_000,
+  })
+  t.equal(status, 0, 'all commands succeed', { stdout, stderr })
+  t.match(stdout, '"order":17')
+  t.match(stdout, 'All 3 nodes are ready and connected.')
+  t.notMatch(stdout, /^(check|wrong) /m, 'the doctor finds nothing')
+  t.end()
+})

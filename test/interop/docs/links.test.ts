@@ -1,0 +1,60 @@
+import { existsSync } from 'node:fs'
+import { dirname, join, normalize } from 'node:path'
+import { test } from 'tap'
+import { program } from '../../../src/cli/program.js'
+import { optionNames } from '../../../src/config/options.js'
+import { run } from '../../support/cli.js'
+import { anchorsOf, documents, linksOf, read, root } from './markdown.js'
+
+test('every link between documents leads somewhere', (t) => {
+  for (const document of documents) {
+    for (const link of linksOf(read(document)).filter((target) => !/^https?:/.test(target))) {
+      const [path = '', anchor] = link.split('#')
+      const target = path === '' ? document : normalize(join(dirname(document), path))
+      t.ok(existsSync(join(root, target)), `${document}: ${link}`)
+      if (anchor) t.ok(anchorsOf(read(target)).includes(anchor), `${document}: ${link}`)
+    }
+  }
+  t.end()
+})
+
+test('the README leads to every document', (t) => {
+  const linked = linksOf(read('README.md'))
+  for (const document of documents.filter((path) => path !== 'README.md')) t.ok(linked.includes(document), document)
+  t.ok(read('README.md').split('\n').length <= 151, 'and has at most 150 lines')
+  t.end()
+})
+
+test('the page about the command line names every command', (t) => {
+  const text = read('docs/command-line.md')
+  for (const command of program().commands) {
+    t.ok(text.includes(`| \`carillon ${command.name()}`), command.name())
+    for (const alias of command.aliases()) t.ok(text.includes(`\`${alias}\``), alias)
+  }
+  t.end()
+})
+
+test('documents name only options that exist', async (t) => {
+  const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
+  const known = new Set(optionNames.map((name) => `--${kebab(name)}`))
+  const commands = [
+    'cluster',
+    'publish',
+    'subscribe',
+    'notify',
+    'status',
+    'health',
+    'config',
+    'token',
+    'bench',
+    'verify',
+  ]
+  const helps = await Promise.all([...commands, 'doctor'].map((command) => run([command, '--help'])))
+  // An option of uWSGI.
+  known.add('--enable-threads')
+  for (const { stdout } of helps) for (const [flag] of stdout.matchAll(/--[a-z][a-z-]*/g)) known.add(flag)
+  for (const document of documents.filter((path) => path.startsWith('docs/') || path === 'README.md')) {
+    const named = read(document).matchAll(/(?<=carillon [^\n`]*|`)--[a-z][a-z-]*[a-z]/g)
+    for (const [flag] of named) t.ok(known.has(flag), `${document}: ${flag}`)
+  }
+})

@@ -1,0 +1,59 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { root } from '../../support/paths.js'
+
+export { root }
+
+export const read = (path: string): string => readFileSync(join(root, path), 'utf8')
+
+/** Every document for users and contributors, relative to the root. */
+export const documents: readonly string[] = [
+  ...['README.md', 'ARCHITECTURE.md', 'CONTRIBUTING.md'],
+  ...readdirSync(join(root, 'docs'))
+    .filter((name) => name.endsWith('.md'))
+    .map((name) => `docs/${name}`),
+]
+
+export interface CodeBlock {
+  readonly language: string
+  readonly code: string
+  readonly line: number
+  /** Why no test runs it: the text of `<!-- not run: … -->` above the block. */
+  readonly notRun: string | undefined
+}
+
+export const codeBlocks = (text: string): readonly CodeBlock[] =>
+  [...text.matchAll(/(?:<!-- not run: ([^\n]*?) -->\n)?^```(\w*)\n(.*?)^```$/gms)].map((match) => ({
+    notRun: match[1],
+    language: match[2] ?? '',
+    code: match[3] ?? '',
+    line: text.slice(0, match.index).split('\n').length,
+  }))
+
+/** Returns the first code block of a document that contains this text. */
+export const blockWith = (document: string, text: string): string => {
+  const block = codeBlocks(read(document)).find(({ code }) => code.includes(text))
+  if (!block) throw new Error(`${document} has no block with ${text}`)
+  return block.code
+}
+
+/** Returns the arguments of `carillon` in that block. `values` replaces or adds flags. */
+export const argumentsOf = (document: string, text: string, values: Record<string, string>): readonly string[] => {
+  const [, line = ''] = /carillon (.*)/.exec(blockWith(document, text).replaceAll('\\\n', '')) ?? []
+  const words = line.split(/ +/)
+  const added = Object.entries(values).filter(([flag]) => !words.includes(flag))
+  return [...words.map((word, i) => values[words[i - 1] ?? ''] ?? word), ...added.flat()]
+}
+
+/** Targets of links outside of code blocks. */
+export const linksOf = (text: string): readonly string[] =>
+  [...text.replace(/^```.*?^```$/gms, '').matchAll(/\]\(([^)\s]+)\)/g)].map((match) => match[1] ?? '')
+
+/** The anchors that GitHub gives to the headings. */
+export const anchorsOf = (text: string): readonly string[] =>
+  [...text.replace(/^```.*?^```$/gms, '').matchAll(/^#+ (.+)$/gm)].map(([, title = '']) =>
+    title
+      .toLowerCase()
+      .replace(/[^\p{L}\p{N} _-]/gu, '')
+      .replaceAll(' ', '-'),
+  )

@@ -1,0 +1,93 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { chromium, type Page } from 'playwright-core'
+import tap, { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { run } from '../../support/cli.js'
+import { TestCluster } from '../../support/test-cluster.js'
+import { until } from '../../support/until.js'
+import { whyNot } from '../debian.js'
+import { blockWith } from './markdown.js'
+
+tap.setTimeout(240_000)
+
+const skip = whyNot(undefined, ['chromium'])
+
+/** Returns a function that finds the first block with a text. The block then uses the given node. */
+const blocksOf =
+  (document: string, [node = '']: readonly string[]) =>
+  (text: string): string =>
+    blockWith(document, text).replace(/http:\/\/127\.0\.0\.1:740\d/g, node)
+
+const newPage = async (t: Test): Promise<Page> => {
+  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
+  t.teardown(() => browser.close())
+  return browser.newPage()
+}
+
+test('the parts of pages in the documents receive messages', { skip }, async (t) => {
+  const { urls } = await TestCluster.start(t, 1)
+  const recipe = blocksOf('docs/recipes.md', urls)
+  const parts = recipe("subscribe('user:17'") + recipe("subscribe('job:42'")
+  const html = [
+    '<progress max="100"></progress>',
+    recipe('<script').replace('</script>', `${parts}</script>`),
+    blocksOf('docs/javascript.md', urls)('shareTabs'),
+  ].join('\n')
+  const page = await newPage(t)
+  const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => server.close())
+  const bus = connect({ servers: urls })
+  t.teardown(() => bus.close())
+  let shown = ''
+  page.on('console', (line) => {
+    shown += line.text()
+  })
+  await page.addInitScript('window.alert = console.log')
+
+  await bus.publish('job:42', { percent: 75 })
+  await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  await page.waitForSelector('progress[value="75"]')
+  t.pass('a page that opens late shows the progress')
+  for (const [channel, text] of Object.entries({ 'user:17': 'Your order has left', news: 'type: message' })) {
+    await until(`the page shows a message of ${channel}`, async () => {
+      await bus.publish(channel, { title: 'Your order has left' })
+      return shown.includes(text)
+    })
+    t.pass(channel)
+  }
+})
+
+test('the tutorial works with tokens', { skip }, async (t) => {
+  const folder = t.testdir({ 'jwt-secret': 'a secret that is long enough to sign tokens\n' })
+  const secret = join(folder, 'jwt-secret')
+  const { urls } = await TestCluster.start(t, 1, undefined, ['--auth', 'jwt', '--jwt-secret-file', secret])
+  const block = blocksOf('docs/tutorial.md', urls)
+  const lineWith = async (placeholder: string, right: string): Promise<string> => {
+    const { stdout } = await run(['token', '--secret-file', secret, right, 'list'])
+    return block(placeholder).replace(placeholder, stdout.trim())
+  }
+  const script = block('createServer')
+    .replace(/const headers.*/, await lineWith('TOKEN-THAT-MAY-PUBLISH', '--publish'))
+    .replace("listen(8000, '127.0.0.1')", "listen(0, '127.0.0.1', function () { console.log(this.address().port) })")
+  const html = block('<form>').replace(/const bus.*/, await lineWith('TOKEN-THAT-MAY-READ', '--subscribe'))
+  writeFileSync(join(folder, 'server.mjs'), script)
+  writeFileSync(join(folder, 'index.html'), html)
+  const backend = spawn(process.execPath, ['server.mjs'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] })
+  t.teardown(() => backend.kill())
+  const url = `http://127.0.0.1:${String(await once(backend.stdout, 'data')).trim()}`
+  const page = await newPage(t)
+  // The loaded list stays empty, so only a message can add an item.
+  await page.route('**/items', (route) => route.fulfill({ json: [] }))
+  await page.goto(url)
+  await until('the page shows an item', async () => {
+    await fetch(url, { method: 'POST', body: 'milk' })
+    return (await page.locator('li').count()) > 0
+  })
+  t.equal(await page.locator('li').first().textContent(), 'milk')
+})

@@ -1,0 +1,47 @@
+import { spawnSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import tap, { test } from 'tap'
+import { carillon as built } from '../../support/paths.js'
+import { type CodeBlock, codeBlocks, read } from './markdown.js'
+
+tap.setTimeout(240_000)
+
+const namespaces = ['--net', '--pid', '--fork', '--kill-child']
+const skip =
+  spawnSync('unshare', [...namespaces, 'ip', 'link', 'set', 'lo', 'up']).status === 0
+    ? false
+    : 'only root can make namespaces'
+
+/** Readers end a server with Ctrl-C, and use a second terminal while the next one runs. So its variables end with it. */
+const commandOf = ({ code, line }: CodeBlock): string =>
+  /^(npm start|npx carillon start)/.test(code)
+    ? `echo "== line ${line}"
+[ -z "\${server:-}" ] || { kill "$server"; wait "$server" || true; }
+${code.trimEnd()} &
+server=$!
+until curl -sf http://127.0.0.1:7400/readyz || curl -skf https://127.0.0.1:7400/readyz; do kill -0 "$server"; sleep 0.2; done
+`
+    : `echo "== line ${line}"\n(${code})\n`
+
+test('the commands for tokens, other origins and TLS work as they stand', { skip }, (t) => {
+  const folder = t.testdir({})
+  const program = (name: string, text: string): void =>
+    writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
+  const carillon = `exec "${process.execPath}" "${built}"`
+  program('npx', `shift\n${carillon} "$@"`)
+  program('npm', `shift 2\n${carillon} cluster --nodes 3 "$@"`)
+  const blocks = codeBlocks(read('docs/security.md')).filter(({ language }) => language === 'sh')
+  writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)
+  // Not the variables of the test: they would also load its modules.
+  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder }
+  const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', 'guide.sh'], {
+    cwd: folder,
+    env,
+    encoding: 'utf8',
+    timeout: 220_000,
+  })
+  t.equal(status, 0, 'all commands succeed', { stdout, stderr })
+  t.equal(blocks.length, 7)
+  t.end()
+})

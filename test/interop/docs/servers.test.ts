@@ -1,0 +1,64 @@
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import tap, { type Test, test } from 'tap'
+import { Cli } from '../../support/cli.js'
+import { freePort, host } from '../../support/free-port.js'
+import { ask } from '../../support/request.js'
+import { secret, startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { natsSkip, startNats, urlsOf } from '../jetstream/nats.js'
+import { argumentsOf, codeBlocks, read } from './markdown.js'
+
+tap.setTimeout(400_000)
+
+const promtool = '/usr/bin/promtool'
+
+/** Starts a node by the command of a document, on free ports. Passes when the node accepts a message. */
+const serves = async (t: Test, document: string, text: string, values: Record<string, string> = {}): Promise<void> => {
+  const listen = `${host}:${await freePort()}`
+  const args = argumentsOf(document, text, { '--listen': listen, '--peer-listen': `${host}:0`, ...values })
+  const cli = new Cli([...args, '--tethered'], {}, 'tethered')
+  const accepts = async (): Promise<boolean> => {
+    if (cli.process.exitCode !== null) throw new Error(cli.stderr)
+    const reply = ask(`http://${listen}`, 'POST', '/main/bus/publish', { channel: 'a', message: {} })
+    return (await reply.catch(() => undefined))?.status === 200
+  }
+  try {
+    t.ok(await until('the node accepts a message', accepts, 120_000))
+  } finally {
+    cli.process.kill('SIGTERM')
+    await cli.ended
+  }
+}
+
+test('the node for a phone starts', (t) => serves(t, 'docs/quickstart.md', '--insecure'))
+
+test('the node with workers starts', (t) => serves(t, 'docs/operate.md', '--workers auto'))
+
+test('the observer starts', async (t) => {
+  const { address } = await startNode(t, { secret })
+  const file = join(t.testdir({ secret }), 'secret')
+  await serves(t, 'docs/operate.md', '--observe', { '--observe': address, '--secret-file': file })
+})
+
+test('the node on JetStream starts', { skip: natsSkip }, async (t) => {
+  const servers = urlsOf(await startNats(t))
+  await serves(t, 'docs/jetstream.md', '--jetstream', { '--jetstream': servers, '--jetstream-replicas': '1' })
+})
+
+test('Prometheus accepts its configuration', { skip: !existsSync(promtool) && 'promtool is not installed' }, (t) => {
+  const blocks = codeBlocks(read('docs/operate.md')).filter(({ language }) => language === 'yaml')
+  const cwd = t.testdir({
+    'prometheus.yml': blocks.map(({ code }) => code.replaceAll('/etc/prometheus/', '')).join(''),
+    'carillon-alerts.yml': read('docs/deploy/alerts.yml'),
+    'carillon-token': 'a-token',
+  })
+  const { status, stdout, stderr } = spawnSync(promtool, ['check', 'config', 'prometheus.yml'], {
+    cwd,
+    encoding: 'utf8',
+  })
+  t.equal(status, 0, stderr)
+  t.match(stdout, /\d+ rules found/)
+  t.end()
+})

@@ -1,0 +1,215 @@
+import { spawn } from 'node:child_process'
+import { copyFileSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { delimiter, join } from 'node:path'
+import { chromium } from 'playwright-core'
+import tap, { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { run as runCommand } from '../../support/cli.js'
+import { carillon as built, fromRoot } from '../../support/paths.js'
+import { TestCluster } from '../../support/test-cluster.js'
+import { until } from '../../support/until.js'
+import { whyNot } from '../debian.js'
+import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js'
+
+tap.setTimeout(240_000)
+
+const commandMs = 60_000
+
+/** Nothing listens there. */
+const nowhere = 'http://127.0.0.1:2'
+
+interface Program {
+  readonly extension: string
+  readonly command: readonly string[]
+  /** Where Debian installs it. */
+  readonly path: string
+}
+
+const programs: { readonly [language: string]: Program } = {
+  sh: { extension: 'sh', command: ['bash', '-euo', 'pipefail'], path: '/bin/bash' },
+  js: { extension: 'mjs', command: [process.execPath], path: process.execPath },
+  python: { extension: 'py', command: ['python3'], path: '/usr/bin/python3' },
+  php: { extension: 'php', command: ['php'], path: '/usr/bin/php' },
+  go: { extension: 'go', command: ['go', 'run'], path: '/usr/bin/go' },
+  java: { extension: 'java', command: ['java'], path: '/usr/bin/java' },
+  ruby: { extension: 'rb', command: ['ruby'], path: '/usr/bin/ruby' },
+}
+
+interface Result {
+  readonly code: number | null
+  readonly output: string
+}
+
+/** Commands as documents write them, for the built program of this checkout. */
+const commandsIn = (folder: string): void => {
+  const program = `exec "${process.execPath}" "${built}" "$@"`
+  writeFileSync(join(folder, 'carillon'), `#!/bin/sh\n${program}\n`, { mode: 0o755 })
+  writeFileSync(join(folder, 'npx'), `#!/bin/sh\nshift\n${program}\n`, { mode: 0o755 })
+}
+
+/** The package, as snippets import it. */
+const installIn = (folder: string): void => {
+  const target = join(folder, 'node_modules/carillon')
+  mkdirSync(target, { recursive: true })
+  copyFileSync(join(root, 'package.json'), join(target, 'package.json'))
+  symlinkSync(fromRoot('dist'), join(target, 'dist'))
+}
+
+/** Documents use the default ports; tests take free ones. */
+const withPorts = (code: string, urls: readonly string[]): string =>
+  code.replace(/http:\/\/127\.0\.0\.1:740([012])/g, (all, digit) => urls[Number(digit)] ?? all)
+
+/** A reader in a terminal never ends. The test ends it after its first message. */
+const withEnd = (code: string): string =>
+  code.replace(/^(npx carillon subscribe \w+)$/gm, '$1 --from earliest --count 1')
+
+/** The recipes use the `bus` that the first block of their document connects. */
+const withBus = (document: string, { language, code }: CodeBlock): string => {
+  if (language !== 'js' || !code.includes('bus.') || code.includes('connect(')) return code
+  const first = codeBlocks(read(document)).find((each) => each.language === 'js' && each.code.includes('connect('))
+  return `${first?.code}${code}await bus.close()\n`
+}
+
+/** Runs a block in the folder of its document, where it finds the files of the blocks before it. */
+const run = (t: Test, document: string, block: CodeBlock, urls: readonly string[]): Promise<Result> => {
+  const { extension, command } = programs[block.language] as Program
+  const file = `line-${block.line}.${extension}`
+  const folder = join(t.testdirName, document.replace(/\W+/g, '-'))
+  mkdirSync(folder, { recursive: true })
+  writeFileSync(join(folder, file), withEnd(withPorts(withBus(document, block), urls)))
+  const [program = '', ...before] = command
+  const child = spawn(program, [...before, file], {
+    cwd: folder,
+    env: {
+      ...process.env,
+      PATH: `${t.testdirName}${delimiter}${process.env.PATH}`,
+      // These commands start nodes of their own.
+      ...(/carillon (verify|bench)/.test(block.code) ? {} : { CARILLON_SERVER: urls.join(',') }),
+      HOME: folder,
+    },
+    // A group of its own, so that nothing of a snippet outlives it.
+    detached: true,
+  })
+  let output = ''
+  for (const stream of [child.stdout, child.stderr])
+    stream.setEncoding('utf8').on('data', (text) => {
+      output += text
+    })
+  const end = (): void => {
+    try {
+      process.kill(-(child.pid ?? 0), 'SIGKILL')
+    } catch {
+      // All of its processes have ended.
+    }
+  }
+  const timer = setTimeout(end, commandMs)
+  return new Promise((resolve) =>
+    child.once('close', (code) => {
+      clearTimeout(timer)
+      end()
+      resolve({ code, output })
+    }),
+  )
+}
+
+test('the code in the documents runs', async (t) => {
+  t.testdir({})
+  commandsIn(t.testdirName)
+  installIn(t.testdirName)
+  const cluster = await TestCluster.start(t, 3)
+  for (const document of documents.filter((path) => path === 'README.md' || path.startsWith('docs/'))) {
+    // These programs go on at the next node.
+    const urls = document === 'docs/languages.md' ? [nowhere, ...cluster.urls] : cluster.urls
+    const blocks = codeBlocks(read(document)).filter(
+      ({ language, notRun }) => language in programs && notRun === undefined,
+    )
+    const readers: Promise<void>[] = []
+    for (const block of blocks) {
+      const name = `${document}:${block.line}`
+      const { path } = programs[block.language] as Program
+      const check = async (): Promise<void> => {
+        const { code, output } = await run(t, document, block, urls)
+        t.equal(code, 0, name, { output })
+      }
+      if (!existsSync(path)) t.pass(name, { skip: `${path} is not installed` })
+      // A reader waits for the publish in a later block.
+      else if (/carillon subscribe/.test(block.code)) readers.push(check())
+      else await check()
+    }
+    await Promise.all(readers)
+  }
+})
+
+test('the configuration for Tryton is valid', async (t) => {
+  const [block] = codeBlocks(read('docs/tryton.md')).filter(({ language }) => language === 'toml')
+  const folder = t.testdir({ 'carillon.toml': block?.code ?? '' })
+  t.match(await runCommand(['config', 'check', '--config', join(folder, 'carillon.toml')]), {
+    code: 0,
+    stderr: /is fine/,
+  })
+})
+
+test('the pages in the documents update', { skip: whyNot(undefined, ['chromium']) }, async (t) => {
+  const { urls } = await TestCluster.start(t, 1)
+  const [node = ''] = urls
+  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
+  t.teardown(() => browser.close())
+  let html = ''
+  const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => server.close())
+  const bus = connect({ servers: urls })
+  t.teardown(() => bus.close())
+  for (const document of ['README.md', 'docs/quickstart.md', 'docs/javascript.md']) {
+    const [block] = codeBlocks(read(document)).filter(({ language }) => language === 'html')
+    const channel = /subscribe\('(\w+)'/.exec(block?.code ?? '')?.[1] ?? ''
+    html = withPorts(block?.code ?? '', [node])
+    const page = await browser.newPage()
+    await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+    const text = `news for ${document}`
+    await until(`${document} shows a message`, async () => {
+      await bus.publish(channel, { text })
+      return (await page.textContent('body'))?.includes(text)
+    })
+    t.pass(document)
+    await page.close()
+  }
+})
+
+test('the tutorial works, also when nodes are down', { skip: whyNot(undefined, ['chromium']) }, async (t) => {
+  const { urls } = await TestCluster.start(t, 1)
+  const [script, page] = codeBlocks(read('docs/tutorial.md'))
+  const folder = t.testdir({
+    'server.mjs': withPorts(script?.code ?? '', [nowhere, ...urls]).replace(
+      "listen(8000, '127.0.0.1')",
+      "listen(0, '127.0.0.1', function () { console.log(this.address().port) })",
+    ),
+    'index.html': withPorts(page?.code ?? '', urls),
+  })
+  const backend = spawn(process.execPath, ['server.mjs'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] })
+  t.teardown(() => backend.kill())
+  const port = await new Promise<string>((resolve) =>
+    backend.stdout.once('data', (text) => resolve(String(text).trim())),
+  )
+  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
+  t.teardown(() => browser.close())
+  const [writer, reader] = [await browser.newPage(), await browser.newPage()]
+  for (const tab of [writer, reader]) await tab.goto(`http://127.0.0.1:${port}`)
+  for (const item of ['milk', 'bread']) {
+    await writer.fill('input', item)
+    await writer.click('button')
+    for (const tab of [writer, reader]) await tab.waitForSelector(`li:text-is("${item}")`)
+  }
+  await reader.reload()
+  await reader.waitForSelector('li:text-is("bread")')
+  t.same(await reader.locator('li').allTextContents(), ['milk', 'bread'])
+
+  writeFileSync(join(folder, 'index.html'), withPorts(page?.code ?? '', [nowhere]))
+  await writer.reload()
+  await writer.waitForSelector('li:text-is("bread")')
+  await writer.fill('input', 'eggs')
+  await writer.click('button')
+  for (const tab of [writer, reader]) await tab.waitForSelector('li:text-is("eggs")')
+})

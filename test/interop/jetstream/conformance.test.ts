@@ -1,0 +1,16 @@
+import tap, { test } from 'tap'
+import { conforms } from '../../backend/conformance/suite.js'
+import { onJetStream } from './conformance.js'
+import { natsSkip, startNats } from './nats.js'
+
+tap.setTimeout(120_000)
+
+test('one server', { skip: natsSkip }, async (t) => {
+  const servers = await startNats(t)
+  const [server] = servers
+  const world = await onJetStream(t, servers, {}, async () => {
+    await server?.end()
+    await server?.start()
+  })
+  await conforms(t, world)
+})

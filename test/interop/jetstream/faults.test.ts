@@ -1,0 +1,145 @@
+import { connect } from '@nats-io/transport-node'
+import tap, { type Test, test } from 'tap'
+import { deliveredOf } from '../../../src/backend/jetstream/ack-subject.js'
+import { checkedPage } from '../../../src/backend/jetstream/fetch-page.js'
+import { streamOf } from '../../../src/backend/jetstream/names.js'
+import { loadNats } from '../../../src/backend/jetstream/nats.js'
+import type { Stream, StreamMessage } from '../../../src/core/jetstream/port.js'
+import type { Node } from '../../../src/index.js'
+import { pollAt, publishTo } from '../../backend/conformance/live.js'
+import type { Page } from '../../backend/conformance/world.js'
+import { ask } from '../../support/request.js'
+import { startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { manage } from './conformance.js'
+import { type NatsServer, natsSkip, startNats, urlsOf } from './nats.js'
+
+tap.setTimeout(120_000)
+
+const channels = ['a']
+const stream = streamOf('carillon', 'main')
+
+const ready = (node: Node): Promise<boolean> => until('it is ready', () => node.ready, 30_000)
+
+const send = async (node: Node, text: unknown, key?: string) =>
+  publishTo(node, 'main', [key ? { channel: 'a', text, key } : { channel: 'a', text }])
+
+const read = async (node: Node, from: string): Promise<Page> => {
+  const page = await pollAt(node, 'main', channels, from)
+  if ('code' in page) throw new Error(page.code)
+  return page
+}
+
+const begin = async (
+  t: Test,
+  options: object = {},
+): Promise<{ server: NatsServer; node: Node; servers: readonly NatsServer[] }> => {
+  const servers = await startNats(t)
+  const [server] = servers as [NatsServer]
+  const node = await startNode(t, { jetstream: server.url, name: 'node', publishTimeout: 2, ...options })
+  await ready(node)
+  return { server, servers, node }
+}
+
+test('without the NATS packages, the error says what to install', async (t) => {
+  const missing = (): Promise<unknown> => Promise.reject(new Error('Cannot find package'))
+  await t.rejects(loadNats(missing), {
+    code: 'bad_option',
+    message: /npm install @nats-io\/transport-node @nats-io\/jetstream/,
+  })
+})
+
+test('reads delivery details of older and newer servers', (t) => {
+  const told = { seq: 12, delivery: 3, storedMs: 1700000000000, pending: 4 }
+  t.same(deliveredOf('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), told)
+  t.same(deliveredOf('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
+  for (const bad of [undefined, '', '$JS.ACK.s.c', 'other.ACK.s.c.1.12.3.1700000000000000000.4'])
+    t.equal(deliveredOf(bad), undefined)
+  t.end()
+})
+
+test('the page of a replica that lacks messages does not end the history', (t) => {
+  const complete = { first: 5, last: 9, messages: 5 } as Stream
+  const pageOf = (...seqs: number[]) => ({ packets: seqs.map((seq) => ({ seq }) as StreamMessage), ends: true })
+  t.equal(checkedPage(pageOf(5, 6), 5, complete).ends, false)
+  t.throws(() => checkedPage(pageOf(), 7, complete), /not caught up/)
+  t.equal(checkedPage(pageOf(8, 9), 8, complete).ends, true)
+  t.equal(checkedPage(pageOf(), 9, { ...complete, messages: 4 }).ends, true, 'the message may be deleted')
+  t.end()
+})
+
+test('continues after the servers were away', { skip: natsSkip }, async (t) => {
+  const { server, node } = await begin(t)
+  await send(node, 1)
+  const { cursor } = await read(node, 'earliest')
+  await send(node, 2)
+  await server.end('SIGKILL')
+  await until('it is not ready', () => !node.ready)
+  const readiness = await ask(node.url, 'GET', '/readyz')
+  t.match([readiness.status, readiness.text], [503, /the log is away/], 'it says why')
+  t.match(await send(node, 'refused'), { code: 'not_ready', unknown: false })
+  t.same((await read(node, cursor)).texts, [2], 'what is kept is still given')
+  await server.start()
+  await ready(node)
+  t.match(await send(node, 3), { copies: 1 })
+  t.same((await read(node, cursor)).texts, [2, 3], 'and all goes on')
+})
+
+test('a server that does not answer', { skip: natsSkip }, async (t) => {
+  const { server, node } = await begin(t)
+  await send(node, 1)
+  const { cursor } = await read(node, 'earliest')
+  server.signal('SIGSTOP')
+  t.match(await send(node, 2, 'k'), { code: 'outcome_unknown', unknown: true }, 'what was under way may be stored')
+  await until('it is not ready', () => !node.ready)
+  t.match(await send(node, 3), { code: 'not_ready', unknown: false })
+  server.signal('SIGCONT')
+  await ready(node)
+  t.match(await send(node, 2, 'k'), { copies: 1 }, 'again, with its key')
+  t.same((await read(node, cursor)).texts, [2], 'it is there once')
+})
+
+test('continues after a stream was deleted and created again', { skip: natsSkip }, async (t) => {
+  const { servers, node } = await begin(t)
+  await send(node, 1)
+  const { cursor } = await read(node, 'earliest')
+  const manager = await manage(t, servers)
+  await manager.streams.delete(stream)
+  await until('it takes messages again', async () => 'ids' in (await send(node, 'new')), 30_000)
+  const page = await read(node, cursor)
+  t.match(page, { gap: 'unknown_origin', texts: ['new'] })
+  t.match(await read(node, page.cursor), { texts: [], gap: undefined }, 'it is told once')
+})
+
+test('keys past the time in which the servers know them, and messages of others', { skip: natsSkip }, async (t) => {
+  const { servers, node } = await begin(t, { jetstreamDuplicateWindow: 0.1 })
+  const first = await send(node, 1, 'k')
+  const connection = await connect({ servers: `127.0.0.1:${servers[0]?.port}` })
+  t.teardown(() => connection.close())
+  await connection.request('carillon.db.main', 'somebody else')
+  const start = performance.now()
+  await until('they have forgotten it', () => performance.now() - start > 300)
+  const other = await startNode(t, { jetstream: servers[0]?.url ?? '', name: 'other' })
+  await ready(other)
+  t.match(await send(other, 1, 'k'), { ids: 'ids' in first ? first.ids : [], duplicates: [true] })
+  t.match(await send(other, 2, 'k'), { code: 'key_conflict' })
+  await send(other, 3)
+  t.same((await read(other, 'earliest')).texts, [1, 3], 'what is none of ours is passed over')
+})
+
+test('more than the servers take at a time', { skip: natsSkip }, async (t) => {
+  const { node } = await begin(t)
+  const large = Array.from({ length: 3 }, (_, n) => ({ channel: 'a', text: `${n}`.repeat(500_000) }))
+  t.match(await publishTo(node, 'main', large), { code: 'too_large', unknown: false })
+  t.same((await read(node, 'earliest')).texts, [], 'none of it is stored')
+})
+
+test('three nodes begin a database at once on three servers', { skip: natsSkip }, async (t) => {
+  const options = { jetstream: urlsOf(await startNats(t, 3)), jetstreamReplicas: 3 }
+  const nodes = await Promise.all(['a', 'b', 'c'].map((name) => startNode(t, { ...options, name })))
+  await Promise.all(nodes.map(ready))
+  for (let i = 0; i < 10; i++) {
+    const published = await Promise.all(nodes.map((node) => publishTo(node, `new-${i}`, [{ channel: 'a', text: i }])))
+    t.match(published, [{ copies: 2 }, { copies: 2 }, { copies: 2 }])
+  }
+})

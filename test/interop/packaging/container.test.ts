@@ -1,0 +1,244 @@
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { join } from 'node:path'
+import tap, { test } from 'tap'
+import { parse, parseAllDocuments } from 'yaml'
+import { defaults, type Options } from '../../../src/config/options.js'
+import { createNode, type Node } from '../../../src/index.js'
+import { heapOption } from '../../../src/node/node-plans.js'
+import { mint } from '../../support/auth-server.js'
+import { run } from '../../support/cli.js'
+import { freePort, host } from '../../support/free-port.js'
+import { until } from '../../support/until.js'
+import { type Instruction, stagesOf } from './dockerfile.js'
+import { manifest, optionsOf, root, textOf } from './repository.js'
+
+// A few processes from source, on a machine that may be busy: 6 s on a quiet one.
+tap.setTimeout(120_000)
+
+const [build = [], final = []] = stagesOf(textOf('Dockerfile'))
+const all = (stage: readonly Instruction[], word: string): readonly Instruction[] =>
+  stage.filter((each) => each.word === word)
+const one = (word: string): readonly string[] => {
+  const [found, more] = all(final, word)
+  if (!found || more) throw new Error(`${word} must be there once`)
+  return found.words
+}
+
+test('Dockerfile: all copied files exist, and nothing else gets into the build', (t) => {
+  const copied = [...build, ...final].filter(({ word, flags }) => word === 'COPY' && flags.length === 0)
+  const paths = copied.flatMap(({ words }) => words.slice(0, -1))
+  for (const path of paths) t.ok(existsSync(join(root, path)), path)
+  const [first, ...allowed] = textOf('.dockerignore')
+    .split('\n')
+    .filter((line) => line !== '' && !line.startsWith('#'))
+  t.equal(first, '*')
+  t.same(allowed.sort(), [...new Set(paths)].map((path) => `!${path}`).sort())
+  t.same(
+    all(final, 'COPY')
+      .filter(({ flags }) => flags[0] === '--from=build')
+      .map(({ words }) => words),
+    [
+      ['/build/node_modules', 'node_modules'],
+      ['/build/dist', 'dist'],
+    ],
+  )
+  t.end()
+})
+
+test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) => {
+  for (const stage of [build, final]) t.match(stage[0]?.words[0], /^node:24-/, 'a release with long-term support')
+  t.match(manifest.engines.node, />=20/)
+  t.same(one('USER'), ['1000:1000'])
+  t.same(one('STOPSIGNAL'), ['SIGTERM'])
+  t.same(one('ENV'), ['NODE_ENV=production', `NODE_OPTIONS=${heapOption}`])
+  t.same(
+    one('EXPOSE'),
+    [defaults.listen, defaults.peerListen].map((address) => address.split(':')[1]),
+  )
+  const [folder = ''] = one('WORKDIR')
+  const link = all(final, 'RUN').map(({ words }) => words.join(' '))
+  t.same(link, [`ln -s ${join(folder, manifest.bin.carillon)} /usr/local/bin/carillon`])
+  for (const word of ['HEALTHCHECK', 'ENTRYPOINT', 'CMD']) t.ok(all(final, word)[0]?.isExec, `${word} is a list`)
+  t.same(one('ENTRYPOINT'), ['carillon'])
+  t.equal(optionsOf(one('CMD')).listen, defaults.listen)
+  t.end()
+})
+
+test('HEALTHCHECK: 0 while the node is ready; 1 when it is not, or is no more', async (t) => {
+  const [program, ...args] = one('HEALTHCHECK')
+  t.equal(program, 'carillon')
+  const node = await createNode({ listen: `${host}:0`, peerListen: `${host}:0`, logLevel: 'silent' })
+  t.teardown(() => node.close())
+  await until('ready', () => node.ready)
+  const unready = createServer((_request, response) => response.writeHead(503).end())
+  await new Promise<void>((resolve) => unready.listen(0, host, resolve))
+  t.teardown(() => unready.close())
+  const address = unready.address()
+  const health = (port: number | string) => run(args, '', { CARILLON_SERVER: `http://${host}:${port}` })
+  const [ready, joining, dead] = await Promise.all([
+    health(new URL(node.url).port),
+    health(typeof address === 'object' && address ? address.port : 0),
+    health(await freePort()),
+  ])
+  t.match(ready, { code: 0, stdout: '', stderr: '' })
+  t.match(joining, { code: 1, stderr: /is not ready \(503\)/ })
+  t.match(dead, { code: 1, stderr: /does not answer/ })
+})
+
+interface Service {
+  readonly command: readonly string[]
+  readonly environment: { readonly [name: string]: string }
+  readonly ports: readonly string[]
+  readonly secrets: readonly string[]
+  readonly stop_grace_period: string
+  readonly ulimits: { readonly nofile: number }
+}
+
+const compose: {
+  readonly services: { readonly [name: string]: Service }
+  readonly secrets: { readonly [name: string]: { readonly file: string } }
+} = parse(textOf('compose.yaml'), { merge: true })
+const services = Object.entries(compose.services)
+
+/** Files as Compose would mount them. */
+const withSecrets = (folder: string, options: Options): Options => {
+  const own = (path: string): string => path.replace('/run/secrets', folder)
+  return { ...options, secretFile: own(options.secretFile), jwtSecretFile: own(options.jwtSecretFile) }
+}
+
+test('compose.yaml: three nodes with valid options that find each other and need a secret', (t) => {
+  t.equal(services.length, 3)
+  for (const [name, { command, environment, ports, secrets, stop_grace_period, ulimits }] of services) {
+    const options = optionsOf(command, environment)
+    t.match(options, { name, advertise: `${name}:7500`, auth: 'jwt', insecure: false })
+    t.same(
+      options.join,
+      services.map(([other]) => `${other}:7500`),
+    )
+    const url = new URL(options.url)
+    t.same(ports, [`127.0.0.1:${url.port}:${options.listen.split(':')[1]}`], 'reached at loopback only, where it says')
+    t.same(secrets, Object.keys(compose.secrets))
+    t.same(
+      [options.secretFile, options.jwtSecretFile],
+      secrets.map((each) => `/run/secrets/${each}`),
+    )
+    t.ok(Number.parseInt(stop_grace_period, 10) > options.drainTimeout)
+    t.ok(ulimits.nofile > options.maxConnections + options.maxPeerConnections)
+    const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, ...open } = environment
+    t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
+  }
+  const ignored = textOf('.gitignore').split('\n')
+  for (const { file } of Object.values(compose.secrets)) {
+    t.ok(ignored.includes(file.replace('./', '')), `${file} is not committed by accident`)
+  }
+  t.end()
+})
+
+test('compose.yaml: its nodes as they stand, on loopback, become one cluster that asks for tokens', async (t) => {
+  const folder = t.testdir({ 'peer-secret': `${'p'.repeat(44)}\n`, 'jwt-secret': `${'j'.repeat(64)}\n` })
+  const places = new Map<string, string>()
+  for (const [name] of services) places.set(`${name}:7500`, `${host}:${await freePort()}`)
+  const port = await freePort()
+  const here = (address: string): string => places.get(address) ?? ''
+  const nodes: Node[] = await Promise.all(
+    services.map(([, { command, environment }], i) => {
+      const listen = `${host}:${i === 0 ? port : 0}`
+      const options = withSecrets(folder, optionsOf(command, environment))
+      const [advertise, join] = [here(options.advertise), options.join.map(here)]
+      return createNode({ ...options, listen, peerListen: advertise, advertise, join, logLevel: 'silent' })
+    }),
+  )
+  t.teardown(() => Promise.all(nodes.map((node) => node.close())))
+  await until('one view', () =>
+    nodes.every((node) => node.ready && node.status().members.filter((each) => each.inView).length === 3),
+  )
+  t.same(
+    nodes.map(({ url }) => url),
+    services.map(([, { ports }]) => `http://${ports[0]?.replace(/:\d+$/, '')}`),
+  )
+  const publish = async (headers: { readonly [name: string]: string }): Promise<unknown> => {
+    const given = { method: 'POST', headers: { 'Content-Type': 'application/json', ...headers } }
+    const reply = await fetch(`http://${host}:${port}/main/bus/publish`, {
+      ...given,
+      body: '{"channel":"a","message":{}}',
+    })
+    return [reply.status, (JSON.parse(await reply.text()) as { readonly copies?: number }).copies]
+  }
+  t.same(await publish({}), [401, undefined])
+  const token = await mint({ publish: ['*'] }, { key: Buffer.from('j'.repeat(64)) })
+  t.same(await publish({ Authorization: `Bearer ${token}` }), [200, 3])
+})
+
+/** The parts of the Kubernetes objects that this test reads. */
+interface KubernetesObject {
+  readonly kind: string
+  readonly metadata: { readonly name: string }
+  readonly spec: {
+    readonly serviceName: string
+    readonly publishNotReadyAddresses?: boolean
+    readonly template: { readonly metadata: { readonly labels: object }; readonly spec: Pod }
+  }
+}
+
+interface Pod {
+  readonly terminationGracePeriodSeconds: number
+  readonly containers: readonly {
+    readonly env: readonly { readonly name: string; readonly value?: string }[]
+    readonly ports: readonly { readonly containerPort: number }[]
+    readonly startupProbe: Probe
+    readonly livenessProbe: Probe
+    readonly readinessProbe: Probe
+    readonly lifecycle: { readonly preStop: { readonly exec: { readonly command: readonly string[] } } }
+  }[]
+}
+
+interface Probe {
+  readonly httpGet: { readonly path: string }
+}
+
+test('kubernetes.yaml: its options hold, and its nodes find each other by the headless service', (t) => {
+  const documents = parseAllDocuments(textOf('docs/deploy/kubernetes.yaml'))
+  for (const { errors, warnings } of documents) t.same([...errors, ...warnings], [])
+  const objects = documents.map((document): KubernetesObject => document.toJS())
+  const set = objects.find(({ kind }) => kind === 'StatefulSet')
+  const [container] = set?.spec.template.spec.containers ?? []
+  if (!set || !container) throw new Error('there must be a StatefulSet with a container')
+  const env = container.env.flatMap(({ name, value }) =>
+    value === undefined ? [] : [[name, value.replace('$(POD_NAME)', 'carillon-0')]],
+  )
+  const options = optionsOf(one('CMD'), Object.fromEntries(env))
+  const peers = objects.find(({ metadata }) => metadata.name === set.spec.serviceName)
+  t.equal(peers?.spec.publishNotReadyAddresses, true, 'else the first nodes would not find each other')
+  t.match(options, { name: 'carillon-0', join: [`${set.spec.serviceName}:7500`], auth: 'jwt', insecure: false })
+  t.equal(options.advertise, `carillon-0.${set.spec.serviceName}:7500`)
+  t.same(
+    container.ports.map(({ containerPort }) => containerPort),
+    [options.listen, options.peerListen].map((address) => Number(address.split(':')[1])),
+  )
+  t.equal(options.tokenFile, '/etc/carillon/tokens', 'keys for backends and Prometheus')
+  const policy = objects.find(({ kind }) => kind === 'NetworkPolicy')
+  const labels = { podSelector: { matchLabels: set.spec.template.metadata.labels } }
+  t.match(policy?.spec, {
+    ...labels,
+    ingress: [{ ports: [{ port: 'http' }] }, { ports: [{ port: 'peer' }], from: [labels] }],
+  })
+  const { startupProbe, livenessProbe, readinessProbe, lifecycle } = container
+  t.same(
+    [startupProbe, livenessProbe, readinessProbe].map(({ httpGet }) => httpGet.path),
+    ['/livez', '/livez', '/readyz'],
+  )
+  const pause = Number(lifecycle.preStop.exec.command[1])
+  t.ok(set.spec.template.spec.terminationGracePeriodSeconds > pause + options.drainTimeout)
+  t.end()
+})
+
+const hasCompose = spawnSync('docker', ['compose', 'version']).status === 0
+
+test('docker compose reads it', { skip: hasCompose ? false : 'docker compose is not installed' }, (t) => {
+  const folder = t.testdir({ 'peer-secret': '', 'jwt-secret': '', 'compose.yaml': textOf('compose.yaml') })
+  const { status, stderr } = spawnSync('docker', ['compose', 'config', '--quiet'], { cwd: folder, encoding: 'utf8' })
+  t.match({ status, stderr }, { status: 0, stderr: '' })
+  t.end()
+})

@@ -1,0 +1,27 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { Command } from 'commander'
+import { addNodeFlags, configOption } from '../../../src/cli/flags.js'
+import { givenOptions } from '../../../src/cli/option-sources.js'
+import { program } from '../../../src/cli/program.js'
+import { type Options, resolveOptions } from '../../../src/config/options.js'
+import { root } from '../../support/paths.js'
+
+export { root }
+
+export const textOf = (path: string): string => readFileSync(join(root, path), 'utf8')
+
+export const manifest: {
+  readonly name: string
+  readonly bin: { readonly carillon: string }
+  readonly engines: { readonly node: string }
+} = JSON.parse(textOf('package.json'))
+
+/** The options of a command line `start …` with its variables. Throws the error that would end the command. */
+export const optionsOf = (line: readonly string[], env: { readonly [name: string]: string } = {}): Options => {
+  const [name, ...args] = line
+  if (name !== 'start' || !program().commands.some((each) => each.name() === name)) throw new Error(`no start: ${line}`)
+  const command = addNodeFlags(new Command(name).addOption(configOption)).exitOverride()
+  command.configureOutput({ writeErr: () => {} })
+  return resolveOptions(givenOptions(command.parse(args, { from: 'user' }).opts(), env))
+}

@@ -1,0 +1,54 @@
+import tap, { type Test, test } from 'tap'
+import { readText } from '../../support/paths.js'
+import { startNode } from '../../support/test-nodes.js'
+import { launch, View } from '../browser/view.js'
+import { whyNot } from '../debian.js'
+import { Site } from '../tryton/site.js'
+
+tap.setTimeout(180_000)
+
+const read = (path: string): string => readText('test/interop/proxies', path)
+
+/** The lines that the documents tell users to add. */
+const [nginxLine = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(
+  (kind) => new RegExp(`\`\`\`${kind}\n([^\n]*/push[^\n]*)\n\`\`\``).exec(read('../../docs/proxies.md'))?.[1],
+)
+
+const belowPath = {
+  nginx: read('nginx.conf')
+    .replace('location / {', 'location /push/ {')
+    .replaceAll(/location [^@\n]*\{\n/g, (line) => `${line}${nginxLine}\n`),
+  haproxy: read('haproxy.cfg').replaceAll(/^backend .*\n/gm, (line) => `${line}${haproxyLine}\n`),
+}
+
+const openBelowPath = async (t: Test, proxy: 'nginx' | 'haproxy'): Promise<string> => {
+  const node = await startNode(t, { name: 'node-1' })
+  const url = await Site.bare(t)[proxy]([node.url, node.url, node.url], node.url, belowPath[proxy])
+  return `${url}/push`
+}
+
+/** The pages also try the nodes' own addresses, which the browser may refuse. */
+const withoutCors = ({ errors }: View): readonly string[] => errors.filter((error) => !error.includes('CORS policy'))
+
+for (const [proxy, name] of [
+  ['nginx', 'nginx-light'],
+  ['haproxy', 'haproxy'],
+] as const) {
+  test(`the pages work below a path of ${proxy}`, { skip: whyNot(undefined, [name, 'chromium']) }, async (t) => {
+    const base = await openBelowPath(t, proxy)
+    const browser = await launch(t)
+
+    const example = await View.open(browser, `${base}/example`)
+    await example.shows('.person h3 + p', /^Connected to /)
+    await example.page.getByLabel('Message from Ann').fill('hello')
+    await example.page.getByLabel('Message from Ann').press('Enter')
+    await example.shows('.messages li', /hello/)
+    t.same(withoutCors(example), [], 'the example')
+
+    const status = await View.open(browser, `${base}/`)
+    await status.shows('#sentence', /./)
+    await status.publish('a', '{"n":1}')
+    await status.shows('#result', /1 node holds it/)
+    t.same(withoutCors(status), [], 'the status page')
+  })
+}

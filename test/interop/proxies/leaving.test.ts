@@ -1,0 +1,62 @@
+import { createServer } from 'node:http'
+import { type AddressInfo, connect } from 'node:net'
+import { test } from 'tap'
+import { readText } from '../../support/paths.js'
+import { until } from '../../support/until.js'
+import { whyNot } from '../debian.js'
+import { Site } from '../tryton/site.js'
+
+const files = [
+  ['nginx', 'nginx-light', 'nginx.conf'],
+  ['haproxy', 'haproxy', 'haproxy.cfg'],
+  ['nginx', 'nginx-light', '../tryton/proxies/nginx.conf'],
+  ['haproxy', 'haproxy', '../tryton/proxies/haproxy.cfg'],
+] as const
+
+/** Closes the sending side after the request, as `nc -N` does. */
+const publishAndHalfClose = async (url: string): Promise<string> => {
+  const { hostname, port } = new URL(url)
+  const socket = connect({ host: hostname, port: Number(port), allowHalfOpen: true })
+  socket.end('POST /main/bus/publish HTTP/1.1\r\nHost: test\r\nContent-Length: 2\r\n\r\n{}')
+  let text = ''
+  for await (const bytes of socket) text += bytes
+  return text
+}
+
+for (const [proxy, name, file] of files) {
+  test(`${file}: the node is told when a client leaves`, { skip: whyNot(undefined, [name]) }, async (t) => {
+    const waiting = new Set<string>()
+    const node = createServer(({ url = '' }, response) => {
+      if (url === '/readyz') {
+        response.end()
+        return
+      }
+      if (url.endsWith('/publish')) {
+        setTimeout(() => response.end('published'), 100)
+        return
+      }
+      waiting.add(url)
+      response.on('close', () => waiting.delete(url))
+      if (url.endsWith('/events')) response.flushHeaders()
+    })
+    await new Promise<void>((resolve) => node.listen(0, '127.0.0.1', resolve))
+    t.teardown(() => {
+      node.closeAllConnections()
+      node.close()
+    })
+    const nodeUrl = `http://127.0.0.1:${(node.address() as AddressInfo).port}`
+    const text = readText('test/interop/proxies', file)
+    const url = await Site.bare(t)[proxy]([nodeUrl, nodeUrl, nodeUrl], nodeUrl, text)
+    const paths = file.includes('tryton') ? ['/main/bus'] : ['/main/bus', '/main/bus/poll', '/main/bus/events']
+    for (const path of paths) {
+      const client = new AbortController()
+      const request = path.endsWith('/events') ? {} : { method: 'POST', body: '{}' }
+      fetch(url + path, { ...request, signal: client.signal }).catch(() => {})
+      await until(`${path} is at the node`, () => waiting.has(path))
+      client.abort()
+      await until(`${path} has left the node`, () => !waiting.has(path))
+      t.pass(path)
+    }
+    if (proxy === 'haproxy') t.match(await publishAndHalfClose(url), 'published', 'half closed, it gets the answer')
+  })
+}

@@ -1,0 +1,122 @@
+import tap, { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
+import { readText } from '../../support/paths.js'
+import { hangUp } from '../../support/request.js'
+import { until } from '../../support/until.js'
+import { whyNot } from '../debian.js'
+import { Site } from '../tryton/site.js'
+import { cursorClient, eventSource, type PlainClient, trytonClient } from './plain-clients.js'
+
+// Several processes, on a machine that may be busy.
+tap.setTimeout(600_000)
+
+const packages = { nginx: 'nginx-light', haproxy: 'haproxy' } as const
+
+type Proxy = keyof typeof packages
+
+type Groups = ReadonlyMap<string, readonly PlainClient[]>
+
+const many = (count: number, make: (i: number) => PlainClient): readonly PlainClient[] =>
+  Array.from({ length: count }, (_, i) => make(i))
+
+/** All kinds of plain clients, behind the proxy as it is documented for them. */
+const groupsBehind = async (t: Test, proxy: Proxy, { urls }: TestProcesses, channel: string): Promise<Groups> => {
+  const file = proxy === 'nginx' ? 'nginx.conf' : 'haproxy.cfg'
+  const open = (path: string): Promise<string> => {
+    const text = readText('test/interop/proxies', path + file)
+    return Site.bare(t)[proxy](urls, urls[0] ?? '', text)
+  }
+  const [url, tryton] = [await open(''), await open('../tryton/proxies/')]
+  const groups = new Map([
+    ['EventSource', many(40, () => eventSource(url, channel))],
+    ['cursor', many(40, () => cursorClient(url, channel))],
+    ['Tryton', many(100, (i) => trytonClient(tryton, channel, i % 2 === 0))],
+  ])
+  t.teardown(() => {
+    for (const client of [...groups.values()].flat()) client.close()
+  })
+  return groups
+}
+
+interface Trial {
+  readonly fleet: TestProcesses
+  readonly groups: Groups
+  readonly channel: string
+  readonly fault: (fleet: TestProcesses) => Promise<void>
+}
+
+/** Publishes to the nodes themselves, with keys, while `fault` runs. Returns what was published. */
+const publishDuring = async ({ fleet, groups, channel, fault }: Trial): Promise<readonly string[]> => {
+  const bus = connect({ servers: fleet.urls })
+  const all = [...groups.values()].flat()
+  const published: string[] = []
+  const publish = async (n: string): Promise<void> => {
+    await bus.publish(channel, { n })
+    published.push(n)
+  }
+  await until('all clients wait', async () => {
+    await bus.publish(channel, { n: 'hello' })
+    return all.every(({ seen }) => seen.length > 0)
+  })
+  await publish('first')
+  let isOver = false
+  const running = fault(fleet).finally(() => {
+    isOver = true
+  })
+  while (!isOver) {
+    await publish(`message ${published.length}`)
+    await new Promise((resolve) => setTimeout(resolve, 50))
+  }
+  await running
+  await publish('last')
+  const isDone = ({ seen, errors }: PlainClient): boolean => seen.includes('last') || errors.length > 0
+  await until('each client has the last message, or an error', () => all.every(isDone), 60_000).catch(() => {})
+  await bus.close()
+  return published
+}
+
+const restart = async (ship: TestProcess): Promise<void> => {
+  await ship.stop()
+  ship.start()
+}
+
+const faults: { readonly [name: string]: (fleet: TestProcesses) => Promise<void> } = {
+  'a rolling restart': async (fleet) => {
+    for (const ship of fleet.ships) {
+      await restart(ship)
+      await fleet.joined()
+    }
+  },
+  'a second node stops while the first one starts': async (fleet) => {
+    for (const ship of fleet.ships.slice(0, 2)) await restart(ship)
+    await fleet.joined()
+  },
+  'a node that dies and stays away': async ({ ships }) => {
+    await ships[0]?.kill()
+    await until('the others go on without it', () => ships[1]?.joined(2))
+    await new Promise((resolve) => setTimeout(resolve, 5000))
+  },
+}
+
+for (const proxy of ['nginx', 'haproxy'] as const) {
+  test(`plain clients behind ${proxy}`, { skip: whyNot(undefined, [packages[proxy]]) }, async (t) => {
+    const fleet = await TestProcesses.launch(3, ['--retention-count', '100000'])
+    t.teardown(async () => {
+      hangUp()
+      await fleet.sink()
+    })
+    for (const [channel, fault] of Object.entries(faults)) {
+      await t.test(channel, async (t) => {
+        const groups = await groupsBehind(t, proxy, fleet, channel)
+        const published = await publishDuring({ fleet, groups, channel, fault })
+        for (const [kind, clients] of groups) {
+          const errors = clients.flatMap((client) => client.errors)
+          t.same([errors.length, errors.slice(0, 3)], [0, []], `${kind}: no error`)
+          const wrong = clients.filter(({ seen }) => seen.slice(seen.indexOf('first')).join() !== published.join())
+          t.equal(wrong.length, 0, `${kind}: each of ${published.length} messages once, in order`)
+        }
+      })
+    }
+  })
+}

@@ -1,0 +1,130 @@
+import { test } from 'tap'
+import { httpDefaults } from '../../src/api/limits.js'
+import { readDraft } from '../../src/api/publish.js'
+import { resolveOptions } from '../../src/config/options.js'
+import { Channels } from '../../src/core/channels/channels.js'
+import { Engine } from '../../src/core/engine.js'
+import { JetStreamLog } from '../../src/core/jetstream/jetstream-log.js'
+import { OrderedLog } from '../../src/core/log/ordered-log.js'
+import { OriginLog } from '../../src/core/log/origin-log.js'
+import type { NewMessage } from '../../src/core/log/record.js'
+import { entryOf } from '../../src/core/log/store/entry.js'
+import { coreDefaults } from '../../src/core/options.js'
+import { allRules } from '../../src/core/rule-switches.js'
+import { fitToMemory } from '../../src/node/memory-budget.js'
+import { heapUsed } from '../support/fuzz.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { draft, nodeId, SingleNode, wallMs } from '../support/single-node.js'
+
+const count = 200
+const space = ' '.repeat(100_000)
+const long = 'x'.repeat(2100)
+
+/** What is kept of each of these is small; what it came in is not. */
+const bodies: { readonly [part: string]: (n: number) => string } = {
+  tail: (n) => `{"channel":"c","message":{"n":${n},"x":"${long}"}${space}}`,
+  'short tail': (n) => `{"channel":"c","message":{"n":${n},"x":"${long.slice(0, 300)}"}${space}}`,
+  'what follows a head': (n) => `{"channel":"c","message":{"n":${n},"message_id":null,"x":"${long}"}${space}}`,
+  head: (n) => `{"channel":"c","message":{"n":${n},"x":"${long}","message_id":null}${space}}`,
+  key: (n) => `{"channel":"c","key":"a key of some length ${n}","message":{}${space}}`,
+  'message_id as a key': (n) => `{"channel":"c","message":{"message_id":"a key of some length ${n}"}${space}}`,
+  'channel name': (n) => `{"channel":"a name of some length ${n}","message":{}${space}}`,
+  traceparent: (n) =>
+    `{"channel":"c","message":{},"traceparent":"00-${n.toString().padStart(32, 'a')}-00f067aa0ba902b7-01"${space}}`,
+}
+
+/** In what a message is kept: in the log, and, before it is there, where it waits for a view or for the other log. */
+const keepers: { readonly [place: string]: () => (draft: NewMessage, n: number) => object } = {
+  'the log': () => {
+    const { slabs } = new OrderedLog()
+    const origin = new OriginLog(nodeId(1), slabs)
+    return (draft, n) => {
+      const entry = entryOf(origin, n + 1, n + 1, draft, 0)
+      slabs.endStep()
+      return entry
+    }
+  },
+  'a node without a view': () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
+    net.kill(c)
+    net.until(() => a.state === 'frozen' || b.state === 'frozen')
+    const frozen = a.state === 'frozen' ? a : b
+    return (draft) => {
+      frozen.publish(draft)
+      if (frozen.state !== 'frozen') throw new Error('it waits no longer')
+      return frozen
+    }
+  },
+  'a node whose stream is not open yet': () => {
+    const now = { ms: 1, wall: wallMs }
+    const engine = new Engine({ options: coreDefaults, random: () => 0.5, now, Log: JetStreamLog })
+    engine.step({ type: 'log', event: { is: 'connected', bytesMax: 2 ** 20 } }, now)
+    engine.step({ type: 'log', event: { is: 'listed', databases: ['main'] } }, now)
+    return (draft) => {
+      const publisher = {}
+      const effects = engine.step({ type: 'publish', publisher, drafts: [draft], ack: 'all', minCopies: 1 }, now)
+      if (effects.length > 0) throw new Error('it does not wait')
+      return engine
+    }
+  },
+}
+
+for (const [part, bodyOf] of Object.entries(bodies))
+  for (const [place, begin] of Object.entries(keepers))
+    test(`a kept part of a message keeps nothing else in memory: ${part} in ${place}`, (t) => {
+      const keep = begin()
+      const kept: object[] = []
+      const before = heapUsed()
+      for (let n = 0; n < count; n++) kept.push(keep(readDraft(Buffer.from(bodyOf(n)), 'main', httpDefaults), n))
+      t.ok(heapUsed() - before < (count * space.length) / 10)
+      t.equal(kept.length, count)
+      t.end()
+    })
+
+test('a channel keeps nothing of the request that made it alive', (t) => {
+  const channels = new Channels(new OrderedLog(), coreDefaults, allRules)
+  const before = heapUsed()
+  for (let n = 0; n < count; n++) {
+    const request = `/a database of some length/${space}/a name of some length ${n}`
+    channels.open(request.slice(1, 26), request.slice(2 + 25 + space.length + 1))
+  }
+  t.ok(heapUsed() - before < (count * space.length) / 10)
+  t.ok(channels.find('a database of some length', 'a name of some length 7'))
+  t.end()
+})
+
+test('an unsent answer keeps nothing else in memory', (t) => {
+  const lone = new SingleNode()
+  const before = heapUsed()
+  for (let n = 0; n < count; n++) {
+    lone.poll('now', ['c'])
+    lone.publish(readDraft(Buffer.from(bodies.tail?.(n) ?? ''), 'main', httpDefaults))
+  }
+  t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
+  t.ok(heapUsed() - before < (count * space.length) / 10)
+  t.end()
+})
+
+test('readers of one step share one copy of a long message', (t) => {
+  const lone = new SingleNode()
+  for (let n = 0; n < count; n++) lone.poll('now', ['all'], { waitMs: 1000, limit: n + 1 })
+  const before = heapUsed()
+  lone.publish(draft('all', space))
+  t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
+  t.ok(heapUsed() - before < (count * space.length) / 10)
+  t.end()
+})
+
+test('limits are lowered to the memory of the process, and the log says so', (t) => {
+  const given = resolveOptions({})
+  const large = fitToMemory(given, { heapBytes: 4 * 2 ** 30, totalBytes: 2 ** 34 }).options
+  t.equal(large.maxConnections, given.maxConnections)
+  const { options, report } = fitToMemory(given, { heapBytes: 192 * 2 ** 20, totalBytes: 2 ** 29 })
+  t.ok(options.maxConnections < given.maxConnections)
+  t.ok(options.maxConnectionsPerAddress < options.maxConnections / 2, 'one address leaves connections to others')
+  t.ok(options.maxMemory < 150 * 2 ** 20)
+  t.equal(report?.event, 'limits_exceed_memory')
+  t.end()
+})

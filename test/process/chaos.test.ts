@@ -1,0 +1,40 @@
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import tap, { test } from 'tap'
+import { ownNodes } from '../../src/cli/verify/nodes.js'
+import { verdictLines } from '../../src/cli/verify/report.js'
+import { readHistory } from '../../src/verify/checker/history.js'
+import { judge } from '../../src/verify/checker/verdict.js'
+import { faultKinds } from '../../src/verify/plan.js'
+import { type Progress, verify } from '../../src/verify/run.js'
+import { carillon as command } from '../support/paths.js'
+import { foundIn } from '../verify/story.js'
+
+// For the file as a whole: the runner's own limit is shorter.
+tap.setTimeout(300_000)
+
+const seed = process.env['CARILLON_CHAOS_SEED'] ?? '20260101'
+
+test(`real processes killed, paused and cut off: every promise is kept (seed ${seed})`, async (t) => {
+  const dir = tap.testdir()
+  const history = join(dir, 'history.ndjson')
+  const progress: Progress[] = []
+  const verdict = await verify({
+    ...{
+      nodes: await ownNodes({ members: 3, observers: 0, areCut: true }, [command, 'start']),
+      database: 'main',
+      seed,
+      faults: faultKinds,
+      history,
+    },
+    ...{ durationMs: 25_000, rate: 1000, channels: 20, subscribers: 8, publishers: 8 },
+    signal: new AbortController().signal,
+    onProgress: (each) => progress.push(each),
+  })
+  const told = verdictLines(verdict).join('\n')
+  t.same(foundIn(verdict), {}, told)
+  t.ok(Object.keys(verdict.faults).length > 0, 'there were faults')
+  t.same(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
+  t.match(progress.at(-1), { phase: 'reading to the end', share: 1 })
+  t.comment(told)
+})

@@ -1,0 +1,174 @@
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import type { Locator } from 'playwright-core'
+import tap, { type Test, test } from 'tap'
+import { launch, View } from '../../interop/browser/view.js'
+import { whyNot } from '../../interop/debian.js'
+import { Cli, run } from '../../support/cli.js'
+import { TestCluster } from '../../support/test-cluster.js'
+import { until } from '../../support/until.js'
+
+// Several processes from source, on a machine that may be busy.
+tap.setTimeout(120_000)
+
+/** Serves a page at another port of this machine. */
+const serve = async (t: Test, html: string): Promise<string> => {
+  const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => server.close())
+  return `http://localhost:${(server.address() as AddressInfo).port}`
+}
+
+const three = 'node-1, node-2, node-3'
+
+test('a cluster of three, from the command line', async (t) => {
+  const cluster = await TestCluster.start(t, 3, undefined, ['--cors-origin', 'https://example.org'])
+  const [one = '', two = '', last = ''] = cluster.urls
+
+  await t.test('prints its addresses, the members and the next commands', (t) => {
+    t.equal(
+      cluster.cli.stdout.replace(/^ready: .* of 3\)\n/gm, ''),
+      [
+        `node-1  ${one}\nnode-2  ${two}\nnode-3  ${last}`,
+        `ready: ${three}`,
+        `See it work in a browser: ${one}/example`,
+        'Or try it in two other terminals, in the same folder:',
+        `  npx carillon subscribe hello --server ${cluster.urls.join(',')}`,
+        `  npx carillon publish hello hi --server ${cluster.urls.join(',')}\n`,
+      ].join('\n'),
+    )
+    t.equal(new Set(cluster.urls).size, 3)
+    t.end()
+  })
+
+  await t.test('allows pages of this machine, and those of --cors-origin', async (t) => {
+    for (const origin of ['http://localhost:8000', 'https://example.org']) {
+      const { headers } = await fetch(`${one}/cluster`, { headers: { origin } })
+      t.equal(headers.get('access-control-allow-origin'), origin)
+    }
+  })
+
+  await t.test('shows its status once, and continuously', async (t) => {
+    const watching = new Cli(['status', '--watch', '0.1', '--server', last])
+    t.teardown(() => watching.kill())
+    const [table, json] = await Promise.all([
+      run(['status', '--server', two]),
+      run(['status', '--json'], '', { CARILLON_SERVER: one }),
+    ])
+    t.match(table, { code: 0, stderr: '' })
+    t.match(table.stdout, /^node-2 is (ready|frozen): 3 nodes, view #\d+, at http/)
+    for (const [i, url] of cluster.urls.entries()) {
+      t.match(table.stdout, new RegExp(`^node-${i + 1}( \\*)? +ready .* ${url}$`, 'm'))
+    }
+    t.match(JSON.parse(json.stdout), {
+      name: 'node-1',
+      ready: true,
+      members: [{ url: one }, { url: two }, { url: last }],
+    })
+    await watching.shows(/(node-3 is [\s\S]*){3}/)
+    watching.process.kill('SIGINT')
+    t.equal((await watching.ended).code, 130)
+  })
+
+  await t.test('a subscriber of one node gets the messages of another, also after a node has died', async (t) => {
+    const subscriber = new Cli(['subscribe', 'hello', '--server', two])
+    t.teardown(() => subscriber.kill())
+    await subscriber.shows(/subscribed to hello/, 'stderr')
+    const publish = async (n: number, server: string): Promise<void> => {
+      t.match(await run(['publish', 'hello', `{"n":${n}}`, '--server', server]), { code: 0, stdout: /^\S+\n$/ })
+      await subscriber.shows(new RegExp(`"n":${n}\\b`))
+    }
+    await publish(1, one)
+    const killed = cluster.pid('node-2')
+    process.kill(killed, 'SIGKILL')
+    await publish(2, last)
+    await subscriber.shows(/going on at /, 'stderr')
+    await cluster.cli.shows(/node-2 ended by SIGKILL; starting it again/, 'stderr')
+    await until('it is back', () => cluster.pid('node-2') !== killed)
+    await cluster.cli.shows(new RegExp(`\\(2 of 3\\)\\n(.*\\n)*ready: ${three}\\n`))
+    await publish(3, two)
+    subscriber.process.kill('SIGINT')
+    const { code, stdout } = await subscriber.ended
+    t.equal(code, 130)
+    const told = stdout
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line))
+    t.match(
+      told,
+      [1, 2, 3].map((n) => ({ channel: 'hello', message: { n, message_id: /./ } })),
+    )
+    t.equal(told.length, 3)
+  })
+
+  await t.test('sends notifications; a final refusal ends with status 1', async (t) => {
+    const [notified, refused, unnamed] = await Promise.all([
+      run(['notify', 'Done', '--user', '7', '--server', one]),
+      run(['publish', 'a\nb', '{}', '--server', one]),
+      run(['subscribe', 'user:7', 'client:7', '--from', 'not a cursor', '--server', one]),
+    ])
+    t.match(notified, { code: 0, stdout: /^\S+\n$/, stderr: '' })
+    t.match(refused, { code: 1, stdout: '', stderr: /refused: / })
+    t.match(unnamed, { code: 1, stdout: '', stderr: /refused: / })
+    const args = ['subscribe', 'user:7', '--from', 'earliest', '--count', '1', '--quiet', '--server', last]
+    const heard = await run(args)
+    t.match(heard, { code: 0, stderr: '' })
+    t.match(JSON.parse(heard.stdout), { channel: 'user:7', message: { title: 'Done', priority: 1 } })
+  })
+
+  await t.test(
+    'the example page stops a node, and its chat continues',
+    { skip: whyNot(undefined, ['chromium']) },
+    async (t) => {
+      const browser = await launch(t)
+      const view = await View.open(browser, `${one}/example`)
+      const person = (name: string): Locator => view.page.getByRole('region', { name, exact: true })
+      const say = async (name: string, text: string): Promise<void> => {
+        await view.page.getByLabel(`Message from ${name}`).fill(text)
+        await view.page.getByLabel(`Message from ${name}`).press('Enter')
+        for (const each of ['Ann', 'Ben']) await person(each).locator('li', { hasText: text }).waitFor()
+      }
+      await person('Ann').getByText('Connected to node-1').waitFor()
+      await say('Ann', 'before')
+      const stopped = (await person('Ben').locator('.stop').textContent())?.replace('Stop ', '')
+      t.match(stopped, /^node-[23]$/)
+      await person('Ben').locator('.stop').click()
+      await person('Ben')
+        .getByText(/^Continued at node-\d/)
+        .waitFor()
+      await cluster.cli.shows(new RegExp(`${stopped} is stopped .*; starting it again in 8 s`), 'stderr')
+      await say('Ben', 'after')
+      await view.shows('#summary', /^2 messages sent\. Ann and Ben have all of them, once and in the same order\.$/)
+      for (const colorScheme of ['light', 'dark'] as const) {
+        await view.page.emulateMedia({ colorScheme })
+        t.same(await view.flaws(), [], colorScheme)
+      }
+
+      const source = (await view.page.locator('#source').textContent()) ?? ''
+      const copy = await View.open(browser, await serve(t, source))
+      await copy.shows('li', /^before$/)
+      await copy.page.locator('input').fill('from a copy')
+      await copy.page.locator('input').press('Enter')
+      await person('Ann').locator('li', { hasText: 'from a copy' }).waitFor()
+      t.same([...view.errors, ...copy.errors], [])
+    },
+  )
+
+  await t.test('Ctrl-C ends all of it, with 130', async (t) => {
+    cluster.cli.interrupt()
+    const { code, ms } = await cluster.ended()
+    t.equal(code, 130)
+    t.ok(ms < 5000, `${ms} ms`)
+    t.notMatch(cluster.cli.stderr.split('carillon: stopping the nodes')[1], /ended|starting it again/)
+  })
+})
+
+test('a token for commands, left in the terminal, does not keep a cluster without access control from starting', async (t) => {
+  const args = ['cluster', '--nodes', '1', '--port', '0', '--peer-port', '0']
+  const cli = new Cli(args, { CARILLON_TOKEN: 'left-from-another-cluster' }, 'detached')
+  t.teardown(() => {
+    cli.process.kill('SIGTERM')
+    return cli.ended
+  })
+  await cli.shows(/ready: node-1\n/)
+})

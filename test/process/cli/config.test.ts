@@ -1,0 +1,212 @@
+import { chmodSync } from 'node:fs'
+import { userInfo } from 'node:os'
+import { join } from 'node:path'
+import { parse } from 'smol-toml'
+import tap, { type Test, test } from 'tap'
+import { readConfig } from '../../../src/cli/config-file.js'
+import { defaultConfig, effectiveConfig, optionTable } from '../../../src/cli/config-text.js'
+import { givenOptions, sourcesOf } from '../../../src/cli/option-sources.js'
+import { inWords } from '../../../src/cli/start.js'
+import { nearest } from '../../../src/config/did-you-mean.js'
+import { defaults, type Options, optionNames, resolveOptions, specOf } from '../../../src/config/options.js'
+import { missingForProduction } from '../../../src/config/production.js'
+import { Authority } from '../../support/certificates.js'
+import { run } from '../../support/cli.js'
+import { readText } from '../../support/paths.js'
+
+// A process for each command, from source.
+tap.setTimeout(120_000)
+
+const fileWith = (t: Test, name: string, text: string): string => join(t.testdir({ [name]: text }), name)
+
+const toml = `
+listen = "127.0.0.1:8400"
+retention-count = 5
+retention-bytes = "64MiB"
+join = ["a:1", "b:2"]
+insecure = true
+suspect-timeout = 1.5
+`
+
+const expected = {
+  listen: '127.0.0.1:8400',
+  retentionCount: 5,
+  retentionBytes: 64 * 2 ** 20,
+  join: ['a:1', 'b:2'],
+  insecure: true,
+  suspectTimeout: 1.5,
+}
+
+test('all file formats give the same options', (t) => {
+  const yaml =
+    'listen: 127.0.0.1:8400\nretention-count: 5\nretention-bytes: 64MiB\njoin: a:1,b:2\ninsecure: true\nsuspect-timeout: 1.5\n'
+  t.same(readConfig(fileWith(t, 'a.toml', toml)), expected)
+  t.same(readConfig(fileWith(t, 'a.yaml', yaml)), expected)
+  t.same(readConfig(fileWith(t, 'a.yml', '')), {}, 'empty')
+  t.same(readConfig(fileWith(t, 'a.json', '{"name":"x"}')), { name: 'x' })
+  t.end()
+})
+
+test('an invalid setting is refused with its place and a suggestion', (t) => {
+  const rows: readonly (readonly [name: string, text: string, message: RegExp])[] = [
+    [
+      'a.toml',
+      'retention-cuont = 5',
+      /a\.toml: line 1: retention-cuont is not an option; did you mean retention-count\?$/,
+    ],
+    ['a.toml', 'retentionCount = 5', /did you mean retention-count\?$/],
+    ['a.toml', 'zzzzzzzz = 5', /zzzzzzzz is not an option$/],
+    ['a.toml', '[limits]\nmax-waiters = 5', /a\.toml: line 1: limits is not an option/],
+    ['a.yaml', '__proto__: 1', /is not an option/],
+    ['a.toml', 'retention-count = "many"', /retention-count must be a whole number from 1 to 1000000, not "many"/],
+    ['a.toml', 'retention-count = 1.5', /must be a whole number/],
+    ['a.toml', 'name = 5', /name must be text/],
+    ['a.toml', 'secret = "0123456789abcdef"', /secret does not belong here.*use secret-file/],
+    ['a.yaml', 'tryton-listen: mysql://u:p@h/x', /tryton-listen must be a list of URLs such as [^,]*$/],
+    ['a.toml', 'name = "a', /a\.toml: line 1: Invalid TOML/],
+    ['a.yaml', 'name: a\nname: b', /a\.yaml: Map keys must be unique/],
+    ['a.yaml', '- 1', /must hold options/],
+    ['a.ini', '', /is a \.toml, \.yaml or \.json file/],
+  ]
+  for (const [name, text, message] of rows) {
+    const file = fileWith(t, name, text)
+    t.throws(() => readConfig(file), { name: 'Failure', exitCode: 2, message }, text)
+  }
+  t.throws(() => readConfig('/nowhere.toml'), { exitCode: 2, message: /can't be read \(ENOENT\)/ })
+  t.throws(() => resolveOptions({ maxWaitres: 5 } as object), /maxWaitres is not an option; did you mean maxWaiters\?/)
+  t.end()
+})
+
+test('flags before variables before the file before defaults, and each value knows where it is from', (t) => {
+  const config = fileWith(
+    t,
+    'a.toml',
+    'retention-count = 1\nmax-waiters = 2\nmax-keys = 3\nsecret-file = "f"\ntoken-file = "g"',
+  )
+  const flags = { config, retentionCount: 10, tokenFile: 'h' }
+  const environment = {
+    CARILLON_RETENTION_COUNT: '20',
+    CARILLON_MAX_WAITERS: '30',
+    CARILLON_SECRET: '0123456789abcdef0123456789abcdef',
+  }
+  const given = {
+    retentionCount: 10,
+    maxWaiters: 30,
+    maxKeys: 3,
+    secret: '0123456789abcdef0123456789abcdef',
+    tokenFile: 'h',
+  }
+  t.same(givenOptions(flags, environment), given)
+  t.same(givenOptions({}, { CARILLON_CONFIG: config }).maxKeys, 3, 'a variable may name the file')
+  const sources = sourcesOf(flags, environment)
+  t.same(Object.fromEntries(sources), {
+    retentionCount: '--retention-count',
+    maxWaiters: 'CARILLON_MAX_WAITERS',
+    maxKeys: config,
+    secret: 'CARILLON_SECRET',
+    tokenFile: '--token-file',
+  })
+  const text = effectiveConfig({ ...defaults, ...given }, sources)
+  t.match(text, /^retention-count = 10 # --retention-count$/m)
+  t.match(text, /^max-channels = 1000000$/m)
+  t.match(text, /^# secret: given, CARILLON_SECRET$/m)
+  t.notMatch(text, '0123456789abcdef0123456789abcdef')
+  t.match(parse(text), { 'max-waiters': 30 })
+  t.end()
+})
+
+test('the defaults as a file change nothing, and name every option', (t) => {
+  const text = defaultConfig()
+  t.same(parse(text), {})
+  const all = readConfig(fileWith(t, 'all.toml', text.replace(/^# ([a-z-]+ = )/gm, '$1')))
+  const open = optionNames.filter((name) => !specOf(name).secret)
+  t.same(Object.keys(all), open)
+  t.same({ ...defaults, ...all }, defaults)
+  t.end()
+})
+
+test('the documents have the table of options', (t) => {
+  const readme = readText('docs/options.md')
+  const shown = /<!-- carillon config default --markdown -->\n(.*?)<!-- end -->/s.exec(readme)?.[1]
+  t.equal(shown?.trim(), optionTable().trim())
+  t.end()
+})
+
+test('suggests the name that was probably meant', (t) => {
+  const names = ['retention-count', 'retention-bytes', 'waiters', 'keys']
+  t.equal(nearest('retention-coutn', names), 'retention-count')
+  t.equal(nearest('WAITERS', names), 'waiters')
+  t.equal(nearest('kesy', names), undefined)
+  t.equal(nearest('key', names), 'keys')
+  t.equal(nearest('x'.repeat(1000), names), undefined)
+  t.end()
+})
+
+test('what a configuration lacks for production is listed with a remedy', (t) => {
+  const folder = t.testdir({ open: 'x', key: 'x' })
+  chmodSync(join(folder, 'open'), 0o644)
+  chmodSync(join(folder, 'key'), 0o600)
+  const remediesFor = (given: Partial<Options>): string => missingForProduction({ ...defaults, ...given }).join('\n')
+  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--audit-log']
+  for (const option of wanted) t.match(remediesFor({}), option)
+  const cases: readonly (readonly [Partial<Options>, string])[] = [
+    [{ listen: '10.0.0.1:7400' }, '--tls-cert'],
+    [{ peerListen: '10.0.0.1:7500' }, '--peer-ca'],
+    [{ adminListen: '0.0.0.0:7401' }, '--admin-listen'],
+    [{ jwksUrl: 'http://login.example/keys' }, 'use https:// in --jwks-url'],
+    [{ jwksUrl: 'https://login.example/keys' }, '--jwt-audience'],
+    [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
+    [{ corsOrigin: ['*'] }, '--cors-origin'],
+    [{ tokenFile: join(folder, 'open') }, 'chmod 640'],
+  ]
+  for (const [options, remedy] of cases) {
+    t.match(remediesFor(options), remedy)
+    t.notMatch(remediesFor({}), remedy)
+  }
+  const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, auditLog: 'audit.log' }
+  t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key') }), '')
+  // It is valid for two days.
+  const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
+  t.match(remediesFor({ tlsCert }), /the certificate of --tls-cert expires on .*: renew it/)
+  t.end()
+})
+
+test('a file that this user may not read is named with the remedy, and is wrong usage', (t) => {
+  const error = Object.assign(new Error('denied'), { code: 'EACCES', syscall: 'open', path: '/etc/carillon/secret' })
+  const { username } = userInfo()
+  const message = `user ${username} may not read ${error.path}: chgrp ${username} ${error.path}; chmod 640 ${error.path}`
+  t.match(inWords(error), { exitCode: 2, message })
+  t.match(inWords(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /can't be read \(ENOENT\)/ })
+  t.end()
+})
+
+test('carillon config', async (t) => {
+  const good = fileWith(t, 'good.toml', toml)
+  const [fine, bad, shown, byDefault, table, unread, production] = await Promise.all([
+    run(['config', 'check', '--config', good], '', { CARILLON_MAX_WAITRES: '5' }),
+    run(['config', 'check', '--retention-bytes', '1MiB', '--max-message-bytes', '2MiB']),
+    run(['config', 'show'], '', { CARILLON_CONFIG: good }),
+    run(['config', 'default']),
+    run(['config', 'default', '--markdown']),
+    run(['config', 'check', '--secret-file', '/nowhere']),
+    run(['config', 'check', '--production', '--name', 'a']),
+  ])
+  t.match(fine, {
+    code: 0,
+    stdout: '',
+    stderr: /CARILLON_MAX_WAITRES is no variable.*did you mean CARILLON_MAX_WAITERS\?\n.*is fine/,
+  })
+  t.match(bad, { code: 2, stdout: '', stderr: /retentionBytes must not be less than maxMessageBytes/ })
+  t.match(shown, { code: 0, stdout: /^retention-count = 5 # .*good\.toml$/m, stderr: '' })
+  t.equal(byDefault.stdout, `${defaultConfig().trimEnd()}\n`)
+  t.equal(table.stdout, `${optionTable().trimEnd()}\n`)
+  t.match(production, { code: 1, stdout: /^- .*--auth jwt/, stderr: /for production, 4 things are missing/ })
+  t.match(unread, { code: 2, stderr: /\/nowhere can't be read \(ENOENT\)/ })
+})
+
+test('for production, workers with tokens need a secret, and an observer needs no --join', (t) => {
+  const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
+  t.match(missingForProduction(resolveOptions(given)).join(), '--secret-file')
+  t.notMatch(missingForProduction(resolveOptions({ ...given, secret: 'y'.repeat(32) })).join(), /--secret-file|--join/)
+  t.end()
+})

@@ -1,0 +1,140 @@
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { type Test, test } from 'tap'
+import { examineCluster } from '../../../src/cli/doctor/cluster.js'
+import type { Finding, Report } from '../../../src/cli/doctor/finding.js'
+import { secret as jwtSecret, mint } from '../../support/auth-server.js'
+import { run } from '../../support/cli.js'
+import { freePort } from '../../support/free-port.js'
+import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
+
+const examine = (url: string): Promise<readonly Finding[]> =>
+  examineCluster({ server: [url], database: 'main', timeout: 2 })
+
+const textOf = (found: readonly Finding[]): string => found.map(({ state, text }) => `${state}: ${text}`).join('\n')
+
+/** Serves the report of a node after `change`. Event streams stay silent, as behind a proxy that holds them back. */
+const serve = async (t: Test, report: Report, change: (url: string) => object): Promise<string> => {
+  const server = createServer((request, response) => {
+    if (request.url === '/cluster') response.end(JSON.stringify({ ...report, ...change(url) }))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  t.teardown(() => {
+    server.closeAllConnections()
+    server.close()
+  })
+  return url
+}
+
+test('the doctor says in plain words what is wrong with a cluster', async (t) => {
+  const node = await startNode(t, { name: 'a', secret })
+  const healthy = await run(['doctor', '--server', node.url])
+  t.match(healthy, { code: 0, stderr: '' })
+  t.match(
+    healthy.stdout,
+    /^ok {7}The node is ready\.\ncheck {4}There is only one node\..*\nok {7}Events arrive at once/,
+  )
+
+  const report: Report = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
+  const [member] = report.members
+  const url = await serve(t, report, (own) => ({
+    version: '0.2.0',
+    clockAheadSeconds: -90,
+    refusals: [{ address: '10.0.0.9:7500', reason: 'the secrets differ' }],
+    warnings: ['nowhere.invalid does not resolve: check --join and DNS'],
+    secretFingerprint: 'abcdef',
+    limits: { connections: 10, streams: 10 },
+    counters: { http_connections: 9, limit_waiters: 3, gaps: 2 },
+    members: [
+      { ...member, url: own },
+      { ...member, id: 'b', name: 'b', url: node.url, unheard: [member?.id] },
+      { ...member, id: 'c', name: 'c', state: 'down', url: 'http://127.0.0.1:3' },
+      // Restarted, and refused: other findings say so.
+      { ...member, id: 'b before', name: 'b before', url: node.url, state: 'down' },
+      { ...member, id: 'e', name: 'e', url: 'http://127.0.0.1:2', address: '10.0.0.9:7500', state: 'down' },
+      { ...member, id: 'd', name: 'd', url: 'http://127.0.0.1:2', state: 'apart' },
+    ],
+  }))
+  const found = textOf(await examine(url))
+  for (const text of [
+    "a can't connect to the node at 10.0.0.9:7500: the secrets differ.",
+    'The clock of a is 90 s behind. Set all clocks by NTP.',
+    'c is down. Its log says why. Start it again.',
+    "d runs, but clients can't use it: ",
+    'b hears nothing from a. Check the network and the peer ports.',
+    'd is separated from the others.',
+    'The nodes run different versions (a 0.2.0, a ',
+    'a: nowhere.invalid does not resolve: check --join and DNS.',
+    'The nodes prove different secrets (a abcdef, a ',
+    'a has 9 of at most 10 connections. Raise --max-connections.',
+    'a has refused 3 requests since its start because of --max-waiters.',
+    'Subscribers of a missed messages 2 times',
+    `Events do not arrive through ${url}. A proxy there holds them back`,
+  ])
+    t.ok(found.includes(`: ${text}`), `${text}\n${found}`)
+  t.match(found, /prove different secrets.* If a node is not yours, replace the secret/)
+  for (const text of ['e is down', 'b before is down', 'There is only one node']) t.notMatch(found, text)
+})
+
+test('a node that is cut off is not called the only one', async (t) => {
+  const node = await startNode(t, { name: 'a' })
+  const report: Report = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
+  const [member] = report.members
+  const refusals = [{ address: '10.0.0.9:7500', reason: 'the secrets differ' }]
+  const url = await serve(t, report, (own) => ({ refusals, ready: false, members: [{ ...member, url: own }] }))
+  const found = textOf(await examine(url))
+  t.match(found, "a can't connect to the node at 10.0.0.9:7500")
+  t.notMatch(found, 'There is only one node')
+})
+
+test('the doctor needs an admin token to see more than the node that it asks', async (t) => {
+  const key = (name: string): string => `the-key-of-${name}`
+  const token = key('admins admin')
+  const options = { auth: 'jwt', jwtSecret, token, adminListen: `127.0.0.1:${await freePort()}` } as const
+  const [first, second] = await startNodes(t, 2, { ...options, adminListen: '' })
+  const third = await startNode(t, { ...options, name: 'node-3', secret, join: [first?.address ?? ''] })
+  await agreed([first, second, third].filter((node) => node !== undefined))
+  const doctor = (env: NodeJS.ProcessEnv) => run(['doctor', '--server', `http://${options.adminListen}`], '', env)
+  const anonymous = await doctor({})
+  t.match(anonymous, { code: 0, stdout: /^ok {7}All 3 nodes are ready.*\ncheck {4}Some nodes show .* CARILLON_TOKEN/ })
+  t.equal(anonymous.stdout.split('\n').length, 3, anonymous.stdout)
+  const admin = await doctor({ CARILLON_TOKEN: key('admins') })
+  t.match(admin, { code: 0, stdout: /^ok {7}All 3 nodes are ready and connected\.\n$/ })
+  const user = await doctor({ CARILLON_TOKEN: await mint({ subscribe: ['*'] }) })
+  t.equal(user.stdout, anonymous.stdout)
+})
+
+test('a node that hides its state is not called well if the others lost it', async (t) => {
+  const node = await startNode(t, { name: 'b', auth: 'jwt', jwtSecret })
+  const report: Report = JSON.parse(JSON.stringify(node.status()))
+  const [member] = report.members
+  const other = { ...member, self: false, id: 'b', name: 'b', url: node.url }
+  const examineAs = async (change: object): Promise<string> => {
+    const url = await serve(t, report, (own) => ({
+      members: [
+        { ...member, url: own },
+        { ...other, ...change },
+      ],
+    }))
+    return textOf(await examine(url))
+  }
+  t.match(await examineAs({ state: 'down' }), 'wrong: b runs, but is cut off from the others.')
+  t.match(await examineAs({ ready: false }), 'wrong: b is not ready. Its log says why.')
+})
+
+test('without the rights of an admin, the doctor says what it needs', async (t) => {
+  const url = await serve(t, {} as Report, () => ({ ready: true, members: [] }))
+  t.match(textOf(await examine(url)), /^check: This address shows only a part\. .* CARILLON_TOKEN/m)
+})
+
+test('a node that answers nobody is not said to run', async (t) => {
+  const node = await startNode(t, { name: 'a' })
+  const report: Report = JSON.parse(JSON.stringify(node.status()))
+  const [member] = report.members
+  const silent = { ...member, self: false, id: 'b', name: 'b', url: 'http://127.0.0.1:2', state: 'suspect' }
+  const url = await serve(t, report, (own) => ({ members: [{ ...member, url: own }, silent] }))
+  const found = textOf(await examine(url))
+  t.match(found, 'wrong: b answers neither the other nodes nor this command.')
+  t.notMatch(found, 'b runs')
+})

@@ -1,0 +1,58 @@
+import tap, { type Test, test } from 'tap'
+import { Cli, run } from '../../support/cli.js'
+import { TestCluster } from '../../support/test-cluster.js'
+
+// Several processes from source, on a machine that may be busy.
+tap.setTimeout(120_000)
+
+test('SIGTERM ends a cluster with 0', async (t) => {
+  const cluster = await TestCluster.start(t, 2)
+  cluster.cli.process.kill('SIGTERM')
+  const { code, ms } = await cluster.ended()
+  t.equal(code, 0)
+  t.ok(ms < 5000, `${ms} ms`)
+})
+
+test('no node outlives a cluster command that was killed', async (t) => {
+  const cluster = await TestCluster.start(t, 2)
+  cluster.cli.process.kill('SIGKILL')
+  t.equal((await cluster.ended()).code, null)
+})
+
+/** A node that never finds its peers, and its address. */
+const lonely = async (t: Test, more: readonly string[] = []): Promise<{ readonly cli: Cli; readonly url: string }> => {
+  const where = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', '127.0.0.1:1']
+  const cli = new Cli(['start', ...where, '--bootstrap-timeout', '3600', ...more])
+  t.teardown(() => cli.kill())
+  const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
+  return { cli, url }
+}
+
+test('one node: status 3 until it is ready, 1 where its port is taken, 0 or 130 by how it is ended', async (t) => {
+  const [first, second] = await Promise.all([lonely(t), lonely(t)])
+  const { host, port } = new URL(first.url)
+  const [status, taken, cluster, publish] = await Promise.all([
+    run(['status', '--server', first.url]),
+    run(['start', '--listen', host, '--peer-listen', '127.0.0.1:0']),
+    run(['cluster', '--port', port, '--peer-port', '0']),
+    run(['publish', 'a', '{}', '--timeout', '5', '--server', first.url]),
+  ])
+  t.match(status, { code: 3, stdout: /is joining: 1 node/, stderr: /is not ready \(joining\)/ })
+  t.match(taken, { code: 1, stdout: '', stderr: new RegExp(`${host} is in use: end what listens there.*--listen`) })
+  t.match(cluster, {
+    code: 1,
+    stdout: '',
+    stderr: new RegExp(`port ${port} .* is in use.*--port \\d+ --peer-port \\d+`),
+  })
+  t.match(publish, { code: 3, stdout: '', stderr: /no server is reachable and ready: .*not ready/ })
+  first.cli.process.kill('SIGTERM')
+  second.cli.process.kill('SIGINT')
+  t.equal((await first.cli.ended).code, 0)
+  t.equal((await second.cli.ended).code, 130)
+})
+
+test('a cluster whose nodes cannot start ends with 1, and says why', async (t) => {
+  const { code, stderr } = await run(['cluster', '--nodes', '1', '--port', '0', '--peer-port', '0', '--auth', 'jwt'])
+  t.equal(code, 1)
+  t.match(stderr, /node-1 \| carillon: auth jwt needs a key[\s\S]*node-1 ended with status 2 before it was ready/)
+})

@@ -1,0 +1,84 @@
+import { readFileSync } from 'node:fs'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import tap, { type Test, test } from 'tap'
+import { Authority } from '../../support/certificates.js'
+import { run } from '../../support/cli.js'
+import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
+
+// A process for each command, on a machine that may be busy.
+tap.setTimeout(240_000)
+
+const serve = async (t: Test, script: Script): Promise<FakeServer> => {
+  const server = await FakeServer.listen(script)
+  t.teardown(() => server.close())
+  return server
+}
+
+const page = '<!doctype html><title>Welcome</title>'
+const published = { body: '{"message_id":"id-1","copies":1}' }
+
+test('publish tries other servers after any answer of a proxy, with one line for each error', async (t) => {
+  const well = await serve(t, () => published)
+  for (const said of [{ body: page }, { status: 521, body: page }, { status: 404, body: page }]) {
+    const odd = await serve(t, () => said)
+    const servers = `${odd.url},${well.url}`
+    t.match(await run(['publish', 'a', '{}', '--server', servers]), { code: 0, stdout: 'id-1\n' })
+    const alone = await run(['publish', 'a', '{}', '--server', odd.url, '--timeout', '1'])
+    t.ok([1, 3].includes(alone.code ?? 0), `status ${alone.code}`)
+    t.match(alone.stderr, /^(carillon: .*\n){2}$/, 'the trouble, and the error')
+    t.equal(
+      new Set(odd.asked.map(({ body }) => JSON.parse(body || '{}').key)).size <= 2,
+      true,
+      'one key for each command',
+    )
+  }
+})
+
+test('commands say that something else answers', async (t) => {
+  const odd = await serve(t, () => ({ body: page }))
+  t.match(await run(['status', '--server', odd.url]), {
+    code: 3,
+    stderr: /^carillon: .*the response is not from a node\n$/,
+  })
+  const notify = ['notify', 'Done', '--user', '7', '--timeout', '1', '--server', odd.url]
+  t.match(await run(notify), { code: 1, stderr: /^carillon: .*the response is not from a node\n$/ })
+})
+
+test('a redirect from HTTP to HTTPS works; one to another URL is named', async (t) => {
+  const authority = new Authority(t.testdir(), 'authority')
+  const { key, cert } = authority.issue('node')
+  const asked: Pick<Asked, 'method' | 'headers'>[] = []
+  const secure = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (request, response) => {
+    const { method = '', headers } = request
+    asked.push({ method, headers })
+    const refused = '{"error":{"code":"method_not_allowed","message":"this path takes POST, OPTIONS"}}'
+    if (method === 'POST') response.end(published.body)
+    else response.writeHead(405, { allow: 'POST, OPTIONS' }).end(refused)
+  })
+  await new Promise<void>((resolve) => secure.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => secure.close())
+  const to = `https://127.0.0.1:${(secure.address() as AddressInfo).port}`
+  for (const status of [301, 302, 303, 307, 308]) {
+    asked.length = 0
+    const plain = await serve(t, ({ path }) => ({ status, headers: { location: to + path }, body: page }))
+    const env = { NODE_EXTRA_CA_CERTS: authority.file, CARILLON_TOKEN: 'secret' }
+    const done = await run(['publish', 'a', '{}', '--server', plain.url], '', env)
+    t.match(done, { code: 0, stdout: 'id-1\n', stderr: '' }, String(status))
+    const away = plain.url.replace('127.0.0.1', 'localhost')
+    const elsewhere = await run(['publish', 'a', '{}', '--server', away, '--timeout', '5'], '', env)
+    if (status < 307) t.match(elsewhere, { code: 1, stderr: `redirected to ${to}, use that URL` }, String(status))
+  }
+})
+
+test('a file of JSON lines, and a message, may begin with a byte order mark', async (t) => {
+  const server = await serve(t, ({ body }) => {
+    const { messages = [{}] }: { messages?: object[] } = JSON.parse(body || '{}')
+    const ids = messages.map((_, i) => `id-${i}`)
+    return { body: JSON.stringify({ ...(ids.length > 1 ? { message_ids: ids } : { message_id: 'id-0' }), copies: 1 }) }
+  })
+  const args = ['publish', 'a', '--server', server.url]
+  t.match(await run(args, '\uFEFF{"n":1}\r\n\uFEFF{"n":2}\r\n'), { code: 0, stdout: 'id-0\nid-1\n', stderr: '' })
+  t.match(await run([...args, '\uFEFF{"n":1}']), { code: 0, stdout: 'id-0\n', stderr: '' })
+  t.notMatch(server.asked.map(({ body }) => body).join(), '\uFEFF')
+})

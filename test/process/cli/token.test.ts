@@ -1,0 +1,103 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { jwtVerify } from 'jose'
+import tap, { test } from 'tap'
+import { defaults, type Options, resolveOptions } from '../../../src/config/options.js'
+import { readSecrets } from '../../../src/config/secrets.js'
+import { ec, pemOf, rsa, secret } from '../../support/auth-server.js'
+import { run } from '../../support/cli.js'
+import { TestCluster } from '../../support/test-cluster.js'
+
+// A process for each command, from source.
+tap.setTimeout(120_000)
+
+test('carillon token', async (t) => {
+  const folder = t.testdir({ secret: `${secret}\nan older one\n`, empty: '\n' })
+  const at = (name: string): string => join(folder, name)
+  for (const [name, pair] of [['rsa', rsa()] as const, ['ec', ec()] as const]) {
+    writeFileSync(at(name), pair.privateKey.export({ type: 'pkcs8', format: 'pem' }))
+    writeFileSync(at(`${name}.pub`), pemOf(pair.publicKey))
+  }
+  const all = ['--publish', 'a', 'b.*', '--subscribe', '*', '--databases', 'main', '--subject', 'me', '--expires', '60']
+  const [signed, byRsa, byEc, admin, neither, empty, missing] = await Promise.all([
+    run(['token', '--secret-file', at('secret'), '--id', 'j', ...all]),
+    run(['token', '--key-file', at('rsa'), '--issuer', 'i', '--audience', 'a']),
+    run(['token', '--key-file', at('ec'), '--key-id', 'k']),
+    run(['token', '--secret-file', at('secret'), '--admin']),
+    run(['token']),
+    run(['token', '--secret-file', at('empty')]),
+    run(['token', '--key-file', at('nowhere')]),
+  ])
+  const { payload } = await jwtVerify(signed.stdout.trim(), Buffer.from(secret))
+  t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], databases: ['main'], sub: 'me', jti: 'j' })
+  t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
+  t.equal((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload.admin, true)
+  t.match(neither, { code: 2, stderr: /either --secret-file or --key-file/ })
+  t.match(empty, { code: 1, stderr: /no secret in/ })
+  t.match(missing, { code: 1, stderr: /can't be read \(ENOENT\)/ })
+  const keysIn = async (name: string) => {
+    const options = resolveOptions({ auth: 'jwt', jwtKeyFile: at(name) })
+    return (await readSecrets(options)).jwt
+  }
+  t.same((await keysIn('rsa.pub'))?.algorithms, ['RS256'])
+  t.same((await keysIn('ec.pub'))?.algorithms, ['ES256'])
+  const [key] = (await (await keysIn('rsa.pub'))?.keysFor({ alg: 'RS256' })) ?? []
+  t.ok(key && (await jwtVerify(byRsa.stdout.trim(), key, { issuer: 'i', audience: 'a' })))
+  t.match(JSON.parse(Buffer.from(byEc.stdout.split('.')[0] ?? '', 'base64url').toString()), { alg: 'ES256', kid: 'k' })
+})
+
+test('the command needs exactly one secret or key', async (t) => {
+  const refused = (given: Partial<Options>): string => {
+    try {
+      resolveOptions(given)
+      return 'taken'
+    } catch (error) {
+      return String(error)
+    }
+  }
+  t.match(refused({ auth: 'jwt' }), /jwt needs a key that signs tokens: give --jwt-secret-file/)
+  t.match(refused({ auth: 'jwt', jwtSecret: secret, jwksUrl: 'http://x/' }), /jwksUrl and jwtSecret exclude each other/)
+  t.match(refused({ jwtSecretFile: 'x' }), /has no effect without --auth jwt/)
+  t.match(refused({ auth: 'jwt', jwtSecret: 'short' }), /from 32 to 4096 characters/)
+  t.equal(refused({ auth: 'jwt', jwtSecret: secret, listen: '0.0.0.0:7400' }), 'taken')
+  t.match(refused({ listen: '0.0.0.0:7400' }), /require tokens with --auth jwt/)
+  const folder = t.testdir({ short: 'short\n' })
+  const jwtSecretFile = join(folder, 'short')
+  await t.rejects(readSecrets({ ...defaults, auth: 'jwt', jwtSecretFile }), /the jwtSecret in .* must be text, from 32/)
+})
+
+test('files that everybody knows, or that hold no key, are no secrets', async (t) => {
+  const begin = '-----BEGIN OPENSSH PRIVATE KEY-----'
+  const folder = t.testdir({
+    pem: `${begin}\n${'A'.repeat(64)}\n`,
+    commented: `#${'a comment '.repeat(4)}\n${secret}\n`,
+    empty: '',
+    set: '{"keys":[]}',
+  })
+  const at = (name: string): string => join(folder, name)
+  const cases: readonly (readonly [Partial<Options>, RegExp])[] = [
+    [{ secretFile: at('pem') }, /the secret in .*pem must not be a certificate or a key/],
+    [{ auth: 'jwt', jwtSecretFile: at('pem') }, /the jwtSecret in .*pem must not be a certificate or a key/],
+    [{ auth: 'jwt', jwtSecret: secret, tokenFile: at('pem') }, /the token in .*pem must not be a certificate or a key/],
+    [{ auth: 'jwt', jwtSecret: `${begin}\nAAAA` }, /^jwtSecret must not be a certificate or a key/],
+    [{ auth: 'jwt', jwtSecretFile: at('commented') }, /commented has a comment/],
+    [{ secretFile: at('empty') }, /the secret in .*empty is missing/],
+    [{ auth: 'jwt', jwtSecretFile: at('empty') }, /the jwtSecret in .*empty is missing/],
+    [{ auth: 'jwt', jwtSecret: secret, tokenFile: at('empty') }, /the token in .*empty is missing/],
+    [{ auth: 'jwt', jwtKeyFile: at('empty') }, /empty holds neither PEM nor a JSON Web Key Set/],
+    [{ auth: 'jwt', jwtSecret: secret, revokedTokens: at('empty') }, /empty is empty: .* "# none"/],
+    [{ auth: 'jwt', jwtKeyFile: at('set') }, /set holds an empty JSON Web Key Set/],
+  ]
+  for (const [options, message] of cases)
+    await t.rejects(readSecrets(resolveOptions(options)), { code: 'bad_option', message }, String(message))
+})
+
+test('with access control, the cluster prints a key with which the other commands work', async (t) => {
+  const key = join(t.testdir({ key: 'k'.repeat(32) }), 'key')
+  const { cli, urls } = await TestCluster.start(t, 1, undefined, ['--auth', 'jwt', '--jwt-secret-file', key])
+  t.match(cli.stdout, 'ready: node-1')
+  const [, CARILLON_TOKEN = ''] = await cli.shows(/export CARILLON_TOKEN=(\S+)/)
+  const server = ['--server', urls[0] ?? '']
+  t.match(await run(['status', ...server], '', { CARILLON_TOKEN }), { code: 0, stdout: /^node-1 is ready/ })
+  t.match(await run(['status', ...server], '', { CARILLON_TOKEN: '' }), { code: 1, stderr: /a token is needed/ })
+})

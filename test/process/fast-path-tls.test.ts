@@ -1,0 +1,122 @@
+import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'tap'
+import { compare, good, pair, publishing, smuggled } from '../http/compare-paths.js'
+import { codeOf, RawConnection } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
+import { until } from '../support/until.js'
+
+/** A certificate for 127.0.0.1 that signs itself. */
+const selfSigned = (): { readonly cert: string; readonly key: string } => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
+  const [cert, key] = [join(folder, 'cert.pem'), join(folder, 'key.pem')]
+  const made = [
+    '-newkey',
+    'ec',
+    '-pkeyopt',
+    'ec_paramgen_curve:prime256v1',
+    '-nodes',
+    '-days',
+    '2',
+    '-subj',
+    '/CN=node',
+  ]
+  const names = ['-addext', 'subjectAltName=IP:127.0.0.1']
+  try {
+    execFileSync('openssl', ['req', '-x509', ...made, ...names, '-keyout', key, '-out', cert], { stdio: 'pipe' })
+    return { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') }
+  } finally {
+    rmSync(folder, { recursive: true })
+  }
+}
+
+RawConnection.tls = selfSigned()
+
+const livez = 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'
+
+test('the fast path serves TLS, with the same answers as node:http', async (t) => {
+  const stages = await pair(t)
+  for (const text of good) t.equal((await compare(stages, Buffer.from(text), [])).quick, 1)
+  t.equal((await compare(stages, Buffer.from(good.join('')), [])).quick, good.length)
+  const both = Buffer.from(publishing + good[0])
+  for (let at = 1; at < both.length; at += 40) await compare(stages, both, [at])
+})
+
+test('node:http takes over what the fast path does not know', async (t) => {
+  const stages = await pair(t)
+  for (const [name, text] of [['a view', livez] as const, ...smuggled]) {
+    t.equal((await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).quick, 1, `${name}, behind another`)
+    t.equal((await compare(stages, Buffer.from(text + publishing, 'latin1'), [])).quick, 0, `${name}, before another`)
+  }
+})
+
+test('a TLS connection counts before its handshake, and a client beyond the limit is told so', async (t) => {
+  const stage = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1 })
+  const silent = [1, 2].map(() => connect(stage.port, '127.0.0.1'))
+  t.teardown(() => {
+    for (const socket of silent) socket.destroy()
+  })
+  await Promise.all(silent.map((socket) => once(socket, 'connect')))
+  const refused = await stage.open()
+  const reply = await refused.reply()
+  t.equal(reply.status, 503)
+  t.equal(codeOf(reply), 'overloaded')
+  await refused.closed
+  for (const socket of silent) socket.destroy()
+  const isServed = (): Promise<boolean> =>
+    stage.ask('GET', '/livez').then(
+      ({ status }) => status === 200,
+      () => false,
+    )
+  await until('there is room again', isServed)
+})
+
+test('requests that wait for deferred work are served after the client has closed its side', async (t) => {
+  const stages = await pair(t, { turnMs: 0 })
+  for (const [text, quick] of [
+    [good.join(''), good.length],
+    [livez, 0],
+    [publishing.repeat(100), 100],
+    [publishing + publishing + livez, 2],
+  ] as const)
+    t.equal((await compare(stages, Buffer.from(text), [])).quick, quick)
+})
+
+test('node:http gets pipelined requests in several turns, and answers all', async (t) => {
+  const stage = await TestServer.set(t, { turnMs: 0, pipelineMax: 2000 })
+  const wire = await stage.open()
+  const handled = (): number => stage.server.counters().http_requests ?? 0
+  wire.write(livez.repeat(1000))
+  while (handled() === 0) await new Promise(setImmediate)
+  t.ok(handled() < 400, 'one TLS record holds 512 of them')
+  const statuses = new Set<number>()
+  for (let i = 0; i < 1000; i++) statuses.add((await wire.reply()).status)
+  t.same([...statuses], [200])
+})
+
+test('a server that stops does not wait for handshakes', async (t) => {
+  const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
+  const [silent, begun] = [connect(stage.port, '127.0.0.1'), connect(stage.port, '127.0.0.1')]
+  const closed = [silent, begun].map((socket) => new Promise((done) => socket.on('error', done).on('close', done)))
+  // The first byte of every handshake.
+  begun.write(Buffer.from([22]))
+  await stage.ask('GET', '/livez')
+  await t.resolves(Promise.all([stage.server.close(50), ...closed]))
+})
+
+test('a connection from another process closes when its client leaves the handshake', async (t) => {
+  const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
+  const other = createServer((socket) => stage.server.take(socket)).listen(0, '127.0.0.1')
+  t.teardown(() => other.close())
+  await once(other, 'listening')
+  const socket = connect((other.address() as AddressInfo).port, '127.0.0.1').resume()
+  const closed = new Promise((done) => socket.on('error', done).on('close', done))
+  socket.write(Buffer.from([22]))
+  await stage.ask('GET', '/livez')
+  socket.end()
+  await t.resolves(closed)
+})

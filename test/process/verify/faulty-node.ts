@@ -1,0 +1,144 @@
+import type { BackendOptions } from '../../../src/backend/backend.js'
+import { Mesh, type MeshOptions } from '../../../src/backend/mesh/mesh.js'
+import { meshOptionsFor, type Options, resolveOptions } from '../../../src/config/options.js'
+import { readSecrets } from '../../../src/config/secrets.js'
+import { Engine } from '../../../src/core/engine.js'
+import type { NewMessage } from '../../../src/core/log/record.js'
+import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import type { Answer, Effect, Input, Now, Outcome } from '../../../src/core/protocol.js'
+import { allRules, type Rules } from '../../../src/core/rule-switches.js'
+import { Node } from '../../../src/node/node.js'
+import { clock, random } from '../../../src/runtime/clock.js'
+
+/** One in this many results is wrong. Faults that few readers notice are more frequent. */
+const every = 15
+const often = 4
+
+/** A reader that misses the last messages waits this long. */
+const isLast = ({ tail }: Pick<NewMessage, 'tail'>): boolean => tail.toString().includes('"last of')
+
+/** An engine that does one thing wrong now and then, like a bug. */
+abstract class Faulty extends Engine {
+  #count = 0
+
+  override step(input: Input, now: Now): readonly Effect[] {
+    return super.step(input, now).map((effect) => this.spoil(effect))
+  }
+
+  /** True if the next fault is due. */
+  protected isDue(each = every): boolean {
+    return ++this.#count % each === 0
+  }
+
+  protected spoil(effect: Effect): Effect {
+    if ((effect.type !== 'answer' && effect.type !== 'tell') || effect.answer.messages.length === 0) return effect
+    return { ...effect, answer: this.answer(effect.answer) }
+  }
+
+  protected answer(answer: Answer): Answer {
+    return answer
+  }
+}
+
+/** Leaves a message out of an answer, without a gap. */
+class Skipping extends Faulty {
+  protected override answer(answer: Answer): Answer {
+    return answer.messages.some(isLast) || !this.isDue() ? answer : { ...answer, messages: answer.messages.slice(1) }
+  }
+}
+
+/** Delivers a message twice. */
+class Doubling extends Faulty {
+  protected override answer(answer: Answer): Answer {
+    return this.isDue() ? { ...answer, messages: [...answer.messages.slice(0, 1), ...answer.messages] } : answer
+  }
+}
+
+/** Swaps two messages. Few answers have two, so it does this more often. */
+class Swapping extends Faulty {
+  protected override answer(answer: Answer): Answer {
+    const [first, second, ...rest] = answer.messages
+    return first && second ? { ...answer, messages: [second, first, ...rest] } : answer
+  }
+}
+
+/** Changes the bytes of a message. */
+class Altering extends Faulty {
+  protected override answer(answer: Answer): Answer {
+    const [first, ...rest] = answer.messages
+    return first && this.isDue()
+      ? { ...answer, messages: [{ ...first, tail: first.tail.replace('"pad"', '"pat"') }, ...rest] }
+      : answer
+  }
+}
+
+const spoilOutcome = (effect: Effect, spoil: (outcome: Outcome) => Outcome): Effect =>
+  effect.type === 'published' && effect.outcome.ok ? { ...effect, outcome: spoil(effect.outcome) } : effect
+
+/** Accepts a message and reports an error. */
+class Denying extends Faulty {
+  protected override spoil(effect: Effect): Effect {
+    const refusal = { ok: false, code: 'overloaded', reason: 'planted', unknown: false } as const
+    return spoilOutcome(effect, (outcome) => (this.isDue(often) ? refusal : outcome))
+  }
+}
+
+/** Drops a message and reports success. */
+class Swallowing extends Faulty {
+  override step(input: Input, now: Now): readonly Effect[] {
+    if (input.type !== 'publish' || input.drafts.some(isLast) || !this.isDue()) return super.step(input, now)
+    const ids = input.drafts.map((_, i) => `swallowed-${now.ms}-${i}`)
+    const outcome = { ok: true, ids, copies: 1, duplicates: ids.map(() => false) } as const
+    return [{ type: 'published', publisher: input.publisher, outcome }]
+  }
+}
+
+/** Hides that a key was a duplicate. */
+class Forgetting extends Faulty {
+  protected override spoil(effect: Effect): Effect {
+    return spoilOutcome(effect, (outcome) =>
+      outcome.ok ? { ...outcome, duplicates: outcome.ids.map(() => false) } : outcome,
+    )
+  }
+}
+
+const faulty = {
+  skipping: Skipping,
+  doubling: Doubling,
+  swapping: Swapping,
+  altering: Altering,
+  denying: Denying,
+  swallowing: Swallowing,
+  forgetting: Forgetting,
+} as const
+export type Planted = keyof typeof faulty | keyof Rules
+
+/** The mesh of a node whose engine has this fault, or lacks this rule. */
+class PlantedMesh extends Mesh {
+  readonly #name: Planted
+
+  constructor(name: Planted, options: MeshOptions, parts: BackendOptions) {
+    super(options, parts)
+    this.#name = name
+  }
+
+  override engine(options: CoreOptions): Engine {
+    const name = this.#name
+    const parts = { options, random, now: clock.now(), Log: MeshLog }
+    if (name in faulty) return new faulty[name as keyof typeof faulty](parts)
+    return new Engine({ ...parts, rules: { ...allRules, [name]: false } })
+  }
+}
+
+/** Like `createNode`, with a fault. */
+export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<Node> => {
+  const options = resolveOptions(given)
+  const node = new Node(
+    options,
+    await readSecrets(options),
+    (parts) => new PlantedMesh(name, meshOptionsFor(options), parts),
+  )
+  await node.start()
+  return node
+}

@@ -1,0 +1,44 @@
+import { test } from 'tap'
+import { httpDefaults } from '../../../src/api/limits.js'
+import type { Bus } from '../../../src/core/bus.js'
+import type { Counters } from '../../../src/http/counters.js'
+import type { Stream } from '../../../src/http/streaming/stream.js'
+import { Streams } from '../../../src/http/streaming/streams.js'
+import { WorkQueue } from '../../../src/runtime/work-queue.js'
+
+/** Streams that can all read on, each for this long. Returns the order in which they read. */
+const readOn = async (count: number, eachMs: number, turns: number): Promise<number[]> => {
+  let nowMs = 0
+  const streams = new Streams({
+    bus: {} as Bus,
+    counters: {} as Counters,
+    options: httpDefaults,
+    connections: { unsentBytes: 0, outboundTotalBytes: 1 },
+    workQueue: new WorkQueue({ turnMs: 10 }, () => nowMs),
+    authenticator: undefined,
+  })
+  let done = 0
+  const resume = (): void => {
+    done++
+    nowMs += eachMs
+  }
+  for (let i = 0; i < count; i++) streams.resumeSoon({ resume } as Stream)
+  const seen: number[] = []
+  for (let i = 0; i < turns; i++) {
+    await new Promise(setImmediate)
+    seen.push(done)
+  }
+  return seen
+}
+
+test('streams that catch up read until the time budget is used', async (t) => {
+  t.same(await readOn(5, 5, 4), [2, 4, 5, 5])
+})
+
+test('at least one does, and then others have their turn', async (t) => {
+  t.same(await readOn(3, 1000, 3), [1, 2, 3])
+})
+
+test('a turn has a maximum number of streams', async (t) => {
+  t.same(await readOn(70, 0, 3), [32, 64, 70])
+})

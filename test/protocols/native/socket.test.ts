@@ -1,0 +1,255 @@
+import { once } from 'node:events'
+import { test } from 'tap'
+import { Streams } from '../../../src/http/streaming/streams.js'
+import { frame, RawSocket } from '../../support/raw-socket.js'
+import { SocketReader } from '../../support/stream-clients.js'
+import { StreamingNode } from '../../support/streaming-node.js'
+import { TestServer } from '../../support/test-server.js'
+import { until } from '../../support/until.js'
+
+test('subscribe, publish, unsubscribe, each answered by its id', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const client = stage.socket()
+  await client.send({ type: 'subscribe', id: 1, channels: ['a'] })
+  const subscribed = await client.frames.nth(0)
+  t.match(subscribed, { type: 'subscribed', id: 1, channels: ['a'], cursor: /^1\./ })
+  await client.send({ type: 'publish', id: 'é', channel: 'a', message: { text: 'grüß' } })
+  const both = await client.frames.first(3)
+  const published = both.find(({ type }) => type === 'published')
+  const message = both.find(({ type }) => type === 'message')
+  t.match(published, { id: 'é', copies: 1 })
+  t.same(message, { type: 'message', channel: 'a', message: { message_id: published?.['message_id'], text: 'grüß' } })
+  await client.send({ type: 'subscribe', id: 2, channels: ['b'] })
+  t.same((await client.frames.nth(3))['channels'], ['b'])
+  await client.send({ type: 'unsubscribe', id: 3, channels: ['a'] })
+  t.same(await client.frames.nth(4), { type: 'unsubscribed', id: 3, channels: ['a'] })
+  await client.send({
+    type: 'publish',
+    id: 4,
+    messages: [
+      { channel: 'a', message: {} },
+      { channel: 'b', message: {} },
+    ],
+  })
+  const last = await client.frames.first(7)
+  t.match(
+    last.find(({ id }) => id === 4),
+    { type: 'published', message_ids: [String, String] },
+  )
+  t.equal(last.filter(({ type }) => type === 'message').at(-1)?.['channel'], 'b')
+})
+
+test('a socket has one position', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const first = await stage.publish('a', { n: 0 })
+  const client = stage.socket()
+  await client.send({ type: 'subscribe', id: 1, channels: ['a'], from: 'earliest' })
+  t.same(await client.frames.nth(0), { type: 'subscribed', id: 1, channels: ['a'], cursor: 'earliest' })
+  t.match(await client.frames.nth(1), { type: 'message', message: { message_id: first } })
+  await client.send({ type: 'subscribe', id: 2, channels: ['b'], from: 'now' })
+  t.match(await client.frames.nth(2), { type: 'error', id: 2, error: { code: 'bad_request' } })
+  await client.send({ type: 'subscribe', id: 3, channels: ['b'] })
+  t.match(await client.frames.nth(3), { type: 'subscribed', id: 3, channels: ['b'] })
+})
+
+test('the channels may stand in the target', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const id = await stage.publish('a', { n: 0 })
+  const client = stage.socket('?channel=a&from=earliest', { protocols: [] })
+  t.same(await client.frames.nth(0), { type: 'subscribed', channels: ['a'], cursor: 'earliest' })
+  t.match(await client.frames.nth(1), { type: 'message', message: { message_id: id } })
+})
+
+test('a refused request changes nothing, and closes nothing', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const client = stage.socket()
+  const refused: readonly (readonly [request: object, code: string])[] = [
+    [{ type: 'subscribe', channels: ['a'], from: 'nonsense' }, 'bad_cursor'],
+    [{ type: 'subscribe', channels: [] }, 'bad_request'],
+    [{ type: 'subscribe', channels: [''] }, 'bad_channel'],
+    [{ type: 'unsubscribe', channels: 'a' }, 'bad_request'],
+    [{ type: 'publish', channel: 'a', message: 1 }, 'bad_request'],
+    [{ type: 'publish', channel: 'a', message: {}, key: '' }, 'bad_key'],
+    [{ type: 'publish', channel: 'a', message: {}, min_copies: 2 }, 'too_few_copies'],
+  ]
+  for (const [index, [request, code]] of refused.entries()) {
+    await client.send({ id: index, ...request })
+    t.match(await client.frames.nth(index), { type: 'error', id: index, error: { code } }, code)
+  }
+  await client.send({ type: 'subscribe', id: 'after', channels: ['a'] })
+  t.match(await client.frames.nth(refused.length), { type: 'subscribed', id: 'after' })
+})
+
+test('an invalid request closes the socket', async (t) => {
+  const stage = await StreamingNode.set(t)
+  for (const frame of [
+    '',
+    '{',
+    '[]',
+    '{"id":1}',
+    '{"type":"x","id":1}',
+    '{"type":"publish"}',
+    '{"type":"publish","id":-1}',
+  ]) {
+    const client = stage.socket()
+    await client.send(frame)
+    t.equal((await client.closed).code, 4400, frame)
+    t.match(client.frames.items, [{ type: 'error' }], frame)
+  }
+  const binary = stage.socket()
+  await binary.opened
+  binary.ws.send(Buffer.from('{}'))
+  t.equal((await binary.closed).code, 1003)
+})
+
+test('after a protocol error, the server sends nothing but the close', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const client = new RawSocket(stage.port)
+  t.teardown(() => client.close())
+  client.write(frame(1, '{"type":"subscribe","id":1,"channels":["a"]}'))
+  await client.frame(0)
+  await stage.publish('a', { n: 1 })
+  t.match(String((await client.frame(1))?.data), /"n":1/)
+  client.write(frame(1, 'bare', { masked: false }))
+  t.equal((await client.frame(2))?.opcode, 8)
+  await stage.publish('a', { n: 2 })
+  await client.closed
+  t.equal(client.frames.length, 3)
+})
+
+test('a refused client gets an HTTP error before the upgrade', async (t) => {
+  const stage = await StreamingNode.set(t, { corsOrigin: ['https://example.org'], maxStreams: 1 })
+  t.equal(await stage.socket('', { headers: { origin: 'https://evil.example' } }).refused, 403)
+  t.equal(await stage.socket('?channel=').refused, 400)
+  const friend = stage.socket('', { headers: { origin: 'https://example.org' } })
+  await friend.opened
+  t.equal(await stage.socket().refused, 503, 'too many streams')
+  friend.close()
+})
+
+test('a page of the node itself may connect', async (t) => {
+  const stage = await StreamingNode.set(t)
+  await stage.socket('', { headers: { origin: stage.node.url } }).opened
+})
+
+test('the origin of a page is its own however proxies write the host', async (t) => {
+  const allowHost = ['*']
+  const plain = await StreamingNode.set(t, { allowHost })
+  const trusting = await StreamingNode.set(t, { allowHost, trustProxy: ['127.0.0.1'] })
+  const same: readonly (readonly [origin: string, host: string])[] = [
+    ['https://name.example', 'name.example:443'],
+    ['http://name.example', 'name.example:80'],
+    ['https://name.example', 'name.example:80'],
+    ['https://name.example', 'NAME.Example'],
+    ['https://name.example', 'name.example.'],
+    ['https://name.example.', 'name.example.:443'],
+    ['https://name.example:8443', 'Name.example:8443'],
+    ['http://[::1]:7400', '[0:0:0:0:0:0:0:1]:7400'],
+    ['https://[2001:db8::a]', '[2001:DB8::A]:443'],
+  ]
+  for (const [origin, host] of same) await plain.socket('', { headers: { origin, host } }).opened
+  const other: readonly (readonly [origin: string, host: string])[] = [
+    ['https://name.example:8443', 'name.example'],
+    ['https://name.example', 'name.example:8443'],
+    ['https://other.example', 'name.example'],
+    ['https://name.example.evil.example', 'name.example'],
+    ['null', 'null'],
+    ['file://', 'name.example'],
+  ]
+  for (const [origin, host] of other)
+    t.equal(await plain.socket('', { headers: { origin, host } }).refused, 403, origin)
+  const forwarded: readonly { readonly [name: string]: string }[] = [
+    { 'x-forwarded-host': 'name.example' },
+    { 'x-forwarded-host': 'Name.example:443, inner.example', 'x-forwarded-proto': 'https' },
+    { forwarded: 'for=192.0.2.1;host="name.example:443";proto=https' },
+    { host: 'name.example:7400', 'x-forwarded-port': '443' },
+  ]
+  for (const headers of forwarded) {
+    await trusting.socket('', { headers: { origin: 'https://name.example', host: 'inner', ...headers } }).opened
+    t.equal(
+      await plain.socket('', { headers: { origin: 'https://name.example', host: 'inner', ...headers } }).refused,
+      403,
+    )
+  }
+})
+
+test('a node that stops closes with 1001', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const client = stage.socket('?channel=a')
+  await client.frames.first(1)
+  const idle = stage.socket()
+  await idle.opened
+  await Promise.all([stage.node.close(), client.closed, idle.closed])
+  t.equal((await client.closed).code, 1001)
+  t.equal((await idle.closed).code, 1001)
+})
+
+test('limits of a socket', async (t) => {
+  const stage = await StreamingNode.set(t, {
+    maxChannelsPerRequest: 2,
+    maxPipelinedRequests: 1,
+    maxInboundBytes: 2 ** 23,
+    maxFrameBytes: 2 ** 24,
+  })
+  const client = stage.socket('?channel=a')
+  await client.frames.first(1)
+  await client.send({ type: 'subscribe', id: 1, channels: ['b', 'c'] })
+  t.match(await client.frames.nth(1), { type: 'error', id: 1, error: { code: 'bad_request' } })
+  await client.send({ type: 'subscribe', id: 2, channels: ['b', 'a'] })
+  t.match(await client.frames.nth(2), { type: 'subscribed', id: 2, channels: ['b'] })
+  const large = stage.socket()
+  await large.opened
+  // The frame never completes, so its bytes count until they reach the limit.
+  large.ws.send('x'.repeat(2 ** 23 + 1), { fin: false })
+  t.equal((await large.closed).code, 1013)
+})
+
+test('publishes that wait are counted, and more of them are refused', async (t) => {
+  const stage = await TestServer.set(t, { pipelineMax: 1 })
+  stage.bus.outcome = () => undefined
+  const client = new SocketReader(stage.port, '/main/bus/socket')
+  t.teardown(() => client.close())
+  for (const id of [1, 2]) await client.send({ type: 'publish', id, channel: 'a', message: {} })
+  t.match(await client.frames.nth(0), { type: 'error', id: 2, error: { code: 'too_many_requests' } })
+})
+
+test('fragments of incomplete messages count by their memory, for all sockets together', async (t) => {
+  const stage = await TestServer.set(t, { requestMemoryBytes: 10_000 })
+  const begin = async (fragments: number): Promise<SocketReader> => {
+    const client = new SocketReader(stage.port, '/main/bus/socket')
+    t.teardown(() => client.close())
+    await client.opened
+    for (let i = 0; i < fragments; i++) client.ws.send(' ', { fin: false })
+    return client
+  }
+  const first = await begin(20)
+  first.ws.ping()
+  await once(first.ws, 'pong')
+  const second = await begin(20)
+  t.match(await second.frames.nth(0), { type: 'error', error: { limit: 'request_memory' } })
+  await second.closed
+  const publish = { type: 'publish', id: 1, channel: 'a', message: {} }
+  await first.send(publish)
+  t.match(await first.frames.nth(0), { type: 'published' })
+  const third = await begin(20)
+  await third.send(publish)
+  t.match(await third.frames.nth(0), { type: 'published' }, 'the memory has returned')
+})
+
+test('a WebSocket without channels has a whole heartbeat for its pong', async (t) => {
+  const checks = t.capture(Streams.prototype, 'check', Streams.prototype.check)
+  const stage = await TestServer.set(t, { heartbeatMs: 600_000, streamCheckMs: 10 })
+  const client = new SocketReader(stage.port, '/main/bus/socket')
+  t.teardown(() => client.close())
+  await client.opened
+  const isOwn = (each: unknown): each is Streams => each instanceof Streams && each.options.heartbeatMs === 600_000
+  const streams = await until('a check', () =>
+    checks()
+      .map(({ receiver }) => receiver)
+      .find(isOwn),
+  )
+  for (const laterMs of [600_000, 601_000]) streams.check(performance.now() + laterMs)
+  const pinged = Promise.race([once(client.ws, 'pong').then(() => true), client.closed.then(() => false)])
+  client.ws.ping()
+  t.ok(await pinged, 'it is still open')
+})

@@ -1,0 +1,92 @@
+// Builds the tests and runs them. Each file is a process that prints TAP. The last line is `N passed, N failed`.
+//
+//   node test/run.mjs unit process        these suites
+//   node test/run.mjs test/core/log       the test files in these folders, or single files
+//
+// The runner of tap takes three times as long to start a file, so this one replaces it.
+import { spawn } from 'node:child_process'
+import { readdirSync } from 'node:fs'
+import { posix, sep } from 'node:path'
+import { buildForTests } from '../build.mjs'
+
+/** A file that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
+const fileMs = 20 * 60_000
+
+await buildForTests()
+
+const allFiles = readdirSync('test', { recursive: true })
+  .map((name) => posix.join('test', ...name.split(sep)))
+  .filter((file) => file.endsWith('.test.ts') && !file.includes('/node_modules/'))
+  .sort()
+
+const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
+const fuzzers = allFiles.filter((file) => file.endsWith('/fuzz.test.ts'))
+
+/** `jobs` files run at once. Most process tests wait; simulations and soaks use all cores themselves. */
+const longSuites = {
+  process: { files: filesIn('test/process'), jobs: 3 },
+  simulation: { files: [...filesIn('test/simulation'), ...fuzzers], jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },
+  interop: { files: filesIn('test/interop'), jobs: 2 },
+  soak: { files: filesIn('test/soak'), jobs: 1 },
+}
+const unit = { files: allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1])), jobs: 3 }
+const suites = { unit, ...longSuites }
+
+const total = { passed: 0, failed: 0 }
+const failedFiles = []
+
+/** Resolves with the output and the exit status of one file. */
+const runFile = (file, env) =>
+  new Promise((resolve) => {
+    const child = spawn(process.execPath, ['--enable-source-maps', posix.join('dist', file.replace(/ts$/, 'js'))], {
+      env: { TAP_TIMEOUT: '180', ...process.env, ...env },
+      stdio: ['ignore', 'pipe', 'pipe'],
+      timeout: fileMs,
+      killSignal: 'SIGKILL',
+    })
+    let output = ''
+    for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', (text) => (output += text))
+    // A process that the test has left behind may hold the pipes open.
+    child.once('exit', () => setTimeout(() => [child.stdout, child.stderr].map((each) => each.destroy()), 5000).unref())
+    child.once('close', (code, signal) => resolve({ output, status: signal ?? code }))
+  })
+
+/** A skipped test counts as failed, so a missing program cannot look like success. */
+const report = (file, { output, status }, seconds, isAlone) => {
+  const summary = output.match(/^# \{ total: .*\}/m)?.[0] ?? ''
+  const count = (name) => Number(summary.match(new RegExp(`\\b${name}: (\\d+)`))?.[1] ?? 0)
+  const isBroken = status !== 0 || count('pass') === 0
+  const failed = Math.max(count('fail') + count('skip') + count('todo'), isBroken ? 1 : 0)
+  total.passed += count('pass')
+  total.failed += failed
+  if (failed > 0) failedFiles.push(file)
+  if (isAlone) console.log(output)
+  else if (failed > 0) console.log(output.replace(/^ *(ok \d+(?!.* # (SKIP|TODO)).*|1\.\.\d+|)\n/gm, ''))
+  console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.toFixed(1).padStart(6)} s  ${file}`)
+}
+
+const runSuite = async ({ files, jobs, env }) => {
+  const queue = [...files]
+  const work = async () => {
+    for (let file = queue.shift(); file; file = queue.shift()) {
+      const startMs = performance.now()
+      const result = await runFile(file, env)
+      report(file, result, (performance.now() - startMs) / 1000, files.length === 1)
+    }
+  }
+  await Promise.all(Array.from({ length: jobs }, work))
+}
+
+const wanted = process.argv.slice(2)
+const paths = wanted.filter((name) => !Object.hasOwn(suites, name))
+const unknown = paths.find((path) => filesIn(path).length === 0)
+if (unknown !== undefined || wanted.length === 0) {
+  console.error(`Name a suite (${Object.keys(suites).join(', ')}), a test file, or a folder with test files.`)
+  process.exit(2)
+}
+for (const name of wanted) if (Object.hasOwn(suites, name)) await runSuite(suites[name])
+await runSuite({ files: paths.flatMap(filesIn), jobs: 2 })
+
+for (const file of failedFiles) console.log(`failed: ${file}`)
+console.log(`${total.passed} passed, ${total.failed} failed`)
+process.exitCode = total.failed > 0 ? 1 : 0

@@ -1,0 +1,56 @@
+import { test } from 'tap'
+import type { AdminRoutes } from '../../src/admin/routes.js'
+import { AdminServer } from '../../src/admin/server.js'
+import { httpDefaults } from '../../src/api/limits.js'
+import { AllowedHosts } from '../../src/http/allowed-hosts.js'
+import { HttpServer } from '../../src/http/server.js'
+import { addressesOf } from '../../src/runtime/listening.js'
+import { FakeBus } from '../support/fake-bus.js'
+import { RawConnection } from '../support/raw-connection.js'
+
+test('a name stands for all its addresses, IPv4 first', async (t) => {
+  const both = [
+    { address: '::1', family: 6 },
+    { address: '127.0.0.1', family: 4 },
+    { address: '127.0.0.1', family: 4 },
+  ]
+  t.same(await addressesOf('localhost', async () => both), ['127.0.0.1', '::1'])
+  t.same(await addressesOf('127.0.0.1', async () => both), ['127.0.0.1'])
+  t.same(await addressesOf('::1', async () => both), ['::1'])
+  t.same(await addressesOf('nowhere', () => Promise.reject(new Error('not found'))), ['nowhere'])
+})
+
+for (const quick of [true, false]) {
+  test(`clients are served at each address: ${quick ? 'fast path' : 'node:http'}`, async (t) => {
+    const server = new HttpServer({ bus: new FakeBus(), options: { ...httpDefaults, quick } })
+    // An address that no machine has (RFC 5737) is left out.
+    const { port } = await server.listen(['127.0.0.1', '192.0.2.1', '127.0.0.2'], 0)
+    for (const host of ['127.0.0.1', '127.0.0.2']) {
+      const response = await fetch(`http://${host}:${port}/livez`)
+      t.equal(response.status, 200, host)
+      const body = '{"channels":["a"],"timeout":0}'
+      const headers = { 'content-type': 'application/json' }
+      const polled = await fetch(`http://${host}:${port}/main/bus/poll`, { method: 'POST', headers, body })
+      t.equal(polled.status, 200, host)
+    }
+    await server.close(0)
+    await t.rejects(fetch(`http://127.0.0.2:${port}/livez`))
+    await t.rejects(RawConnection.open(port))
+  })
+}
+
+test('the admin port is there at each address', async (t) => {
+  const allowedHosts = new AllowedHosts(httpDefaults, () => false, false)
+  const adminRoutes = {} as AdminRoutes
+  const server = new AdminServer({
+    adminRoutes,
+    options: httpDefaults,
+    allowedHosts,
+    refused: () => {},
+    audit: () => {},
+  })
+  const { port } = await server.listen(['127.0.0.1', '127.0.0.2'], 0)
+  for (const host of ['127.0.0.1', '127.0.0.2']) t.equal((await fetch(`http://${host}:${port}/none`)).status, 404, host)
+  server.close()
+  for (const host of ['127.0.0.1', '127.0.0.2']) await t.rejects(fetch(`http://${host}:${port}/none`), host)
+})

@@ -1,0 +1,217 @@
+import { test } from 'tap'
+import { httpDefaults } from '../../src/api/limits.js'
+import type { Connection } from '../../src/http/connection.js'
+import type { ServerContext } from '../../src/http/context.js'
+import { FastConnection } from '../../src/http/fast-path/connection.js'
+import { RepeatedPolls } from '../../src/http/fast-path/fast-request.js'
+import { KnownHeads } from '../../src/http/fast-path/known-heads.js'
+import type { SocketReader } from '../../src/runtime/node-internals/socket-reader.js'
+import { WorkQueue } from '../../src/runtime/work-queue.js'
+import { codeOf, type RawConnection } from '../support/raw-connection.js'
+import { TestServer } from '../support/test-server.js'
+
+const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+
+const publishing = (text: string): string => {
+  const body = `{"channel":"a","message":{"text":"${text}"}}`
+  // The fast path does not know this request, so node:http reads it.
+  const head = ['POST /main/bus/publish HTTP/1.1', 'Host: h', 'X-Odd: 1', 'Content-Type: application/json']
+  return `${head.join('\r\n')}\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+}
+
+const allGood = async (wire: RawConnection, count: number): Promise<boolean> => {
+  for (let i = 0; i < count; i++) if ((await wire.reply()).status !== 200) return false
+  return true
+}
+
+test('runs as many tasks in order as the time budget allows', async (t) => {
+  let nowMs = 0
+  const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  const order: string[] = []
+  const work = (name: string, more?: string): void =>
+    turns.later(() => {
+      order.push(name)
+      nowMs++
+      if (more) work(more)
+    })
+  work('a', 'e')
+  for (const name of ['b', 'c', 'd']) work(name)
+  t.ok(turns.isBusy)
+  for (let turn = 1; turn <= 3; turn++) {
+    await nextTurn()
+    order.push('others')
+  }
+  t.same(order, ['a', 'b', 'others', 'c', 'd', 'others', 'e', 'others'])
+  t.notOk(turns.isBusy)
+})
+
+for (const [name, add, expected] of [
+  ['new connections get as much time as other events, up to 20 budgets', 'begin', [1, 1, 7, 20]],
+  ['other deferred work gets one budget, however busy the node is', 'later', [1, 1, 1, 1]],
+] as const)
+  test(name, async (t) => {
+    let nowMs = 0
+    const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
+    let done = 0
+    for (let i = 0; i < 100; i++)
+      turns[add](() => {
+        done++
+        nowMs++
+      })
+    const counts: number[] = []
+    for (const othersMs of [0, 0, 7, 500]) {
+      const before = done
+      nowMs += othersMs
+      await nextTurn()
+      counts.push(done - before)
+    }
+    t.same(counts, expected)
+  })
+
+test('runs many tasks in order and releases them', async (t) => {
+  const turns = new WorkQueue({ turnMs: 0 }, () => 0)
+  const done: number[] = []
+  for (let n = 0; n < 1000; n++) turns.later(() => done.push(n))
+  for (let n = 0; n < 600; n++) await nextTurn()
+  turns.later(() => done.push(1000))
+  while (turns.isBusy) await nextTurn()
+  t.same(
+    done,
+    Array.from({ length: 1001 }, (_, n) => n),
+  )
+})
+
+test('a long task pauses when its time is over or others wait', async (t) => {
+  let nowMs = 0
+  const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  const untilMs = turns.untilMs()
+  t.notOk(turns.isOver(untilMs))
+  turns.later(() => {})
+  t.ok(turns.isOver(untilMs))
+  await nextTurn()
+  t.notOk(turns.isOver(untilMs))
+  nowMs = 2
+  t.ok(turns.isOver(untilMs))
+})
+
+test('new tasks alternate with older ones', async (t) => {
+  const turns = new WorkQueue({ turnMs: 1 }, () => 0)
+  const order: string[] = []
+  for (const name of ['a', 'b', 'c', 'd']) turns.later(() => order.push(name))
+  for (const name of ['x', 'y']) turns.begin(() => order.push(name))
+  await nextTurn()
+  t.equal(order.join(''), 'xaybcd')
+  t.notOk(turns.isBusy)
+  turns.begin(() => {
+    throw new Error('a mistake')
+  })
+  turns.begin(() => order.push('z'))
+  const [error] = await new Promise<unknown[]>((resolve) => {
+    const others = process.listeners('uncaughtException')
+    process.removeAllListeners('uncaughtException')
+    process.once('uncaughtException', (...told) => {
+      for (const other of others) process.on('uncaughtException', other)
+      resolve(told)
+    })
+  })
+  t.match(error, { message: 'a mistake' })
+  while (turns.isBusy) await nextTurn()
+  t.equal(order.join(''), 'xaybcdz', 'a mistake holds up nobody')
+})
+
+test('a connection with a deferred request is not idle', async (t) => {
+  const turns = new WorkQueue(httpDefaults)
+  const context = {
+    workQueue: turns,
+    writeBatch: { flush: () => {} },
+    knownHeads: new KnownHeads(httpDefaults),
+    repeatedPolls: new RepeatedPolls(true),
+    bus: { serves: true },
+    connections: {},
+    options: httpDefaults,
+  } as unknown as ServerContext
+  const socket = { pause: () => {}, resume: () => {} }
+  const left: string[] = []
+  const host = { handOver: (_: FastConnection, bytes: Buffer) => left.push(String(bytes)), refuseIncomplete: () => {} }
+  const reader = { putBack: () => false } as unknown as SocketReader
+  const connection = new FastConnection(context, { socket, waiting: 0 } as unknown as Connection, host, reader)
+  t.ok(connection.idleSinceMs)
+  turns.later(() => {})
+  connection.received(Buffer.from('GET / HTTP/1.1\r\n'), 16)
+  connection.received(Buffer.from('Host: h\r\n\r\n'), 11)
+  t.same([connection.idleSinceMs, left.length], [undefined, 0])
+  await nextTurn()
+  t.same(left, ['GET / HTTP/1.1\r\nHost: h\r\n\r\n'])
+})
+
+test('all tasks share one time budget', async (t) => {
+  let nowMs = 0
+  const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  t.equal(turns.untilMs(), 2)
+  nowMs = 1
+  t.equal(turns.untilMs(), 2)
+  await nextTurn()
+  t.equal(turns.untilMs(), 3)
+  await nextTurn()
+  const seen: number[] = []
+  nowMs = 10
+  turns.later(() => {
+    nowMs = 11
+    seen.push(turns.untilMs())
+  })
+  await nextTurn()
+  t.same(seen, [12], 'what has waited has its own')
+  nowMs = 20
+  t.equal(turns.untilMs(), 22, 'which ends with it')
+})
+
+test('many pipelined requests for node:http are deferred and keep their order', async (t) => {
+  const stage = await TestServer.set(t, { turnMs: 0 })
+  let turn = 0
+  const turns: number[] = []
+  const texts: string[] = []
+  const count = (): void => {
+    turn++
+    if (turns.length < 200) setImmediate(count)
+  }
+  setImmediate(count)
+  stage.bus.onStep = (input) => {
+    turns.push(turn)
+    if (input.type === 'publish') texts.push(...input.drafts.map((draft) => JSON.stringify(draft)))
+  }
+  const wire = await stage.open()
+  wire.write(Array.from({ length: 200 }, (_, n) => publishing(`number ${n}.`)).join(''))
+  t.ok(await allGood(wire, 200))
+  const most = Math.max(...turns.map((each) => turns.filter((other) => other === each).length))
+  t.ok(most <= 16, `${most} at a stretch`)
+  t.equal(stage.server.counters().http_quick, 0)
+  t.same(
+    texts.map((text) => /number (\d+)\./.exec(text)?.[1]),
+    Array.from({ length: 200 }, (_, n) => String(n)),
+  )
+})
+
+test('a body in many chunks is complete', async (t) => {
+  const stage = await TestServer.set(t, { turnMs: 0 })
+  const wire = await stage.open()
+  const text = 'x'.repeat(900_000)
+  let length = 0
+  stage.bus.onStep = (input) => {
+    if (input.type === 'publish') length = Math.max(length, JSON.stringify(input.drafts).length)
+  }
+  wire.write(publishing(text) + publishing('small'))
+  t.equal((await wire.reply()).status, 200)
+  t.ok(length > text.length)
+  t.equal((await wire.reply()).status, 200)
+})
+
+test('many requests that time out are answered in turns', async (t) => {
+  const stage = await TestServer.set(t, { turnMs: 0, headerTimeoutMs: 50, checkMs: 10, lingerMs: 10 })
+  const wires = await Promise.all(Array.from({ length: 20 }, () => stage.open()))
+  for (const [i, wire] of wires.entries()) if (i % 2 === 0) wire.write('GET /livez HTTP/1.1\r\nX: ')
+  for (const wire of wires) {
+    t.equal(codeOf(await wire.reply()), 'timeout')
+    await wire.closed
+  }
+  t.equal(stage.server.counters().http_refused, 20)
+})

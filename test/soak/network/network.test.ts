@@ -1,0 +1,56 @@
+import { spawn, spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { fileURLToPath } from 'node:url'
+import tap, { test } from 'tap'
+import { verdictLines } from '../../../src/cli/verify/report.js'
+import type { Verdict } from '../../../src/verify/checker/verdict.js'
+import { carillon as program } from '../../support/paths.js'
+import { foundIn } from '../../verify/story.js'
+import type { NetworkRun } from './run.js'
+
+/** The length of each run, without start and final reads. */
+const seconds = Number(process.env['CARILLON_NETWORK_SECONDS'] ?? 45)
+const seed = process.env['CARILLON_NETWORK_SEED'] ?? '20261217'
+
+tap.setTimeout((2 * seconds + 300) * 1000)
+
+/** Users other than root get the rights that this needs within a user namespace, where the system allows that. */
+const isolate = ['unshare', ...(process.getuid?.() === 0 ? [] : ['--map-root-user']), '--net', '--mount']
+
+const missing = (): string | false => {
+  const probe = 'mkdir -p /run/netns && mount -t tmpfs none /run/netns && ip netns add probe && nft add table ip probe'
+  const [command = '', ...args] = isolate
+  const { status, stderr, error } = spawnSync(command, [...args, 'sh', '-c', probe], { encoding: 'utf8' })
+  if (status === 0) return false
+  return `needs network namespaces, iproute2 and nftables: ${error?.message ?? stderr.trim()}`
+}
+
+const skip = missing()
+
+const verdictOf = async (run: NetworkRun): Promise<Verdict> => {
+  const driver = fileURLToPath(new URL('./run.js', import.meta.url))
+  const [command = '', ...args] = [...isolate, process.execPath, driver, JSON.stringify(run)]
+  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'pipe'] })
+  const [output, errors] = await Promise.all([text(child.stdout), text(child.stderr)])
+  if (output === '') throw new Error(`the run ended without a verdict: ${errors}`)
+  return JSON.parse(output)
+}
+
+const runs = [
+  { nodes: 3, losesPower: false, clockMinutes: 2 },
+  { nodes: 5, losesPower: true, clockMinutes: 2 },
+]
+
+for (const each of runs) {
+  test(`${each.nodes} hosts with cut links, kills, pauses and moving clocks (seed ${seed})`, { skip }, async (t) => {
+    const dir = t.testdir()
+    const verdict = await verdictOf({ ...each, program, seed, seconds, history: join(dir, 'history.ndjson') })
+    const lines = verdictLines(verdict).join('\n')
+    // The summary of a test run repeats only this line.
+    const first = verdict.rows.flatMap(({ examples }) => examples.slice(0, 1).map(({ what }) => what))
+    t.same(foundIn(verdict), {}, first.join('; ') || 'no violations')
+    t.ok(Object.keys(verdict.faults).length > 0, 'there were faults')
+    t.comment(lines)
+  })
+}

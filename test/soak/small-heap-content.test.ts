@@ -1,0 +1,64 @@
+import { once } from 'node:events'
+import tap, { test } from 'tap'
+import { WebSocket } from 'ws'
+import { Cli } from '../support/cli.js'
+import { freePort, host } from '../support/free-port.js'
+import { ask } from '../support/request.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(300_000)
+
+// Each test sends more than the heap holds, within the default limits. The node would end if it kept that on its heap.
+
+const heapMib = 64
+const sentBytes = 1.25 * heapMib * 2 ** 20
+const port = await freePort()
+const url = `http://${host}:${port}`
+const args = ['start', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`]
+const cli = new Cli(args, { NODE_OPTIONS: `--max-old-space-size=${heapMib}` }, 'tethered')
+await until('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200, 120_000)
+
+const send = async (action: string, body: object): Promise<string> => {
+  const { status, text } = await ask(url, 'POST', `/main/bus/${action}`, body, 60_000)
+  if (status !== 200) throw new Error(text)
+  return text
+}
+
+const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
+const text = (length: number): string => 'x'.repeat(length)
+const contents = {
+  'large messages': { count: 1, item: { message: { text: text(500_000) } } },
+  'members before message_id': { count: 1, item: { message: { text: text(200_000), message_id: null } } },
+  'traces between other members': { count: 1000, item: { message: {}, traceparent, other: text(2000) } },
+}
+
+for (const [name, { count, item }] of Object.entries(contents))
+  test(name, async (t) => {
+    const rounds = sentBytes / (count * JSON.stringify(item).length)
+    for (let i = Math.ceil(rounds); i >= 0; i--)
+      await send('publish', { messages: Array(count).fill({ channel: `${name} ${i % 50}`, ...item }) })
+    const page = JSON.parse(await send('poll', { channels: [`${name} 0`], cursor: 'earliest', limit: 1, timeout: 0 }))
+    const { message_id: id, ...rest } = page.messages[0].message
+    t.type(id, 'string')
+    t.ok(JSON.stringify(rest) === JSON.stringify({ ...item.message, message_id: undefined }), 'it is unchanged')
+  })
+
+test('names in the requests of streams that are behind', async (t) => {
+  const names = Array.from({ length: 950 }, (_, i) => `${' '.repeat(2050)}"channel number ${i}"`)
+  const backlog = Array.from({ length: 50 }, (_, i) => `"large messages ${i}"`)
+  const request = `{"type":"subscribe","id":1,"from":"earliest","channels":[${[...backlog, ...names]}]}`
+  for (let sent = 0; sent < sentBytes; sent += request.length) {
+    const socket = new WebSocket(`ws://${host}:${port}/main/bus/socket`).on('error', () => {})
+    t.teardown(() => socket.terminate())
+    await once(socket, 'open')
+    socket.send(request)
+    await Promise.race([once(socket, 'message'), once(socket, 'close')])
+    socket.pause()
+  }
+  t.ok(await send('publish', { channel: 'others', message: {} }))
+})
+
+test('the node has not ended', async (t) => {
+  t.equal(cli.process.exitCode, null)
+  await cli.kill()
+})

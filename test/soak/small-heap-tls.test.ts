@@ -1,0 +1,115 @@
+import { readFileSync } from 'node:fs'
+import { connect } from 'node:net'
+import tap, { type Test, test } from 'tap'
+import type { Status } from '../../src/core/protocol.js'
+import { bearer, mint, secret } from '../support/auth-server.js'
+import { Authority } from '../support/certificates.js'
+import { Cli } from '../support/cli.js'
+import { freePort, host } from '../support/free-port.js'
+import { RawConnection, type Reply } from '../support/raw-connection.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(600_000)
+
+// One node with TLS, tokens and a heap of 192 MiB serves all tests of this file. Its shares are the defaults.
+
+const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
+  until<true>(what, async () => (await ask()) && true, 120_000)
+
+const { cert, key } = new Authority(tap.testdir(), 'ca').issue('node')
+RawConnection.tls = { cert: readFileSync(`${tap.testdirName}/ca.pem`, 'utf8'), key: '' }
+const port = await freePort()
+const cli = new Cli(
+  [
+    ...['start', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--tls-cert', cert, '--tls-key', key],
+    ...['--auth', 'jwt', '--max-waiters', '100', '--max-streams', '20', '--max-connections-per-address', '120'],
+    ...['--header-timeout', '300', '--body-timeout', '300'],
+  ],
+  { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
+  'tethered',
+)
+
+const headersOf = async (sub: string): Promise<readonly string[]> => [
+  bearer(await mint({ sub, subscribe: '*', admin: true })),
+]
+const [greedy, modest] = [await headersOf('greedy'), await headersOf('modest')]
+
+const ask = async (path: string, body?: object, from = host): Promise<Reply> => {
+  const wire = await RawConnection.open(port, from)
+  wire.send(body ? 'POST' : 'GET', path, body && JSON.stringify(body), modest)
+  return wire.reply().finally(() => wire.close())
+}
+
+const count = async (name: string): Promise<number> => {
+  const { counters, gauges }: Status = JSON.parse((await ask('/cluster')).body)
+  return counters[name] ?? gauges[name] ?? 0
+}
+
+/** Another subject may wait in the same database. */
+const serves = async (t: Test): Promise<void> => {
+  t.equal((await ask('/main/bus/poll', { channels: ['b'], timeout: 0.01 })).status, 200, 'others are served')
+}
+
+const open = (length: number): Promise<RawConnection[]> =>
+  Promise.all(Array.from({ length }, () => RawConnection.open(port, '127.0.0.2')))
+
+const leave = async (wires: readonly RawConnection[]): Promise<void> => {
+  for (const wire of wires) wire.close()
+  await eventually('the memory returns', async () => (await count('memory_bytes')) + (await count('streams')) === 0)
+}
+
+await eventually('ready', async () => (await ask('/readyz').catch(() => undefined))?.status === 200)
+
+test('connections count before their handshake', async (t) => {
+  const localAddress = '127.0.0.3'
+  const silent = Array.from({ length: 120 }, () => connect({ port, host, localAddress }))
+  await Promise.all(
+    silent.map((socket) => new Promise((resolve) => socket.on('connect', resolve).on('error', resolve))),
+  )
+  t.equal((await ask('/livez', undefined, localAddress)).status, 503)
+  t.equal(await count('limit_connections_per_address'), 1)
+  await serves(t)
+  for (const socket of silent) socket.destroy()
+  await eventually('there is room again', async () => (await ask('/livez', undefined, localAddress)).status === 200)
+})
+
+test('one subject leaves polls to others in its database', async (t) => {
+  const wires = await open(2)
+  for (const wire of wires)
+    for (let i = 0; i < 50; i++) wire.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
+  await eventually(
+    'all are taken or refused',
+    async () => (await count('waiters')) + (await count('limit_waiters')) === 100,
+  )
+  t.equal(await count('waiters'), 81)
+  await serves(t)
+  await leave(wires)
+})
+
+test('one subject leaves streams to others in its database, and gets its share back', async (t) => {
+  for (let round = 0; round < 2; round++) {
+    const wires = await open(20)
+    const replies = await Promise.all(
+      wires.map((wire) => wire.send('GET', '/main/bus/events?channel=a', undefined, greedy).reply()),
+    )
+    t.equal(replies.filter(({ status }) => status === 200).length, 17)
+    t.equal((await ask('/main/bus/events?channel=a')).status, 200)
+    await leave(wires)
+  }
+  t.equal(await count('limit_streams'), 6)
+})
+
+test('what comes behind a stream or behind the last response is not kept', async (t) => {
+  const more = Buffer.alloc(8 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
+  const [streams, refused] = [await open(4), await open(4)]
+  for (const wire of streams) wire.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
+  for (const wire of refused) wire.send('POST', '/nowhere', 'x'.repeat(70_000)).write(more)
+  await Promise.all([...streams, ...refused].map(({ closed }) => closed))
+  await serves(t)
+  await leave(streams)
+})
+
+test('the node has not ended', async (t) => {
+  t.equal(cli.process.exitCode, null)
+  await cli.kill()
+})

@@ -1,0 +1,143 @@
+import tap, { type Test, test } from 'tap'
+import type { Status } from '../../src/core/protocol.js'
+import { Cli } from '../support/cli.js'
+import { freePort, host } from '../support/free-port.js'
+import { RawConnection } from '../support/raw-connection.js'
+import { ask, type Reply } from '../support/request.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(600_000)
+
+/** Waits for thousands of requests, also on a busy machine. */
+const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
+  until<true>(what, async () => (await ask()) && true, 120_000)
+
+// Each test goes on with the node of the one before.
+
+/** One node with a heap of 192 MiB for all tests of this file. Each attack must leave it as it was. */
+const start = async (): Promise<{ readonly cli: Cli; readonly port: number; readonly url: string }> => {
+  const port = await freePort()
+  const limits = ['--max-subscriptions', '100000', '--max-channels', '5000']
+  const args = ['start', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, ...limits]
+  const cli = new Cli(args, { NODE_OPTIONS: '--max-old-space-size=192' }, 'tethered')
+  const url = `http://${host}:${port}`
+  await eventually('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200)
+  return { cli, port, url }
+}
+
+const { cli, port, url } = await start()
+
+const statusOf = async (): Promise<Status> => JSON.parse((await ask(url, 'GET', '/cluster', undefined, 20_000)).text)
+const gauge = async (name: string): Promise<number> => (await statusOf()).gauges[name] ?? Number.NaN
+const refusals = async (limit: string): Promise<number> => (await statusOf()).counters[`limit_${limit}`] ?? 0
+const send = (path: string, body: unknown): Promise<Reply> => ask(url, 'POST', path, body, 20_000)
+
+/** Checks that another client can publish and read. */
+const serves = async (t: Test): Promise<void> => {
+  const published = await send('/main/bus/publish', { channel: 'others', message: {} })
+  const read = await send('/main/bus/poll', { channels: ['others'], cursor: 'earliest', timeout: 0 })
+  t.same([published.status, read.status], [200, 200], 'others are served')
+}
+
+const open = async (t: Test): Promise<RawConnection> => {
+  const wire = await RawConnection.open(port)
+  t.teardown(() => wire.close())
+  return wire
+}
+
+const pollOf = (channels: readonly string[], timeout = 60): string => JSON.stringify({ channels, timeout })
+const names = (count: number, of = ''): readonly string[] => Array.from({ length: count }, (_, i) => `${of} ${i}`)
+
+test('what comes behind an event stream is not kept', async (t) => {
+  const wire = await open(t)
+  wire.send('GET', '/main/bus/events?channel=a')
+  await eventually('it begins', async () => wire.rest.includes('position'))
+  wire.write(Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'))
+  await serves(t)
+  await wire.closed
+  t.equal(await refusals('stream_input'), 1)
+  await eventually('it is gone', async () => (await gauge('streams')) === 0)
+})
+
+test('subscriptions: readers on many channels are refused, and a message to all of them costs little', async (t) => {
+  const wires = await Promise.all(names(25).map(() => open(t)))
+  for (const [i, wire] of wires.entries())
+    for (const of of ['a', 'b', 'c', 'd', 'e'])
+      wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, (i % 5) + of)]))
+  const taken = async (): Promise<number> => (await gauge('waiters')) + (await refusals('subscriptions'))
+  await eventually('all are taken or refused', async () => (await taken()) === 5 * wires.length)
+  t.ok((await refusals('subscriptions')) > 0)
+  t.ok((await gauge('subscriptions')) <= 100_000)
+  await serves(t)
+  t.equal((await send('/main/bus/publish', { channel: 'all', message: {} })).status, 200)
+  await eventually('all are answered', async () => (await gauge('subscriptions')) === 0)
+  t.equal((await send('/main/bus/poll', { channels: ['a'], timeout: 0 })).status, 200)
+})
+
+test('a batch for readers with different channels keeps nobody else waiting', async (t) => {
+  const wires = await Promise.all(names(9).map(() => open(t)))
+  const all = names(1000)
+  for (const [i, wire] of wires.entries())
+    for (let j = 0; j < 10; j++) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== 10 * i + j)))
+  await eventually('all wait', async () => (await gauge('waiters')) === 90)
+  const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
+  await serves(t)
+  t.equal((await batch).status, 200)
+  const replies = await Promise.all(wires.map((wire) => wire.reply()))
+  for (const { body } of replies) t.equal(JSON.parse(body).messages.length, 100, 'as many as it asked for')
+  await eventually('none waits', async () => (await gauge('waiters')) === 0)
+})
+
+test('polls that end in the same moment are taken up to a limit, and all are answered', async (t) => {
+  const [refused, bytes] = [await refusals('subscriptions'), await gauge('memory_bytes')]
+  const channels = names(12)
+  // On a slow machine, the moment may come before the limit is reached. The next round then has more time.
+  for (let ms = 2000; (await refusals('subscriptions')) === refused; ms *= 2) {
+    const wires = await Promise.all(names(40).map(() => open(t)))
+    const endMs = performance.now() + ms
+    for (const wire of wires) {
+      const poll = pollOf(channels, Math.max(0, Math.round(endMs - performance.now())) / 1000)
+      for (let i = 0; i < 250; i++) wire.send('POST', '/crowd/bus/poll', poll)
+    }
+    await serves(t)
+    await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('waiters')) === 0)
+    for (const wire of wires) for (let i = 0; i < 250; i++) await wire.reply()
+  }
+  await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
+})
+
+test('channels: one database leaves room for others', async (t) => {
+  let channels = 0
+  const fill = async (): Promise<number> => {
+    const messages = names(500).map(() => ({ channel: `c${channels++}`, message: {} }))
+    return (await send('/greedy/bus/publish', { messages })).status
+  }
+  while ((await fill()) === 200);
+  t.ok((await refusals('channels')) > 0)
+  t.equal((await send('/modest/bus/publish', { channel: 'new', message: {} })).status, 200)
+  await serves(t)
+})
+
+test('memory: readers, channels and keys are refused before the heap is full, and then taken again', async (t) => {
+  const wires = await Promise.all(names(170).map(() => open(t)))
+  const poll = pollOf(['a'])
+  for (const wire of wires) for (let i = 0; i < 250; i++) wire.send('POST', '/main/bus/poll', poll)
+  await eventually('refused', async () => (await refusals('memory')) > 0)
+  await serves(t)
+  t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have room')
+  for (const more of [{ channel: 'new' }, { channel: 'others', key: 'new' }]) {
+    const refused = await send('/main/bus/publish', { message: {}, ...more })
+    t.equal(refused.status, 503)
+    t.match(refused.text, /memory/)
+  }
+  for (const wire of wires) wire.close()
+  const isTaken = async (): Promise<boolean> =>
+    (await send('/main/bus/publish', { channel: 'new', message: {}, key: 'new' })).status === 200
+  await eventually('there is room again', isTaken)
+})
+
+test('the node has not ended, and said at the start that its limits exceed the memory', async (t) => {
+  t.match(cli.stderr, /limits_exceed_memory/)
+  t.equal(cli.process.exitCode, null)
+  await cli.kill()
+})

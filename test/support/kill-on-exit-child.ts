@@ -1,0 +1,11 @@
+/** A test that will be killed. It has started a process in a folder, and prints both. */
+import { mkdtempSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Service } from '../interop/tryton/service.js'
+import { Leash } from './kill-on-exit.js'
+
+const folder = mkdtempSync(join(tmpdir(), 'carillon-leash-'))
+const { pid } = new Service({ name: 'sleep', file: 'sleep', args: ['1000'] })
+new Leash(folder).hold(pid)
+console.log(JSON.stringify({ pid, folder }))

@@ -1,0 +1,74 @@
+import { resolveOptions } from '../../src/config/options.js'
+import { readSecrets } from '../../src/config/secrets.js'
+import { createNode, type Node, type Options, type Status } from '../../src/index.js'
+import { ask, type Reply } from './request.js'
+import { until } from './until.js'
+
+interface Teardown {
+  teardown(end: () => Promise<void>): void
+}
+
+export const secret = 'a secret that only the tests know'
+
+const quiet = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent', drainTimeout: 0.2 } as const
+
+/** Starts a node in this process on free ports. It closes when the test ends. */
+export const startNode = async (t: Teardown, options: Partial<Options> = {}): Promise<Node> => {
+  const node = await createNode({ ...quiet, ...options })
+  t.teardown(() => node.close())
+  return node
+}
+
+/** Reloads secrets and certificates, like SIGHUP. */
+export const reload = async (node: Node, given: Partial<Options>): Promise<void> => {
+  const options = resolveOptions({ ...quiet, ...given })
+  node.renew(options, await readSecrets(options))
+}
+
+export const namesInView = (node: Node): readonly string[] => [...node.status().view.members].sort()
+
+/** Waits until all nodes are ready and in one view without others. */
+export const agreed = (nodes: readonly Node[]): Promise<boolean> => {
+  const all = nodes.map(({ name }) => name).sort()
+  const agrees = (node: Node): boolean => node.ready && namesInView(node).join() === all.join()
+  return until(`one view of ${all}`, () => nodes.every(agrees))
+}
+
+/** Starts nodes of one cluster, which join by the address of the first. */
+export const startNodes = async (
+  t: Teardown,
+  count: number,
+  options: Partial<Options> = {},
+): Promise<readonly Node[]> => {
+  const founder = await startNode(t, { name: 'node-1', ...options, secret })
+  const nodes = [founder]
+  for (let i = 2; i <= count; i++) {
+    nodes.push(await startNode(t, { name: `node-${i}`, ...options, secret, join: [founder.address] }))
+  }
+  await agreed(nodes)
+  return nodes
+}
+
+export const publish = (node: Node, channel: string, message: object): Promise<Reply> =>
+  ask(node.url, 'POST', '/main/bus/publish', { channel, message })
+
+export interface Batch {
+  readonly messages: readonly { readonly channel: string; readonly message: { readonly [name: string]: unknown } }[]
+  readonly cursor: string
+  readonly gap?: boolean
+}
+
+export interface Wish {
+  readonly channels: readonly string[]
+  readonly cursor?: string
+  readonly limit?: number
+  readonly timeout?: number
+}
+
+export const poll = async (node: Node, wish: Wish): Promise<Batch> => {
+  const reply = await ask(node.url, 'POST', '/main/bus/poll', wish, 20_000)
+  if (reply.status !== 200) throw new Error(`${reply.status} ${reply.text}`)
+  return JSON.parse(reply.text)
+}
+
+export const statusOf = async (node: Node): Promise<Status> => JSON.parse((await ask(node.url, 'GET', '/cluster')).text)
