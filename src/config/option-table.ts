@@ -19,8 +19,6 @@ const node = {
     help: 'Processes that serve the clients of this node, all on its port. auto: one less than the machine has cores; 0: the node serves them itself.' },
   name: { kind: 'text', default: '', blank: true, max: 128,
     help: 'Name of the node: unique in the cluster, the same after a restart. Default: its peer address.' },
-  warmUp: { kind: 'seconds', default: 0, min: 0, max: 600,
-    advanced: true, help: 'Runs practice messages for up to about this long before the node listens, so that it is fast at once. They need about 5 seconds of one core. 0: none.' },
   drainTimeout: { kind: 'seconds', default: 10, min: 0, max: 3600,
     advanced: true, help: 'How long a stopping node waits for publishes in progress. It ends polls and streams within half of that time.' },
   logLevel: { kind: 'choice', reload: true, default: 'info', choices: ['debug', 'info', 'warn', 'error', 'silent'],

@@ -32,12 +32,6 @@ export const startNode = async (given: Partial<Options>, role?: ProcessRole): Pr
   const options = role?.part === 'worker' ? { ...all, ...workerOverrides } : all
   if (options.trytonListen.length > 0) await loadPg()
   const node = new Node(options, await readSecrets(options), await backendFor(options, role), role)
-  // A worker must replace a dead one at once.
-  if (options.warmUp > 0 && role?.part !== 'worker') {
-    const { warmUp } = await import('./warm-up.js')
-    node.report({ event: 'warming_up', detail: { max_seconds: options.warmUp } })
-    node.report(await warmUp(options, startNode))
-  }
   await node.start()
   return node
 }

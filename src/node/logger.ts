@@ -24,7 +24,6 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['audit_log_failed', 'error'],
   ['keys_unavailable', 'warn'],
   ['keys_not_refreshed', 'warn'],
-  ['warm_up_failed', 'warn'],
   ['reload_failed', 'error'],
   ['tryton_lost', 'warn'],
   ['tryton_refused', 'warn'],
