@@ -1,6 +1,6 @@
 import { decode, encode } from '../src/backend/wire/codec.js'
 import type { Batch } from '../src/core/mesh/message.js'
-import { draft, nodeId } from '../test/support/single-node.js'
+import { message, nodeId } from '../test/support/single-node.js'
 import { type Case, callCase, type Part, payload } from './part.js'
 
 const members = 3
@@ -12,7 +12,7 @@ export const batchOf = (records: number, bytes: number): Batch => ({
   row: Array.from({ length: members }, () => 1_000_000),
   first: 1_000_000 - records,
   records: Array.from({ length: records }, (_, i) => ({
-    ...draft(`channel-${i % 3}`, ''),
+    ...message(`channel-${i % 3}`, ''),
     tail: payload(bytes),
     seq: 1_000_000 - records + i,
     time: Date.UTC(2026, 0, 1) * 4096 + i,

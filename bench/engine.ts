@@ -20,44 +20,44 @@ export const publish: Part = {
   ],
 }
 
-const waiters = 1000
-const readers = 50
+const waitingPolls = 1000
+const groupSize = 50
 
 /** Publishes to streams with several channels each. The cost of a delivery must not depend on their number. */
 const streamsOf = (channels: number): Case =>
-  callCase(`publish to ${readers} streams of ${channels} channels`, () => {
+  callCase(`publish to ${groupSize} streams of ${channels} channels`, () => {
     const solo = new Solo({ databaseShare: 100 })
-    for (let i = 0; i < readers; i++) {
+    for (let i = 0; i < groupSize; i++) {
       const others = Array.from({ length: channels - 1 }, (_, k) => `other-${(i * 7919 + k) % 10_000}`)
       solo.poll(['news', ...others], 'now', { isStream: true })
     }
     return () => solo.publish('news')
   })
 
-/** A waiting poll and its answer. One message wakes all waiters, or one. */
+/** A waiting poll and its answer. One message wakes all waitingPolls, or one. */
 export const wake: Part = {
   name: 'wake',
   cases: [
     {
-      name: `poll and wake, ${waiters} on one channel`,
+      name: `poll and wake, ${waitingPolls} on one channel`,
       prepare: () => {
         const solo = new Solo()
         const channels = ['news']
         return (times) => {
-          for (let left = times; left > 0; left -= waiters) {
-            for (let i = 0; i < Math.min(left, waiters); i++) solo.poll(channels)
+          for (let left = times; left > 0; left -= waitingPolls) {
+            for (let i = 0; i < Math.min(left, waitingPolls); i++) solo.poll(channels)
             solo.publish('news')
           }
         }
       },
     },
-    callCase(`poll and wake, ${waiters} channels`, () => {
+    callCase(`poll and wake, ${waitingPolls} channels`, () => {
       const solo = new Solo()
-      const names = Array.from({ length: waiters }, (_, i) => `channel-${i}`)
+      const names = Array.from({ length: waitingPolls }, (_, i) => `channel-${i}`)
       for (const name of names) solo.poll([name])
       let turn = 0
       return () => {
-        const name = names[turn++ % waiters] ?? ''
+        const name = names[turn++ % waitingPolls] ?? ''
         solo.publish(name)
         return solo.poll([name])
       }

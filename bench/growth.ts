@@ -92,7 +92,7 @@ const run = async ({ json, quick, retained, html }: Flags): Promise<void> => {
 }
 
 await new Command('bench:growth')
-  .description('What a publish costs, with more channels, messages kept, waiters on other channels, and nodes.')
+  .description('What a publish costs, with more channels, messages kept, subscribers on other channels, and nodes.')
   .option('--json', 'all that was measured, as JSON', false)
   .option('--html <file>', 'write a page with charts of the traffic')
   .option('--quick', 'count only, take no times', false)

@@ -52,7 +52,7 @@ const publish = (socket: DirectSocket, name: string, message: string): void => {
   const { waiting } = channel
   channel.waiting = []
   const text = messageAnswer(name, message, id)
-  for (const reader of waiting) put(reader, text)
+  for (const subscriber of waiting) put(subscriber, text)
 }
 
 const poll = (socket: DirectSocket, name: string, last: number | undefined): void => {

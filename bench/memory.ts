@@ -10,13 +10,19 @@ const count = 50_000
 const now = { ms: 1000, wall: 1.7e12 }
 
 const publish = (channel: string, key?: string): Input => {
-  const draft = { database: 'main', channel, head: '', tail: '"n":1}', ...(key !== undefined && { key, digest: key }) }
-  return { type: 'publish', publisher: {}, ack: 'all', minCopies: 1, drafts: [draft] }
+  const message = {
+    database: 'main',
+    channel,
+    head: '',
+    tail: '"n":1}',
+    ...(key !== undefined && { key, digest: key }),
+  }
+  return { type: 'publish', publisher: {}, ack: 'all', minCopies: 1, messages: [message] }
 }
 
 const poll = (channels: readonly string[], more: Partial<Poll> = {}): Input => {
   const terms = { database: 'main', channels, from: 'now', limit: 10, waitMs: 1e6 } as const
-  return { type: 'poll', reader: {}, ...terms, ...more }
+  return { type: 'poll', subscriber: {}, ...terms, ...more }
 }
 
 const hundred = Array.from({ length: 100 }, (_, i) => `shared ${i}`)
@@ -42,12 +48,12 @@ const heapOf = (make: (i: number) => Input): number => {
 }
 
 const message = heapOf(() => publish('a'))
-const reader = heapOf(() => poll(['a']))
+const subscriber = heapOf(() => poll(['a']))
 const rows = [
   ['channel', heapOf((i) => publish(`c${i}`)), costs.channel],
   ['message, on one node', message, costs.message],
   ['key', heapOf((i) => publish('a', `k${i}`)) - message, costs.key],
-  ['reader, without its connection', reader, costs.reader],
-  ['subscription', Math.round((heapOf(() => poll([...hundred])) - reader) / 99), costs.subscription],
+  ['reader, without its connection', subscriber, costs.subscriber],
+  ['subscription', Math.round((heapOf(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
 ] as const
 console.log(tableOf(['bytes', 'measured', 'counted'], rows).join('\n'))

@@ -30,7 +30,7 @@ const measurePublish = async (): Promise<Functions> => {
   let fewest: Functions | undefined
   for (let round = 0; round < rounds; round++) {
     const polled = post(subscriber, 'poll', JSON.stringify({ channels: ['news'], cursor }))
-    while (node.status().gauges.waiters === 0) await setTimeout(5)
+    while (node.status().gauges.subscribers === 0) await setTimeout(5)
     await work.take()
     await post(publisher, 'publish', '{"channel":"news","message":{"text":"hello"}}')
     cursor = /"cursor":"([^"]+)"/.exec(await polled)?.[1] ?? cursor

@@ -50,17 +50,17 @@ const compare = async <Case>(title: string, cases: readonly Case[], of: (each: C
 
 const below = (end: number): number => Math.floor(Math.random() * end)
 
-/** Readers choose among a million channels. Messages go to 2,000 of them, so each has about five readers. */
+/** Subscribers choose among a million channels. Messages go to 2,000 of them, so each has about five subscribers. */
 const compareChannels = (): Promise<void> => {
   const wishes = { workload: 'publish', transport: 'ws', channels: 2000, rate: 5000, ...times } as const
   const chosen = (): number[] => [...new Set(Array.from({ length: 1 + below(1000) }, () => below(1e6)))]
   const many = Array.from({ length: 10_000 }, chosen)
   const single = many.flat().flatMap((channel) => (channel < wishes.channels ? [[channel]] : []))
-  return compare('The same deliveries', [single, many], async (readers) => ({
-    subscriptions: sum(readers.map(({ length }) => length)),
+  return compare('The same deliveries', [single, many], async (subscribers) => ({
+    subscriptions: sum(subscribers.map(({ length }) => length)),
     ...(await measure({ maxUrlBytes: 2 ** 16, maxHeaderBytes: 2 ** 17 }, (url) => {
       const plan = planFor(wishes, { urls: [url], workers: 1, ...place })
-      const subscriptions = readers.map((channels) => ({ url, channels }))
+      const subscriptions = subscribers.map((channels) => ({ url, channels }))
       return { ...plan, jobs: plan.jobs.map((job) => ({ ...job, subscriptions })) }
     })),
   }))

@@ -2,7 +2,7 @@ import { Engine } from '../src/core/engine.js'
 import type { MessageBody, NewMessage } from '../src/core/log/record.js'
 import { MeshLog } from '../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../src/core/options.js'
-import type { From, Now, Poll, Reader } from '../src/core/protocol.js'
+import type { From, Now, Poll, Subscriber } from '../src/core/protocol.js'
 import { payload } from './part.js'
 
 const wallMs = Date.UTC(2026, 0, 1)
@@ -35,19 +35,19 @@ export class Solo {
 
   publish(channel: string, more: Partial<NewMessage> = {}): unknown {
     if (++this.#steps % perMs === 0) this.#pass()
-    const drafts = [{ database: 'main', channel, ...content(), ...more }]
-    return this.engine.step({ type: 'publish', publisher: {}, drafts, ack: 'all', minCopies: 1 }, this.#now)
+    const messages = [{ database: 'main', channel, ...content(), ...more }]
+    return this.engine.step({ type: 'publish', publisher: {}, messages, ack: 'all', minCopies: 1 }, this.#now)
   }
 
-  poll(channels: readonly string[], from: From = 'now', more: Partial<Poll> = {}): Reader {
-    const reader: Reader = {}
-    const asked = { reader, database: 'main', channels, from, limit: 1000, waitMs: 300_000, ...more }
+  poll(channels: readonly string[], from: From = 'now', more: Partial<Poll> = {}): Subscriber {
+    const subscriber: Subscriber = {}
+    const asked = { subscriber, database: 'main', channels, from, limit: 1000, waitMs: 300_000, ...more }
     this.engine.step({ type: 'poll', ...asked }, this.#now)
-    return reader
+    return subscriber
   }
 
-  cancel(reader: Reader): void {
-    this.engine.step({ type: 'cancel', reader }, this.#now)
+  cancel(subscriber: Subscriber): void {
+    this.engine.step({ type: 'cancel', subscriber }, this.#now)
   }
 
   #pass(): void {

@@ -1,5 +1,5 @@
 export { defaults, type Options } from './config/options.js'
-export { type Code, EngineError } from './core/errors.js'
+export { BusError, type Code } from './core/errors.js'
 export type { FeedStatus, MemberStatus, Status, WorkerStatus } from './core/protocol.js'
 export { createNode } from './node/create-node.js'
 export type { Node } from './node/node.js'

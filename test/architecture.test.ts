@@ -42,7 +42,7 @@ type Rule = (node: ts.Node, tell: Tell, file: string) => void
 
 const isPure = (file: string): boolean => pureFolders.some((folder) => file.startsWith(folder))
 
-/** A name that is only a key (`reader.process`, `{ process: 1 }`) refers to no global. */
+/** A name that is only a key (`subscriber.process`, `{ process: 1 }`) refers to no global. */
 const isKey = (name: ts.Identifier): boolean => {
   const { parent } = name
   if (ts.isPropertyAccessExpression(parent) || ts.isPropertyAssignment(parent)) return parent.name === name
@@ -252,10 +252,7 @@ test('text that only resembles an offence is allowed', (t) => {
     [core, 'interface Entry { readonly performance: number; async?: boolean }'],
     [core, 'class Ring { process(): void {} }'],
     [core, 'const updated = { Date: 1 }, DateLike = 2, asyncs = 3'],
-    [
-      core,
-      "import { EngineError } from '../errors.js'\nimport type { Now } from '../effect.js'\nimport '../limits.js'",
-    ],
+    [core, "import { BusError } from '../errors.js'\nimport type { Now } from '../effect.js'\nimport '../limits.js'"],
     [core, "import { read } from '../channels/read-messages.js'\nexport type { Entry } from './entry.js'"],
     ['src/core/engine.ts', "import { Ring } from './channels/ring.js'\nimport { View } from './mesh/deep/view.js'"],
     [

@@ -2,7 +2,7 @@ import type { Authenticator, AuthRequest } from '../api/authenticator.js'
 import { errorResponseFor } from '../api/error-response.js'
 import type { TicketRoute, View, ViewRoute } from '../api/routes.js'
 import { isSameOrigin } from '../api/same-origin.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { AllowedHosts } from '../http/allowed-hosts.js'
 import { json } from '../http/response.js'
 import { isLoopback } from '../runtime/address.js'
@@ -41,7 +41,7 @@ export class AdminAccess {
     private readonly allowedHosts: AllowedHosts,
   ) {}
 
-  /** Rejects with an EngineError if the client has no access. */
+  /** Rejects with an BusError if the client has no access. */
   async answer(route: ViewRoute | TicketRoute, caller: AuthRequest): Promise<ViewResponse> {
     if (!('view' in route)) return this.#issue(caller)
     const { view, query } = route
@@ -59,7 +59,7 @@ export class AdminAccess {
   #stop(stopNode: (name: string) => void, query: string, caller: AuthRequest): ViewResponse {
     const { host, origin = '' } = caller.headers
     if (!isLocal(caller) || !this.allowedHosts.isSafe(host) || !isSameOrigin(origin, caller.headers, false))
-      throw new EngineError('forbidden', 'only a page of this node, opened on the machine itself, may do this')
+      throw new BusError('forbidden', 'only a page of this node, opened on the machine itself, may do this')
     stopNode(new URLSearchParams(query).get('node') ?? '')
     return { headers: json, body: '{}' }
   }
@@ -80,8 +80,7 @@ export class AdminAccess {
 
   async #issue(caller: AuthRequest): Promise<ViewResponse> {
     const authenticator = this.authenticator
-    if (!authenticator?.ticketFor)
-      throw new EngineError('not_found', 'there are no tickets here, as there are no tokens')
+    if (!authenticator?.ticketFor) throw new BusError('not_found', 'there are no tickets here, as there are no tokens')
     const ticket = await authenticator.ticketFor(await authenticator.admit(caller))
     return { headers: json, body: JSON.stringify(ticket) }
   }

@@ -1,8 +1,8 @@
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import type { HttpOptions } from '../api/limits.js'
 import type { Bus } from '../core/bus.js'
-import { EngineError } from '../core/errors.js'
-import type { ListedChannel, SurveyWish } from '../core/protocol.js'
+import { BusError } from '../core/errors.js'
+import type { ChannelQuery, ListedChannel } from '../core/protocol.js'
 import { refuse } from '../json/fields.js'
 
 /** Channels that are scanned without a pause, and the maximum time for it. Other requests are handled in between. */
@@ -29,8 +29,8 @@ const countOf = (text: string | null, max: number): number => {
   return refuse('top must be a whole number, 1 or more')
 }
 
-/** Reads the query of `/channels?top=20&by=rate&match=orders`. Throws EngineError. */
-export const wishOf = (query: string, { channelsListed, channelBytes }: HttpOptions): SurveyWish => {
+/** Reads the query of `/channels?top=20&by=rate&match=orders`. Throws BusError. */
+export const parseChannelQuery = (query: string, { channelsListed, channelBytes }: HttpOptions): ChannelQuery => {
   const asked = new URLSearchParams(query)
   const by = asked.get('by') ?? 'depth'
   if (by !== 'depth' && by !== 'rate') return refuse('by must be depth or rate')
@@ -55,28 +55,28 @@ export class ChannelLists {
 
   constructor(private readonly bus: Bus) {}
 
-  /** Returns a list that is at most a second old, or older if the next scan must wait. Rejects with an EngineError. */
-  list(wish: SurveyWish): Promise<ChannelList> {
-    const key = JSON.stringify([wish.count, wish.by, wish.match])
+  /** Returns a list that is at most a second old, or older if the next scan must wait. Rejects with an BusError. */
+  list(query: ChannelQuery): Promise<ChannelList> {
+    const key = JSON.stringify([query.count, query.by, query.match])
     const nowMs = performance.now()
     const kept = this.#kept.get(key)
     if (kept && nowMs < Math.max(kept.atMs + freshMs, this.#restUntilMs)) return Promise.resolve(kept.list)
     const making = this.#making.get(key)
     if (making) return making
     if (this.#making.size >= waitingMax)
-      return Promise.reject(new EngineError('overloaded', 'too many lists of channels are asked for'))
-    const made = this.#make(key, wish, this.#last)
+      return Promise.reject(new BusError('overloaded', 'too many lists of channels are asked for'))
+    const made = this.#make(key, query, this.#last)
     this.#making.set(key, made)
     this.#last = made.catch(() => {})
     return made
   }
 
-  async #make(key: string, wish: SurveyWish, before: Promise<unknown>): Promise<ChannelList> {
+  async #make(key: string, query: ChannelQuery, before: Promise<unknown>): Promise<ChannelList> {
     try {
       await before
       const restMs = this.#restUntilMs - performance.now()
       if (restMs > 0) await setTimeout(restMs, undefined, { ref: false })
-      const list = await this.#walk(wish)
+      const list = await this.#walk(query)
       this.#keep(key, list)
       return list
     } finally {
@@ -84,18 +84,18 @@ export class ChannelLists {
     }
   }
 
-  async #walk(wish: SurveyWish): Promise<ChannelList> {
-    const survey = this.bus.survey(wish)
+  async #walk(query: ChannelQuery): Promise<ChannelList> {
+    const listChannels = this.bus.listChannels(query)
     let spentMs = 0
     for (let goesOn = true; goesOn; ) {
       const startMs = performance.now()
-      do goesOn = survey.walk(stepCount)
+      do goesOn = listChannels.walk(stepCount)
       while (goesOn && performance.now() - startMs < stepMs)
       spentMs += performance.now() - startMs
       if (goesOn) await setImmediate()
     }
     this.#restUntilMs = performance.now() + spentMs * restFactor
-    const { matched, listed } = survey
+    const { matched, listed } = listChannels
     return { total: this.bus.status().gauges['channels'] ?? 0, matched, channels: listed }
   }
 

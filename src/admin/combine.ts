@@ -1,13 +1,19 @@
 import type { SecretUse } from '../api/authenticator.js'
-import type { Spread } from '../core/log/histogram.js'
+import type { HistogramData } from '../core/log/histogram.js'
 import type { Snapshot, Traffic } from './metrics/families.js'
 import type { Numbers } from './rates.js'
 
 /** Counters of the log. The member counts each message once, and each worker counts it again. */
-const logCounters: ReadonlySet<string> = new Set(['published', 'shown', 'duplicates', 'evicted', 'views'])
+const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'duplicates', 'evicted', 'views'])
 
 /** Gauges of clients. The others describe the log, of which each process has a copy. */
-const clientGauges: ReadonlySet<string> = new Set(['subscriptions', 'memory_bytes', 'streams', 'waiters', 'publishing'])
+const clientGauges: ReadonlySet<string> = new Set([
+  'subscriptions',
+  'memory_bytes',
+  'streams',
+  'subscribers',
+  'publishing',
+])
 
 const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
 
@@ -23,7 +29,7 @@ const all = (): boolean => true
 const plusMap = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): ReadonlyMap<string, number> =>
   new Map(Object.entries(plus(Object.fromEntries(a), Object.fromEntries(b), all)))
 
-const plusSpread = (a: Spread, b: Spread): Spread => ({
+const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
   bounds: a.bounds,
   counts: a.counts.map((count, i) => count + (b.counts[i] ?? 0)),
   sum: a.sum + b.sum,
@@ -57,7 +63,7 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
       nodeInternals: status.nodeInternals === true || worker.status.nodeInternals === true,
       counters: plus(status.counters, counters, isOfClients),
       gauges: plus(status.gauges, gauges, (name) => clientGauges.has(name)),
-      times: { ...status.times, delivery: plusSpread(status.times.delivery, times.delivery) },
+      times: { ...status.times, delivery: addHistograms(status.times.delivery, times.delivery) },
     },
     traffic: plusTraffic(traffic, worker.traffic),
   }

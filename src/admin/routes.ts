@@ -5,12 +5,12 @@ import type { HttpOptions } from '../api/limits.js'
 import { openapi } from '../api/openapi.js'
 import type { View, ViewRoute } from '../api/routes.js'
 import type { Bus } from '../core/bus.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { ObserverStatus, Status } from '../core/protocol.js'
 import { json } from '../http/response.js'
 import { bodyOf } from '../json/latin1.js'
 import { version } from '../runtime/version.js'
-import { ChannelLists, wishOf } from './channel-lists.js'
+import { ChannelLists, parseChannelQuery } from './channel-lists.js'
 import type { Snapshot } from './metrics/families.js'
 import { Metrics } from './metrics/metrics.js'
 import { Rates } from './rates.js'
@@ -20,8 +20,8 @@ import { client, example, page, tabs } from './status-page.js'
 const directory = ({ ready, members, observers = [] }: Status): string =>
   JSON.stringify({
     ready,
-    observers: observers.map(({ url, ready, waiters }) => ({ url, ready, waiters })),
-    members: members.map(({ url, state, ready, inView, waiters }) => ({ url, state, ready, inView, waiters })),
+    observers: observers.map(({ url, ready, subscribers }) => ({ url, ready, subscribers })),
+    members: members.map(({ url, state, ready, inView, subscribers }) => ({ url, state, ready, inView, subscribers })),
   })
 
 /** How much information a client may get. */
@@ -63,7 +63,7 @@ export class AdminRoutes {
   lacksWorkers = false
   readonly #rates = new Rates()
   readonly metrics: Metrics
-  readonly #surveys: ChannelLists
+  readonly #channelLists: ChannelLists
 
   /** `look` returns the state of the node, which may consist of several processes. */
   constructor(
@@ -71,7 +71,7 @@ export class AdminRoutes {
     private readonly options: HttpOptions,
     private readonly look: () => Snapshot,
   ) {
-    this.#surveys = new ChannelLists(bus)
+    this.#channelLists = new ChannelLists(bus)
     this.metrics = new Metrics(look)
   }
 
@@ -80,8 +80,7 @@ export class AdminRoutes {
     headers: IncomingHttpHeaders,
     level: AccessLevel,
   ): ViewResponse | Promise<ViewResponse> {
-    if (level === 'some' && view !== 'cluster' && privateViews.has(view))
-      throw new EngineError('forbidden', forAdminsOnly)
+    if (level === 'some' && view !== 'cluster' && privateViews.has(view)) throw new BusError('forbidden', forAdminsOnly)
     switch (view) {
       case 'livez':
         return { headers: json, body: '{"status":"ok"}' }
@@ -100,7 +99,7 @@ export class AdminRoutes {
       case 'example':
         return example().answer(headers)
       case 'stop':
-        throw new EngineError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')
+        throw new BusError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')
       case 'channels':
         return this.#channels(query)
       case 'openapi':
@@ -117,9 +116,9 @@ export class AdminRoutes {
 
   #readiness(): string {
     const { ready, draining } = this.bus
-    if (draining) throw new EngineError('draining', 'the node is stopping')
-    if (!ready) throw new EngineError('not_ready', reasonOf(this.look().status))
-    if (this.lacksWorkers) throw new EngineError('not_ready', 'no worker runs; the log of the node says why')
+    if (draining) throw new BusError('draining', 'the node is stopping')
+    if (!ready) throw new BusError('not_ready', reasonOf(this.look().status))
+    if (this.lacksWorkers) throw new BusError('not_ready', 'no worker runs; the log of the node says why')
     return '{"status":"ready"}'
   }
 
@@ -132,7 +131,7 @@ export class AdminRoutes {
   }
 
   async #channels(query: string): Promise<ViewResponse> {
-    const list = await this.#surveys.list(wishOf(query, this.options))
+    const list = await this.#channelLists.list(parseChannelQuery(query, this.options))
     return { headers: json, body: bodyOf(JSON.stringify(list)) }
   }
 

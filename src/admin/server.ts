@@ -4,7 +4,7 @@ import type { AddressInfo, Server as NetServer } from 'node:net'
 import { type ErrorResponse, errorResponseFor, methodNotAllowed } from '../api/error-response.js'
 import type { HttpOptions } from '../api/limits.js'
 import { allMethods, routeOf } from '../api/routes.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { type AllowedHosts, wrongHost } from '../http/allowed-hosts.js'
 import { json } from '../http/response.js'
 import type { Origin } from '../http/trusted-proxies.js'
@@ -85,7 +85,7 @@ export class AdminServer {
     const { adminRoutes, options, allowedHosts, audit } = this.parts
     if (method === 'OPTIONS' && url === '*') return { status: 204, headers: ['Allow', allMethods], body: '' }
     const route = routeOf(url, options)
-    if (!route || !('view' in route)) throw new EngineError('not_found', 'there is nothing at this path')
+    if (!route || !('view' in route)) throw new BusError('not_found', 'there is nothing at this path')
     if (method === 'OPTIONS') return { status: 204, headers: ['Allow', route.allow], body: '' }
     if (!route.methods.includes(method)) throw methodNotAllowed(route.allow)
     if (privateViews.has(route.view)) {

@@ -23,7 +23,7 @@ export interface AuthRequest {
 export interface Identity {
   /** Returns the channels that the client subscribes to when it requests these. */
   reads(channels: readonly string[]): readonly string[]
-  /** Throws EngineError if the client may not publish to this channel. Undefined: it may publish to all channels. */
+  /** Throws BusError if the client may not publish to this channel. Undefined: it may publish to all channels. */
   checkPublish?(channel: string): void
   /** When its access ends, in the time of `performance.now()`. */
   readonly untilMs?: number
@@ -54,18 +54,18 @@ export interface Authenticator {
   /** Replaces secrets, tokens and keys. */
   renew?(keys: Secrets): void
   /**
-   * Returns the identity of the client. Throws, or rejects with, an EngineError if it has no access. Known clients get
+   * Returns the identity of the client. Throws, or rejects with, an BusError if it has no access. Known clients get
    * no promise, because that would cost memory for each waiting poll.
    */
   admit(caller: AuthRequest): Identity | Promise<Identity>
   /**
    * Checks a client that stays connected after secrets, keys or revocations have changed. Throws, or rejects with, an
-   * EngineError if the client may not stay.
+   * BusError if the client may not stay.
    */
   confirm?(identity: Identity): void | Promise<void>
   /** Calls back when rights may have been taken away. Then `confirm` is asked about each connected client. */
   watch?(changed: () => void): void
-  /** Exchanges a token for a ticket. Rejects with an EngineError. */
+  /** Exchanges a token for a ticket. Rejects with an BusError. */
   ticketFor?(visitor: Identity): Promise<Ticket>
   /** Records a request for the state of the node at `--admin-listen`, which needs no token. `error`: it was refused. */
   recordAdminPort?(clientAddress: string, error?: Error): void

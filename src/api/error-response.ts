@@ -1,5 +1,5 @@
 import type { Bus } from '../core/bus.js'
-import { type Circumstances, type Code, EngineError, type Limit } from '../core/errors.js'
+import { BusError, type Circumstances, type Code, type Limit } from '../core/errors.js'
 import { bodyOf } from '../json/latin1.js'
 
 export const statuses = {
@@ -37,10 +37,10 @@ const moreHeaders = (status: number, retryAfterSeconds = 1): readonly string[] =
   return status === 429 || status === 503 ? ['Retry-After', String(retryAfterSeconds)] : []
 }
 
-/** Throws EngineError while the node joins or drains. */
+/** Throws BusError while the node joins or drains. */
 export const checkReady = ({ draining, serves }: Pick<Bus, 'draining' | 'serves'>): void => {
-  if (draining) throw new EngineError('draining', 'the node is stopping')
-  if (!serves) throw new EngineError('not_ready', 'the node is not ready yet')
+  if (draining) throw new BusError('draining', 'the node is stopping')
+  if (!serves) throw new BusError('not_ready', 'the node is not ready yet')
 }
 
 /** An error as a client gets it. */
@@ -54,7 +54,7 @@ export interface ErrorResponse {
 }
 
 /** An error whose response has headers of its own. `isBare`: it has no body, as Tryton's clients expect. */
-export class ErrorWithHeaders extends EngineError {
+export class ErrorWithHeaders extends BusError {
   constructor(
     code: Code,
     message: string,
@@ -66,7 +66,7 @@ export class ErrorWithHeaders extends EngineError {
 }
 
 /** The path exists, but not for this method. */
-export const methodNotAllowed = (allow: string): EngineError =>
+export const methodNotAllowed = (allow: string): BusError =>
   new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
 
 interface More extends Circumstances {
@@ -87,7 +87,7 @@ export const errorResponseOf = (code: Code, message: string, more: More = {}): E
 }
 
 /**
- * Creates the response for a caught error. Anything but an EngineError is a bug, whose details the client does not
+ * Creates the response for a caught error. Anything but an BusError is a bug, whose details the client does not
  * get.
  */
 export const errorResponseFor = (error: unknown): ErrorResponse => {
@@ -95,7 +95,7 @@ export const errorResponseFor = (error: unknown): ErrorResponse => {
     const response = errorResponseOf(error.code, error.message)
     return { ...response, headers: error.headers, body: error.isBare ? '' : response.body }
   }
-  if (error instanceof EngineError) return errorResponseOf(error.code, error.message, error)
+  if (error instanceof BusError) return errorResponseOf(error.code, error.message, error)
   const told = { error: { code: 'internal', message: 'this is a mistake of the server' } }
   return { code: 'internal', status: 500, headers: [], body: bodyOf(JSON.stringify(told)) }
 }

@@ -113,7 +113,7 @@ export const httpDefaults = {
   /** Tryton clients without a known id get the messages of this last period. */
   firstPollWindowMs: 5000,
   /** Use the fast path. Only tests turn it off. */
-  quick: true,
+  fastPath: true,
   /** Use only documented functions of Node.js for client connections. */
   standardSockets: false,
   /** Channels in one answer to `/channels`. */

@@ -1,6 +1,16 @@
-import { EngineError } from '../core/errors.js'
-import type { Answer, From, Shown } from '../core/protocol.js'
-import { checkChannel, Fields, isNull, misfit, refuse, secondsOf, textOf, textOrNone, wholeOf } from '../json/fields.js'
+import { BusError } from '../core/errors.js'
+import type { Answer, DeliveredMessage, From } from '../core/protocol.js'
+import {
+  checkChannel,
+  Fields,
+  isNull,
+  refuse,
+  secondsOf,
+  textOf,
+  textOrNone,
+  wholeOf,
+  wrongType,
+} from '../json/fields.js'
 import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { type Body, RopeBuilder } from '../runtime/rope.js'
@@ -8,15 +18,15 @@ import type { Identity } from './authenticator.js'
 import type { HttpOptions } from './limits.js'
 import type { Action, PollCommand, PollFormat } from './request.js'
 
-export const channelsOf = (scan: JsonReader, options: HttpOptions): readonly string[] => {
-  if (scan.kind !== 'array') misfit(scan, 'channels must be a list of strings')
-  scan.open()
-  if (!scan.nextItem()) return []
+export const channelsOf = (reader: JsonReader, options: HttpOptions): readonly string[] => {
+  if (reader.kind !== 'array') wrongType(reader, 'channels must be a list of strings')
+  reader.open()
+  if (!reader.nextItem()) return []
   // Nearly always there is only one.
-  const channels = [checkChannel(textOf(scan, 'a channel'), options)]
-  while (scan.nextItem()) {
+  const channels = [checkChannel(textOf(reader, 'a channel'), options)]
+  while (reader.nextItem()) {
     if (channels.length === options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    channels.push(checkChannel(textOf(scan, 'a channel'), options))
+    channels.push(checkChannel(textOf(reader, 'a channel'), options))
   }
   return channels.length > 1 ? [...new Set(channels)] : channels
 }
@@ -26,17 +36,17 @@ export const atLeastOne = (channels: readonly string[]): readonly string[] =>
 
 export const fromText = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })
 
-export const fromOf = (scan: JsonReader): From => {
-  if (isNull(scan)) return 'now'
-  if (scan.kind !== 'string') throw new EngineError('bad_cursor', 'cursor must be a string')
-  return fromText(scan.string())
+export const fromOf = (reader: JsonReader): From => {
+  if (isNull(reader)) return 'now'
+  if (reader.kind !== 'string') throw new BusError('bad_cursor', 'cursor must be a string')
+  return fromText(reader.string())
 }
 
 export const pollFields = new Fields({
   channels: channelsOf,
   cursor: fromOf,
-  limit: (scan: JsonReader, { pollLimitMax }: HttpOptions) => wholeOf(scan, 'limit', { min: 1, max: pollLimitMax }),
-  timeout: (scan: JsonReader) => secondsOf(scan, 'timeout'),
+  limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) => wholeOf(reader, 'limit', { min: 1, max: pollLimitMax }),
+  timeout: (reader: JsonReader) => secondsOf(reader, 'timeout'),
 })
 
 /** Returns the seconds in `Prefer: wait=…` (RFC 7240). An invalid value is ignored. */
@@ -71,8 +81,8 @@ export const poll: Action = (request, body) => {
 
 export const trytonFields = new Fields({
   // trytond also accepts a string.
-  channels: (scan: JsonReader, options: HttpOptions) =>
-    scan.kind === 'string' ? [checkChannel(scan.string(), options)] : channelsOf(scan, options),
+  channels: (reader: JsonReader, options: HttpOptions) =>
+    reader.kind === 'string' ? [checkChannel(reader.string(), options)] : channelsOf(reader, options),
   last_message: textOrNone,
 })
 
@@ -103,13 +113,13 @@ const unescaped = /^[ !#-[\]-~]*$/
 const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : bodyOf(JSON.stringify(text)))
 
 /** Returns the channel and the beginning of a message, as members of an object. The tail follows as it was published. */
-export const headText = ({ channel, head, id }: Shown): string => {
+export const headText = ({ channel, head, id }: DeliveredMessage): string => {
   const name = `"channel":${quoted(channel)},"message":`
   return head === '' ? `${name}{"message_id":"${id}",` : `${name}${head}"${id}"`
 }
 
 /** Returns what follows the tail: the other members, and the end of the object. */
-export const endText = ({ late, traceparent }: Shown): string => {
+export const endText = ({ late, traceparent }: DeliveredMessage): string => {
   if (traceparent === undefined) return late ? ',"late":true}' : '}'
   return `${late ? ',"late":true' : ''},"traceparent":"${traceparent}"}`
 }

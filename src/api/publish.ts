@@ -1,12 +1,22 @@
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { NewMessage, Unfinished } from '../core/log/record.js'
 import { detachString } from '../core/log/store/entry.js'
 import { traceparentOf } from '../core/log/traceparent.js'
 import type { Outcome } from '../core/protocol.js'
-import { checkChannel, checkKey, Fields, isNull, misfit, refuse, textOf, textOrNone, wholeOf } from '../json/fields.js'
+import {
+  checkChannel,
+  checkKey,
+  Fields,
+  isNull,
+  refuse,
+  textOf,
+  textOrNone,
+  wholeOf,
+  wrongType,
+} from '../json/fields.js'
 import { JsonReader } from '../json/reader.js'
 import type { HttpOptions } from './limits.js'
 import type { Action, ApiRequest, PublishFormat } from './request.js'
@@ -18,39 +28,39 @@ export interface Message extends Pick<NewMessage, 'head' | 'tail'> {
   readonly ownId: string | undefined
 }
 
-const ownIdOf = (scan: JsonReader): string | undefined => {
-  if (isNull(scan)) return undefined
-  if (scan.kind === 'string') return scan.string()
-  scan.skip()
-  throw new EngineError('bad_key', 'message_id is an idempotency key, so it must be a string')
+const ownIdOf = (reader: JsonReader): string | undefined => {
+  if (isNull(reader)) return undefined
+  if (reader.kind === 'string') return reader.string()
+  reader.skip()
+  throw new BusError('bad_key', 'message_id is an idempotency key, so it must be a string')
 }
 
 /**
  * Reads a message. Its bytes stay unchanged, except for the member `message_id`. The bytes are valid during the
  * current step only; `detachMessage` copies them.
  */
-export const readMessage = (scan: JsonReader, bytesMax: number): Message => {
-  if (scan.kind !== 'object') misfit(scan, 'message must be an object')
-  const { at: start } = scan
+export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
+  if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
+  const { at: start } = reader
   let ownId: string | undefined
   let cut: readonly [from: number, to: number] | undefined
-  scan.open()
+  reader.open()
   let members = 0
-  for (; scan.nextMember(); members++) {
-    if (!scan.keyIs('message_id')) {
-      scan.skip()
+  for (; reader.nextMember(); members++) {
+    if (!reader.keyIs('message_id')) {
+      reader.skip()
       continue
     }
     if (cut) refuse('message has message_id twice')
-    const { from } = scan
-    ownId = ownIdOf(scan)
-    cut = [from, scan.at]
+    const { from } = reader
+    ownId = ownIdOf(reader)
+    cut = [from, reader.at]
   }
-  const end = scan.at
-  if (end - start > bytesMax) throw new EngineError('too_large', `a message is at most ${bytesMax} bytes`)
-  if (!cut) return { head: members > 0 ? '' : '{"message_id":', tail: scan.piece(start + 1, end), ownId }
-  const head = `${scan.own(start, cut[0])}"message_id":`
-  return { head, tail: scan.piece(cut[1], end), ownId }
+  const end = reader.at
+  if (end - start > bytesMax) throw new BusError('too_large', `a message is at most ${bytesMax} bytes`)
+  if (!cut) return { head: members > 0 ? '' : '{"message_id":', tail: reader.piece(start + 1, end), ownId }
+  const head = `${reader.own(start, cut[0])}"message_id":`
+  return { head, tail: reader.piece(cut[1], end), ownId }
 }
 
 const digestOf = (channel: string, { head, tail }: Message): string => {
@@ -96,60 +106,60 @@ interface Item {
   traceparent?: string | undefined
 }
 
-/** Creates a message for the core. Throws EngineError if a part is missing. */
-export const draftOf = ({ channel, message, key, traceparent }: Item, source: Source): NewMessage => {
+/** Creates a message for the core. Throws BusError if a part is missing. */
+export const toNewMessage = ({ channel, message, key, traceparent }: Item, source: Source): NewMessage => {
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
   const { database, options, subject } = source
   const { head, tail, ownId } = message
-  const draft: Unfinished<NewMessage> = { database, channel, head, tail }
+  const newMessage: Unfinished<NewMessage> = { database, channel, head, tail }
   const givenKey = key ?? ownId
   if (givenKey !== undefined) {
-    draft.key = ownKeyOf(detachString(checkKey(givenKey, options)), subject)
-    draft.digest = digestOf(channel, message)
+    newMessage.key = ownKeyOf(detachString(checkKey(givenKey, options)), subject)
+    newMessage.digest = digestOf(channel, message)
   }
   const trace = traceparent ?? source.traceparent
-  if (trace !== undefined) draft.traceparent = trace
-  return draft
+  if (trace !== undefined) newMessage.traceparent = trace
+  return newMessage
 }
 
 const itemReaders = {
-  channel: (scan: JsonReader, { options }: Source) => checkChannel(textOf(scan, 'channel'), options),
-  message: (scan: JsonReader, { options }: Source) => readMessage(scan, options.bodyBytes),
-  key: (scan: JsonReader): string | undefined => textOf(scan, 'key'),
+  channel: (reader: JsonReader, { options }: Source) => checkChannel(textOf(reader, 'channel'), options),
+  message: (reader: JsonReader, { options }: Source) => readMessage(reader, options.bodyBytes),
+  key: (reader: JsonReader): string | undefined => textOf(reader, 'key'),
   // An invalid value is ignored, as in a header.
-  traceparent: (scan: JsonReader) => traceparentOf(textOrNone(scan)),
+  traceparent: (reader: JsonReader) => traceparentOf(textOrNone(reader)),
 }
 
 export const itemFields = new Fields<Required<Item>, Source>(itemReaders)
 
-const draftsOf = (scan: JsonReader, source: Source): readonly NewMessage[] => {
+const toNewMessages = (reader: JsonReader, source: Source): readonly NewMessage[] => {
   const { messagesPerRequest } = source.options
-  if (scan.kind !== 'array') misfit(scan, 'messages must be a list')
-  const drafts: NewMessage[] = []
+  if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
+  const messages: NewMessage[] = []
   const item: Item = {}
-  scan.open()
-  while (scan.nextItem()) {
-    if (drafts.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
+  reader.open()
+  while (reader.nextItem()) {
+    if (messages.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
     item.channel = undefined
     item.message = undefined
     item.key = undefined
     item.traceparent = undefined
-    itemFields.read(scan, 'each of messages', source, item)
-    drafts.push(draftOf(item, source))
+    itemFields.read(reader, 'each of messages', source, item)
+    messages.push(toNewMessage(item, source))
   }
-  return drafts.length > 0 ? drafts : refuse('messages must hold one at least')
+  return messages.length > 0 ? messages : refuse('messages must hold one at least')
 }
 
-const ackOf = (scan: JsonReader): 'all' | 'local' => {
-  const ack = textOf(scan, 'ack')
+const ackOf = (reader: JsonReader): 'all' | 'local' => {
+  const ack = textOf(reader, 'ack')
   return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
 }
 
 export const publishFields = new Fields({
   ...itemReaders,
-  messages: draftsOf,
+  messages: toNewMessages,
   ack: ackOf,
-  min_copies: (scan: JsonReader) => wholeOf(scan, 'min_copies', { min: 1, max: copiesMax }),
+  min_copies: (reader: JsonReader) => wholeOf(reader, 'min_copies', { min: 1, max: copiesMax }),
 })
 
 /** Returns the header `Idempotency-Key`. Node:http decodes headers as latin1, but keys are UTF-8, as in a body. */
@@ -157,14 +167,14 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
   const given = headers['idempotency-key']
   if (given === undefined) return undefined
   const bytes = Buffer.from(String(given), 'latin1')
-  if (!isUtf8(bytes)) throw new EngineError('bad_key', 'the Idempotency-Key is not UTF-8')
+  if (!isUtf8(bytes)) throw new BusError('bad_key', 'the Idempotency-Key is not UTF-8')
   return bytes.toString()
 }
 
 /** Reads one message and its channel, without a request. */
-export const readDraft = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
+export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
   const source = { options, database }
-  return draftOf(itemFields.readBody(new JsonReader(body, options), source), source)
+  return toNewMessage(itemFields.readBody(new JsonReader(body, options), source), source)
 }
 
 /** `POST /{database}/bus/publish`, and `publish` on a WebSocket. The response follows when the core has an outcome. */
@@ -177,16 +187,16 @@ export const publish: Action = (request, body) => {
     if (item.channel !== undefined || item.message || item.key !== undefined)
       refuse('either messages, or channel and message')
     if (header !== undefined) {
-      throw new EngineError('bad_key', 'an Idempotency-Key stands for one message: give each of messages its own key')
+      throw new BusError('bad_key', 'an Idempotency-Key stands for one message: give each of messages its own key')
     }
-    request.publish({ drafts: messages, ack, minCopies, format: 'many' })
+    request.publish({ messages: messages, ack, minCopies, format: 'many' })
     return
   }
   if (header !== undefined && item.key !== undefined && item.key !== header) {
-    throw new EngineError('bad_key', 'key and the Idempotency-Key header differ')
+    throw new BusError('bad_key', 'key and the Idempotency-Key header differ')
   }
   item.key ??= header
-  request.publish({ drafts: [draftOf(item, source)], ack, minCopies, format: 'one' })
+  request.publish({ messages: [toNewMessage(item, source)], ack, minCopies, format: 'one' })
 }
 
 const duplicatesText = (duplicates: readonly boolean[]): string => {

@@ -15,8 +15,8 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher'> {
   readonly format: PublishFormat
 }
 
-/** A poll as the core takes it, without its reader, and the format of the response. */
-export interface PollCommand extends Omit<Poll, 'type' | 'reader' | 'bytes' | 'stays'> {
+/** A poll as the core takes it, without its subscriber, and the format of the response. */
+export interface PollCommand extends Omit<Poll, 'type' | 'subscriber' | 'bytes' | 'subscribed'> {
   readonly format: PollFormat
 }
 
@@ -27,14 +27,14 @@ export interface ApiRequest {
   readonly headers: IncomingHttpHeaders
   /** The client that sent it. */
   readonly identity: Identity
-  /** Checks the rights of the client and hands messages to the core. Throws EngineError if the client may not publish. */
+  /** Checks the rights of the client and hands messages to the core. Throws BusError if the client may not publish. */
   publish(command: PublishCommand): void
   /** Hands a poll to the core. */
   poll(command: PollCommand): void
 }
 
 /**
- * Handles a request whose body has arrived, and throws EngineError if it is refused. Returns a poll, so that the same
+ * Handles a request whose body has arrived, and throws BusError if it is refused. Returns a poll, so that the same
  * request can be repeated without parsing it again.
  */
 // biome-ignore lint/suspicious/noConfusingVoidType: a publish returns nothing

@@ -166,7 +166,7 @@ export const schemasFor = (options: HttpOptions): { readonly [name: string]: Sch
         channel: ref('Channel'),
         depth: { type: 'integer', description: 'Messages kept.' },
         rate: { type: 'number', description: 'Messages a second, lately.' },
-        readers: { type: 'integer', description: 'Subscribers of this node.' },
+        subscribers: { type: 'integer', description: 'Subscribers of this node.' },
         quietMs: { type: 'integer', description: 'Milliseconds since the newest message that is kept was accepted.' },
       },
       ['quietMs'],

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { type Claims, Permissions } from './permissions.js'
 
 export const digestOf = (text: string): Buffer => createHash('sha256').update(text).digest()
@@ -28,7 +28,7 @@ const lists = ['databases', 'publish', 'subscribe'] as const
 const hiddenSetting = /[,;#=](?:databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
 
 const refuse = (rule: string): never => {
-  throw new EngineError('bad_option', rule)
+  throw new BusError('bad_option', rule)
 }
 
 const claimsOf = (settings: readonly string[]): Claims => {
@@ -50,7 +50,7 @@ const claimsOf = (settings: readonly string[]): Claims => {
 
 /**
  * Reads a line such as `KEY name=shop databases=shop publish=orders:*,news`. A key alone may do everything. Throws
- * EngineError `bad_option` with the end of a sentence that begins with the line.
+ * BusError `bad_option` with the end of a sentence that begins with the line.
  */
 export const readApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)

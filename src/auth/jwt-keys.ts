@@ -1,7 +1,7 @@
 import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:crypto'
 import { type CryptoKey, createLocalJWKSet, errors, type JWTHeaderParameters } from 'jose'
 import type { Key, KeySource } from '../api/secrets.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 
 export const asymmetric = ['RS256', 'ES256']
 const rsaBitsMin = 2048
@@ -45,7 +45,7 @@ const algorithmOf = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject
   return asymmetricKeyType === 'ec' && namedCurve === 'prime256v1' ? 'ES256' : undefined
 }
 
-const badFile = (file: string, why: string): EngineError => new EngineError('bad_option', `the key file ${file} ${why}`)
+const badFile = (file: string, why: string): BusError => new BusError('bad_option', `the key file ${file} ${why}`)
 
 const pemKeys = (text: string, file: string): KeySource => {
   const blocks = text.match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g) ?? []
@@ -72,7 +72,7 @@ const keySetIn = (text: string): ReturnType<typeof createLocalJWKSet> | undefine
   }
 }
 
-/** Reads public keys or certificates as PEM, or a JSON Web Key Set. Throws EngineError `bad_option`. */
+/** Reads public keys or certificates as PEM, or a JSON Web Key Set. Throws BusError `bad_option`. */
 export const fileKeys = (text: string, file: string): KeySource => {
   if (!text.trimStart().startsWith('{')) return pemKeys(text, file)
   const set = keySetIn(text)

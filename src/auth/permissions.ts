@@ -46,7 +46,7 @@ export class Permissions implements Identity {
   readonly isAdmin: boolean
   readonly subject: string | undefined
 
-  /** Throws EngineError for invalid claims. */
+  /** Throws BusError for invalid claims. */
   constructor(claims: Claims) {
     this.publish = new Patterns(listOf(claims, 'publish'))
     this.subscribe = new Patterns(listOf(claims, 'subscribe'))
@@ -55,7 +55,7 @@ export class Permissions implements Identity {
     this.subject = idOf(claims, 'sub')
   }
 
-  /** Throws EngineError if no request of this kind is permitted in this database. */
+  /** Throws BusError if no request of this kind is permitted in this database. */
   checkRequest({ kind, database }: AuthRequest): void {
     const action = kind === 'publish' || kind === 'notify' ? 'publish' : 'subscribe'
     if (!requiredPermission[kind](this)) throw refusing(this, insufficient(`the token has no right to ${action}`))

@@ -1,5 +1,5 @@
 import type { RevokedTokens, TokenClaims } from '../api/secrets.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 
 const forms =
   '"jti ID", "sub SUBJECT", "sub SUBJECT before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
@@ -65,15 +65,15 @@ class RevokedTokenList implements RevokedTokens {
  */
 export const readRevokedTokens = (text: string, file: string): RevokedTokens => {
   if (text.trim() === '')
-    throw new EngineError('bad_option', `${file} is empty: if no token is revoked, write "# none" into it`)
+    throw new BusError('bad_option', `${file} is empty: if no token is revoked, write "# none" into it`)
   const revoked = new RevokedTokenList()
   for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     const rule = line.trim()
     const place = `line ${i + 1} of ${file}`
     if (/^sub\s+"?api-key(?:[:"\s]|$)/.test(rule))
-      throw new EngineError('bad_option', `${place} names an API key: remove the key from --token-file instead`)
+      throw new BusError('bad_option', `${place} names an API key: remove the key from --token-file instead`)
     if (rule === '' || rule.startsWith('#') || revoked.add(rule)) continue
-    throw new EngineError('bad_option', `${place} must be ${forms}. ${syntax}`)
+    throw new BusError('bad_option', `${place} must be ${forms}. ${syntax}`)
   }
   return revoked
 }

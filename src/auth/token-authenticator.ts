@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { decodeProtectedHeader, errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose'
 import type { Authenticator, AuthRequest, Identity, SecretUse, Ticket } from '../api/authenticator.js'
 import type { Key, KeySource, RevokedTokens, Secrets } from '../api/secrets.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
 import { bearerOf, cookiesOf, foreignCookie, ticketOf, withOwnCookies } from './bearer.js'
 import { insufficient, invalidToken, refusing, tokenNeeded } from './challenge.js'
@@ -188,7 +188,7 @@ export class TokenAuthenticator implements Authenticator {
       try {
         return this.#cached(token) ?? (await this.#read(token, false))
       } catch (error) {
-        if (!failure || !(error instanceof EngineError && error.code === 'unauthorized')) failure = error
+        if (!failure || !(error instanceof BusError && error.code === 'unauthorized')) failure = error
       }
     }
     throw failure
@@ -210,11 +210,11 @@ export class TokenAuthenticator implements Authenticator {
       if (!isTicket && this.#isCurrent(permissions)) this.#cache(digest(token), permissions)
       return permissions
     } catch (error) {
-      if (error instanceof EngineError) throw error
+      if (error instanceof BusError) throw error
       if (!(error instanceof KeysUnavailable)) throw invalidToken(messageFor(error))
       this.#failures++
       this.#reportUnavailable(error.message)
-      throw new EngineError('auth_unavailable', 'the keys that tokens are signed with can not be had')
+      throw new BusError('auth_unavailable', 'the keys that tokens are signed with can not be had')
     }
   }
 

@@ -44,7 +44,7 @@ export interface Backend {
   engine(options: CoreOptions): Engine
   /** Starts connections. Called once the engine exists. */
   begin(): void
-  /** Executes effects for other nodes or the log. Effects for readers and publishers do not come here. */
+  /** Executes effects for other nodes or the log. Effects for subscribers and publishers do not come here. */
   carryOut(effect: Effect): void
   close(): Promise<void>
 }

@@ -1,7 +1,7 @@
 import { resolveOptions } from '../config/options.js'
 import { type Overrides, withOverrides } from '../config/reload.js'
 import { readSecrets } from '../config/secrets.js'
-import { createNode, EngineError, type Node, type Options } from '../index.js'
+import { BusError, createNode, type Node, type Options } from '../index.js'
 import { startNode, workerOverrides } from '../node/create-node.js'
 import { optionsVariable } from '../node/workers/messages.js'
 import { followMember } from '../node/workers/worker.js'
@@ -28,7 +28,7 @@ const portWords: { readonly [code: string]: string } = {
 
 /** Converts errors that users can correct to a plain message. Other errors keep their stack. */
 export const inWords = (error: unknown): unknown => {
-  if (error instanceof EngineError) return new Failure(2, error.message, { cause: error })
+  if (error instanceof BusError) return new Failure(2, error.message, { cause: error })
   const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
     error instanceof Error ? error : {}
   const words = portWords[code ?? '']

@@ -1,4 +1,4 @@
-import type { Spread } from '../core/log/histogram.js'
+import type { HistogramData } from '../core/log/histogram.js'
 import type { NodeStatus, Status } from '../index.js'
 import { type Cells, tableOf, whole } from './table.js'
 import { bold } from './terminal.js'
@@ -29,11 +29,11 @@ const membersTable = ({ members, observer }: Status): readonly string[] => {
     `${member.name}${member.self ? ' *' : ''}`,
     stateOf(member, observer !== undefined),
     member.lag,
-    member.waiters ?? '',
+    member.subscribers ?? '',
     member.self ? '-' : (member.heardMs / 1000).toFixed(1),
     member.url,
   ])
-  return titled(['NAME', 'STATE', 'LAG', 'WAITERS', 'HEARD, s AGO', 'URL'], rows)
+  return titled(['NAME', 'STATE', 'LAG', 'SUBSCRIBERS', 'HEARD, s AGO', 'URL'], rows)
 }
 
 /** Counters of the node that answers, and their rates since the previous answer. Zeros are left out. */
@@ -49,7 +49,7 @@ const countersTable = (now: Look, before: Look | undefined): readonly string[] =
 }
 
 /** The upper bound of the bucket that holds this quantile of the values since `before`. */
-const quantile = (share: number, now: Spread, before: Spread | undefined): string => {
+const quantile = (share: number, now: HistogramData, before: HistogramData | undefined): string => {
   const counts = now.counts.map((count, i) => count - (before?.counts[i] ?? 0))
   const total = counts.reduce((sum, count) => sum + count, 0)
   if (total <= 0) return '-'
@@ -65,7 +65,7 @@ const quantile = (share: number, now: Spread, before: Spread | undefined): strin
 const timesTable = (now: Look, before: Look | undefined): readonly string[] => {
   const known = before?.status.times
   const { publish, delivery } = now.status.times
-  const row = (name: string, spread: Spread, earlier: Spread | undefined): Cells => [
+  const row = (name: string, spread: HistogramData, earlier: HistogramData | undefined): Cells => [
     name,
     ...[0.5, 0.99].map((share) => quantile(share, spread, earlier)),
   ]
@@ -83,10 +83,10 @@ const gaugesTable = ({ gauges }: Status): readonly string[] =>
 
 const observersTable = ({ observers = [], name: self }: Status): readonly string[] =>
   titled(
-    ['OBSERVER', 'STATE', 'WAITERS', 'URL'],
+    ['OBSERVER', 'STATE', 'SUBSCRIBERS', 'URL'],
     observers
       .filter(({ name }) => name !== self)
-      .map(({ name, ready, waiters, url }) => [name, ready ? 'ready' : 'joining', waiters, url]),
+      .map(({ name, ready, subscribers, url }) => [name, ready ? 'ready' : 'joining', subscribers, url]),
   )
 
 /** The processes that serve the clients of this node. */
@@ -110,8 +110,8 @@ const feedsTable = ({ feeds = [] }: Status): readonly string[] => {
 const streamsTable = ({ log }: Status): readonly string[] => {
   // Nodes of an older version do not say.
   if (log?.kind !== 'jetstream') return []
-  const rows = log.streams.map(({ database, stream, state, shown, lag, messages, replicas }) => {
-    return [database, stream, state, shown, lag, messages, replicas]
+  const rows = log.streams.map(({ database, stream, state, committed, lag, messages, replicas }) => {
+    return [database, stream, state, committed, lag, messages, replicas]
   })
   const head = ['DATABASE', 'STREAM', 'STATE', 'SHOWN TO', 'LAG', 'IN IT', 'REPLICAS']
   return [`log: JetStream, ${log.state}${log.reason ? `: ${log.reason}` : ''}`, '', ...titled(head, rows)]

@@ -84,7 +84,7 @@ export class Subscription implements AsyncIterable<Event> {
   }
 
   /**
-   * Position of the reader. A subscription from here returns exactly the unprocessed events. It is `now` until
+   * Position of the subscriber. A subscription from here returns exactly the unprocessed events. It is `now` until
    * `ready`.
    */
   get cursor(): string {

@@ -22,7 +22,7 @@ export const jetstream = {
   jetstreamDuplicateWindow: { kind: 'seconds', default: 120, min: 0.1, max: 3600,
     advanced: true, help: 'How long the NATS servers detect a message that a node sends again.' },
   jetstreamPageBytes: { kind: 'bytes', default: mib, min: kib, max: 64 * mib,
-    advanced: true, help: 'Message bytes fetched at once for readers of old messages.' },
+    advanced: true, help: 'Message bytes fetched at once for subscribers of old messages.' },
   maxJetstreamDatabases: { kind: 'count', default: core.databasesMax, min: 1, max: 65_536, core: 'databasesMax',
     advanced: true, help: 'Maximum databases; each has its own stream.' },
   jetstreamCredentials: { kind: 'text', default: '', blank: true,

@@ -155,7 +155,7 @@ const publishing = {
     advanced: true, help: 'How long a connection is not read after a refusal by --publish-rate.' },
   maxRateLimitedClients: { kind: 'count', reload: true, default: http.publishClients, min: 1, max: 10 * million, http: 'publishClients',
     advanced: true, help: 'Maximum clients tracked by --publish-rate; beyond it the oldest entries are dropped.' },
-  maxUnacknowledgedBytes: { kind: 'bytes', default: core.unstableBytes, min: mib, max: 16 * gib, core: 'unstableBytes',
+  maxUnacknowledgedBytes: { kind: 'bytes', default: core.unacknowledgedBytes, min: mib, max: 16 * gib, core: 'unacknowledgedBytes',
     advanced: true, help: 'Maximum message bytes that some member does not hold yet; further publishes are refused.' },
 } as const satisfies Specs
 
@@ -175,7 +175,7 @@ const subscribing = {
     advanced: true, help: 'Maximum message bytes in one response; one message always fits.' },
   maxChannelsPerRequest: { kind: 'count', reload: true, default: http.channelsPerRequest, min: 1, max: 100_000, http: 'channelsPerRequest',
     advanced: true, help: 'Maximum channels of one poll or stream.' },
-  maxWaiters: { kind: 'count', default: core.waitersMax, min: 1, max: 10 * million, core: 'waitersMax',
+  maxWaiters: { kind: 'count', default: core.subscribersMax, min: 1, max: 10 * million, core: 'subscribersMax',
     help: 'Maximum polls and streams that wait at the same time.' },
   maxSubscriptions: { kind: 'count', default: core.subscriptionsMax, min: 1, max: 1000 * million, core: 'subscriptionsMax',
     help: 'Maximum subscriptions: each poll, event stream and WebSocket counts once for each of its channels.' },

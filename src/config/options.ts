@@ -2,7 +2,7 @@ import { type HttpOptions, httpDefaults } from '../api/limits.js'
 import { trytondOf } from '../auth/trytond-option.js'
 import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
 import type { MeshOptions } from '../backend/mesh/mesh.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { type Address, isLoopback, parseAddress } from '../runtime/address.js'
 import { didYouMean } from './did-you-mean.js'
 import type { Spec } from './option-spec.js'
@@ -45,7 +45,7 @@ export const brokenRule = (name: OptionName, value: unknown): string | undefined
 }
 
 const refuse = (name: string, rule: string): never => {
-  throw new EngineError('bad_option', `${name} ${rule}`)
+  throw new BusError('bad_option', `${name} ${rule}`)
 }
 
 /** True if messages must not repeat the value, because messages are logged. */
@@ -141,7 +141,7 @@ const refuseContradictions = (options: Options): void => {
   }
 }
 
-/** Fills in the defaults and checks all options. Throws EngineError `bad_option` with option, rule and value. */
+/** Fills in the defaults and checks all options. Throws BusError `bad_option` with option, rule and value. */
 export const resolveOptions = (given: Partial<Options>): Options => {
   const options: { [name: string]: unknown } = { ...defaults }
   for (const [name, value] of Object.entries(given)) {

@@ -9,7 +9,7 @@ export const peers = {
     advanced: true, help: 'Maximum connections to other nodes.' },
   peerResolveInterval: { kind: 'seconds', default: peer.resolveMs / 1000, min: 0.1, max: 3600, peer: 'resolveMs',
     advanced: true, help: 'Interval between DNS lookups of the names in --join.' },
-  maxUnauthenticatedPeers: { kind: 'count', default: peer.strangersMax, min: 1, max: 65_536, peer: 'strangersMax',
+  maxUnauthenticatedPeers: { kind: 'count', default: peer.unauthenticatedMax, min: 1, max: 65_536, peer: 'unauthenticatedMax',
     advanced: true, help: 'Maximum peer connections that have not proven the secret yet.' },
   peerHandshakeTimeout: { kind: 'seconds', default: peer.preauthMs / 1000, min: 0.1, max: 300, peer: 'preauthMs',
     advanced: true, help: 'Time limit for a peer to prove the secret.' },

@@ -4,7 +4,7 @@ import { readApiKey } from '../auth/api-keys.js'
 import { fileKeys, secretKeys } from '../auth/jwt-keys.js'
 import { RemoteKeys } from '../auth/remote-keys.js'
 import { readRevokedTokens } from '../auth/revoked-tokens.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { readText } from '../runtime/text-file.js'
 import { brokenRule, type Options } from './options.js'
 import { type ReadFile, readTls } from './tls-files.js'
@@ -13,18 +13,18 @@ type Secret = 'secret' | 'token' | 'jwtSecret'
 
 const refuse = (name: Secret, file: string, rule: string): never => {
   const advice = `make one with "openssl rand -base64 32 > ${file}"`
-  throw new EngineError('bad_option', `the ${name} in ${file} ${rule}: ${advice}`)
+  throw new BusError('bad_option', `the ${name} in ${file} ${rule}: ${advice}`)
 }
 
 const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
 const checkApiKey = (line: string, place: string): void => {
   const rule = brokenRule('token', keyOf(line))
-  if (rule) throw new EngineError('bad_option', `${place}: the key ${rule}`)
+  if (rule) throw new BusError('bad_option', `${place}: the key ${rule}`)
   try {
     readApiKey(line)
   } catch (error) {
-    throw error instanceof EngineError ? new EngineError(error.code, `${place} ${error.message}`) : error
+    throw error instanceof BusError ? new BusError(error.code, `${place} ${error.message}`) : error
   }
 }
 
@@ -34,7 +34,7 @@ const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
   for (const [i, key] of lines.map(keyOf).entries()) {
     const first = numbers.get(key)
     if (first !== undefined)
-      throw new EngineError('bad_option', `line ${i + 1} of ${file} repeats the key of line ${first}: keep one of them`)
+      throw new BusError('bad_option', `line ${i + 1} of ${file} repeats the key of line ${first}: keep one of them`)
     if (key !== '') numbers.set(key, i + 1)
   }
 }
@@ -44,7 +44,7 @@ const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN
 
 /** Reads secrets from a file, one per line, and checks each. Without a file, returns the option's own text. */
 const readLines = async (name: Secret, text: string, file: string, read: ReadFile): Promise<readonly string[]> => {
-  if (isPem(text)) throw new EngineError('bad_option', `${name} must not be a certificate or a key`)
+  if (isPem(text)) throw new BusError('bad_option', `${name} must not be a certificate or a key`)
   if (name === 'token' && text !== '') checkApiKey(text, 'token')
   if (file === '') return text === '' ? [] : [text]
   const lines = (await read(file)).split('\n').map((line) => line.trim())
@@ -52,7 +52,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   if (found.length === 0) refuse(name, file, 'is missing')
   // A long comment would count as a secret that others can guess. A comment after a secret would change it.
   if (found.some((line) => /(?:^|\s)#/.test(line)))
-    throw new EngineError(
+    throw new BusError(
       'bad_option',
       `${file} has a comment, but each line counts as a secret: no line may begin with #, or have # after a space`,
     )

@@ -1,6 +1,6 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { certificatesIn } from '../runtime/certificates.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { Tls } from '../runtime/tls.js'
@@ -10,7 +10,7 @@ import type { Options } from './options.js'
 export type ReadFile = (file: string) => Promise<string>
 
 const refuse = (file: string, rule: string): never => {
-  throw new EngineError('bad_option', `${file} ${rule}`)
+  throw new BusError('bad_option', `${file} ${rule}`)
 }
 
 /** Old CA certificates are not marked as such, but sign themselves. */
@@ -25,7 +25,7 @@ const privateKeyIn = (pem: string): KeyObject | undefined => {
 }
 
 /**
- * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws EngineError `bad_option` if one is empty or holds
+ * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws BusError `bad_option` if one is empty or holds
  * something else. Node.js would accept such files: with an empty CA file, it trusts every CA that the system trusts.
  */
 export const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {

@@ -1,9 +1,9 @@
-import type { Effect, Input, Now, Reader, Report, Status } from './protocol.js'
+import type { Effect, Input, Now, Report, Status, Subscriber } from './protocol.js'
 
 /** What the client port may use of the node. */
 export interface Bus {
   /**
-   * Runs one step. Its results reach readers and publishers through their `ResultHandler`, during or after the call.
+   * Runs one step. Its results reach subscribers and publishers through their `ResultHandler`, during or after the call.
    */
   step(input: Input): void
   readonly ready: boolean
@@ -11,12 +11,12 @@ export interface Bus {
   readonly serves: boolean
   readonly draining: boolean
   status(): Status
-  survey(wish: SurveyWish): ChannelScan
+  listChannels(query: ChannelQuery): ChannelScan
   report(report: Report): void
 }
 
 /** Which channels to list. */
-export interface SurveyWish {
+export interface ChannelQuery {
   /** Number of channels. Those with the most messages, or with the highest rate, come first. */
   readonly count: number
   readonly by: 'depth' | 'rate'
@@ -33,7 +33,7 @@ export interface ListedChannel {
   /** Messages per second, lately. */
   readonly rate: number
   /** Subscribers on this node. */
-  readonly readers: number
+  readonly subscribers: number
   /** Time since the newest message was accepted. */
   readonly quietMs?: number
 }
@@ -46,9 +46,9 @@ export interface ChannelScan {
   readonly listed: readonly ListedChannel[]
 }
 
-/** Receives the results of a request. Every reader and publisher of the client port implements it. */
-export interface ResultHandler extends Reader {
-  /** Takes one of the effects `answer`, `tell`, `stays`, `resubscribed`, `refuse` and `published`. */
+/** Receives the results of a request. Every subscriber and publisher of the client port implements it. */
+export interface ResultHandler extends Subscriber {
+  /** Takes one of the effects `answer`, `push`, `subscribed`, `resubscribed`, `refuse` and `published`. */
   settle(effect: Effect): void
 }
 

@@ -2,7 +2,7 @@ import { ChannelScanner } from './channels/channel-scan.js'
 import { Usage } from './channels/usage.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
-import type { Effect, Input, Now, Status, SurveyWish } from './protocol.js'
+import type { ChannelQuery, Effect, Input, Now, Status } from './protocol.js'
 import { stopping } from './publishing.js'
 import type { LogOptions, ReplicatedLog } from './replicated-log.js'
 import { Results } from './results.js'
@@ -52,7 +52,7 @@ export class Engine {
 
   /** Open polls and streams. */
   get waiting(): number {
-    return this.#log.stores.reduce((sum, { readers }) => sum + readers.waiting, 0)
+    return this.#log.stores.reduce((sum, { subscribers }) => sum + subscribers.waiting, 0)
   }
 
   /** After `leave`: false while other nodes still need this one. */
@@ -63,7 +63,7 @@ export class Engine {
   /** When the engine next needs a `tick`, by the monotonic clock. */
   get wakeAt(): number {
     let wakeAt = Math.min(this.#log.nextMs, this.#sweptMs + sweepMs)
-    for (const { readers } of this.#log.stores) wakeAt = Math.min(wakeAt, readers.nextMs)
+    for (const { subscribers } of this.#log.stores) wakeAt = Math.min(wakeAt, subscribers.nextMs)
     return wakeAt
   }
 
@@ -72,7 +72,7 @@ export class Engine {
     this.#effects = nothing
     this.#results.nowMs = now.ms
     this.#log.begin(now)
-    if (input.type !== 'poll') for (const { readers } of this.#log.stores) readers.changed()
+    if (input.type !== 'poll') for (const { subscribers } of this.#log.stores) subscribers.changed()
     this.#take(input, now.ms)
     for (const { orderedLog } of this.#log.stores) orderedLog.slabs.endStep()
     return this.#effects
@@ -96,10 +96,10 @@ export class Engine {
         else log.poll(input)
         break
       case 'cancel':
-        log.cancel(input.reader)
+        log.cancel(input.subscriber)
         break
-      case 'beat':
-        log.beat(input.readers)
+      case 'refreshCursors':
+        log.refreshCursors(input.subscribers)
         break
       case 'resubscribe':
         log.resubscribe(input)
@@ -110,7 +110,7 @@ export class Engine {
       case 'drain':
         if (!log.draining) log.drain()
         log.draining = true
-        for (const { readers } of log.stores) readers.end(input.share)
+        for (const { subscribers } of log.stores) subscribers.end(input.share)
         break
       case 'leave':
         log.leave()
@@ -126,8 +126,8 @@ export class Engine {
     if (isDue) this.#sweptMs = nowMs
     for (const store of this.#log.stores) {
       if (isDue) store.sweep(nowMs)
-      store.readers.catchUp()
-      store.readers.expire(nowMs)
+      store.subscribers.catchUp()
+      store.subscribers.expire(nowMs)
     }
   }
 
@@ -149,8 +149,8 @@ export class Engine {
     const { subscriptions, memory, messageHeap } = this.#usage
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap }
     const gauges = { ...kept, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0, keys: 0 }
-    for (const { readers, channels } of this.#log.stores) {
-      gauges.streams += readers.streams
+    for (const { subscribers, channels } of this.#log.stores) {
+      gauges.streams += subscribers.streams
       gauges.channels += channels.size
       gauges.retained_messages += channels.count
       gauges.retained_bytes += channels.bytes
@@ -160,9 +160,9 @@ export class Engine {
   }
 
   /** Returns a scan of the channels, to be run in small steps. */
-  survey(wish: SurveyWish, now: Now): ChannelScanner {
+  listChannels(query: ChannelQuery, now: Now): ChannelScanner {
     const channels = this.#log.stores.map((store) => store.channels)
-    return new ChannelScanner(channels, wish, now.ms, this.#options.retentionCount)
+    return new ChannelScanner(channels, query, now.ms, this.#options.retentionCount)
   }
 
   /** Returns the invariants that are broken, in words. It is slow: for the simulator and on demand. */

@@ -32,7 +32,7 @@ export type Limit =
   | 'connections'
   | 'connections_per_address'
   | 'pipeline'
-  | 'waiters'
+  | 'subscribers'
   | 'subscriptions'
   | 'subscriptions_per_connection'
   | 'streams'
@@ -43,7 +43,7 @@ export type Limit =
   | 'publish_rate'
   | 'auth_connections'
   | 'publish_queue'
-  | 'unstable_bytes'
+  | 'unacknowledged_bytes'
   | 'inbound_bytes'
   | 'request_memory'
   | 'stream_input'
@@ -68,8 +68,8 @@ export const keyConflict: Refusal = { code: 'key_conflict', reason: 'the key was
 export const overloaded = (limit: Limit, reason: string): Refusal => ({ code: 'overloaded', reason, limit })
 
 /** An error with a stable code, for mistakes of users and peers. Bugs throw ordinary errors. */
-export class EngineError extends Error {
-  override readonly name = 'EngineError'
+export class BusError extends Error {
+  override readonly name = 'BusError'
   readonly limit: Limit | undefined
   readonly retryAfterSeconds: number | undefined
   constructor(

@@ -6,7 +6,7 @@ import type { OrderedLog } from './log/ordered-log.js'
 import type { OriginLog } from './log/origin-log.js'
 
 /** I1: the vector of committed records. */
-export const auditShown = (orderedLog: OrderedLog): string[] =>
+export const auditCommitted = (orderedLog: OrderedLog): string[] =>
   orderedLog.origins.some(({ committed, slot }) => orderedLog.committed[slot] !== committed)
     ? ['I1: the shown vector is off']
     : []

@@ -40,13 +40,13 @@ export const coreDefaults = {
   retentionMs: 300_000,
   retentionBytes: 256 * 2 ** 20,
   /** Publishes are refused if more bytes than this wait for confirmation. */
-  unstableBytes: 64 * 2 ** 20,
+  unacknowledgedBytes: 64 * 2 ** 20,
   /** Maximum number of publishes that wait for a view. */
   queueMax: 10_000,
   /** Heap for channels, keys, polls and streams, beyond which new ones are refused; 0 sets no limit. */
   memoryBytes: 0,
-  waitersMax: 100_000,
-  /** Channels of all polls and streams that wait: each reader counts once for each of its channels. */
+  subscribersMax: 100_000,
+  /** Channels of all polls and streams that wait: each subscriber counts once for each of its channels. */
   subscriptionsMax: 10_000_000,
   /** The same, for all requests of one connection. */
   subscriptionsPerConnectionMax: 10_000,
@@ -62,7 +62,7 @@ export const coreDefaults = {
   answerBytes: 2 ** 18,
   frameBytes: 256 * 1024,
   /** Maximum number of messages that a stream gets at once. The rest follows immediately. */
-  stayLimit: 1000,
+  streamBatchMax: 1000,
   /** Only for JetStream, which has one stream for each database. */
   databasesMax: 64,
 }

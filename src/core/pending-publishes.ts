@@ -26,7 +26,7 @@ export class PendingPublish {
   #hasConflict = false
 
   constructor(
-    { publisher, minCopies, drafts }: Publish,
+    { publisher, minCopies, messages }: Publish,
     readonly sinceMs: number,
     channels: Channels,
     nowMs: number,
@@ -34,15 +34,15 @@ export class PendingPublish {
     this.publisher = publisher
     this.minCopies = minCopies
     // V8 reserves 17 places when it pushes to an empty array, so set the lengths.
-    this.ids = new Array<string | undefined>(drafts.length)
-    this.duplicates = new Array<boolean>(drafts.length)
-    this.fresh = new Array<number>(drafts.length)
+    this.ids = new Array<string | undefined>(messages.length)
+    this.duplicates = new Array<boolean>(messages.length)
+    this.fresh = new Array<number>(messages.length)
     let i = 0
     let count = 0
-    for (const draft of drafts) {
-      const holder = draft.key === undefined ? undefined : channels.keyed(draft.database, draft.key, nowMs)
+    for (const message of messages) {
+      const holder = message.key === undefined ? undefined : channels.keyed(message.database, message.key, nowMs)
       this.ids[i] = holder && idOf(holder)
-      this.duplicates[i] = isDuplicate(holder, draft.forwardId)
+      this.duplicates[i] = isDuplicate(holder, message.forwardId)
       if (!holder) this.fresh[count++] = i
       i++
     }
@@ -55,9 +55,9 @@ export class PendingPublish {
 
   /** The new message number `index` is in the order. `first` is the message whose key it repeats, if it does. */
   confirm(index: number, entry: Entry, first: Entry | undefined): void {
-    const draft = this.fresh[index] ?? 0
-    this.ids[draft] = idOf(first ?? entry)
-    this.duplicates[draft] = isDuplicate(first, entry.extra.forwardId)
+    const message = this.fresh[index] ?? 0
+    this.ids[message] = idOf(first ?? entry)
+    this.duplicates[message] = isDuplicate(first, entry.extra.forwardId)
     if (first && first.extra.digest !== entry.extra.digest) this.#hasConflict = true
   }
 

@@ -1,14 +1,14 @@
 import type { Code, Limit } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream/port.js'
-import type { Spread } from './log/histogram.js'
+import type { HistogramData } from './log/histogram.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
 import type { Message } from './mesh/message.js'
 import type { KnownMember, ObserverState } from './observer/message.js'
-import type { Reader, Resubscribe } from './reader.js'
+import type { Resubscribe, Subscriber } from './reader.js'
 
-export type { ListedChannel, SurveyWish } from './bus.js'
-export type { Account, Reader, Resubscribe } from './reader.js'
+export type { ChannelQuery, ListedChannel } from './bus.js'
+export type { Account, Resubscribe, Subscriber } from './reader.js'
 
 /** The time of a step, in milliseconds. `ms` is monotonic. `wall` is the calendar time, which may jump. */
 export interface Now {
@@ -23,7 +23,7 @@ export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
   /** Messages of one database. The core accepts all or none. */
-  readonly drafts: readonly NewMessage[]
+  readonly messages: readonly NewMessage[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number
 }
@@ -33,7 +33,7 @@ export type From = { readonly cursor: string } | 'now' | 'earliest' | { readonly
 
 export interface Poll {
   readonly type: 'poll'
-  readonly reader: Reader
+  readonly subscriber: Subscriber
   readonly database: string
   /** At least one, each only once. */
   readonly channels: readonly string[]
@@ -52,8 +52,8 @@ export interface Poll {
    */
   readonly bytes?: number
   /**
-   * Opens a stream. The reader receives `stays` once it has all messages, and then `tell` for new ones, until it
-   * cancels or polls again. An `answer` ends the stream, and the reader continues with a poll from its cursor.
+   * Opens a stream. The subscriber receives `subscribed` once it has all messages, and then `push` for new ones, until it
+   * cancels or polls again. An `answer` ends the stream, and the subscriber continues with a poll from its cursor.
    */
   readonly isStream?: true
 }
@@ -73,11 +73,11 @@ export interface Dialled {
 export type Input =
   | Publish
   | Poll
-  /** The reader is gone. */
-  | { readonly type: 'cancel'; readonly reader: Reader }
+  /** The subscriber is gone. */
+  | { readonly type: 'cancel'; readonly subscriber: Subscriber }
   | Resubscribe
   /** Sends these streams their current cursor. Cursors expire, even if no message comes. */
-  | { readonly type: 'beat'; readonly readers: readonly Reader[] }
+  | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
   /** A message of an authenticated peer, over its own link. */
   | { readonly type: 'received'; readonly from: NodeId; readonly message: Message }
   /** A link to this authenticated peer is open. */
@@ -100,10 +100,10 @@ export type Input =
   | { readonly type: 'leave' }
 
 /** A message as subscribers receive it. */
-export interface Shown extends MessageBody {
+export interface DeliveredMessage extends MessageBody {
   readonly channel: string
   readonly id: string
-  /** True if it comes before a message that this reader already has. */
+  /** True if it comes before a message that this subscriber already has. */
   readonly late: boolean
   /** The trace that the publisher named. */
   readonly traceparent?: string
@@ -113,10 +113,10 @@ export interface Shown extends MessageBody {
 export type GapReason = 'evicted' | 'unknown_origin' | 'other_log'
 
 /**
- * The answer to a poll. Many readers may get the same object, so do not change it. It can serve as the key of a cache.
+ * The answer to a poll. Many subscribers may get the same object, so do not change it. It can serve as the key of a cache.
  */
 export interface Answer {
-  readonly messages: readonly Shown[]
+  readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
 }
@@ -147,24 +147,29 @@ export interface Report {
 export type Effect =
   /** Encode the message once, and send it to each peer over its own link. */
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: Message }
-  | { readonly type: 'answer'; readonly readers: readonly Reader[]; readonly answer: Answer }
-  /** New messages for open streams. It may be empty, with a new cursor (`beat`). */
-  | { readonly type: 'tell'; readonly readers: readonly Reader[]; readonly answer: Answer }
-  /** The reader has all messages, and its stream is open at this cursor. */
-  | { readonly type: 'stays'; readonly reader: Reader; readonly cursor: string; readonly channels: readonly string[] }
-  /** The stream reads missed messages first. Keep these `channels`, and those of `stays`: they take no further memory. */
-  | { readonly type: 'behind'; readonly reader: Reader; readonly channels: readonly string[] }
+  | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
+  /** New messages for open streams. It may be empty, with a new cursor (`refreshCursors`). */
+  | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
+  /** The subscriber has all messages, and its stream is open at this cursor. */
+  | {
+      readonly type: 'subscribed'
+      readonly subscriber: Subscriber
+      readonly cursor: string
+      readonly channels: readonly string[]
+    }
+  /** The stream reads missed messages first. Keep these `channels`, and those of `subscribed`: they take no further memory. */
+  | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
   /** An open stream has these channels more, from this cursor on. */
   | {
       readonly type: 'resubscribed'
-      readonly reader: Reader
+      readonly subscriber: Subscriber
       readonly cursor: string
       readonly added: readonly string[]
     }
   /** The poll was refused. */
   | {
       readonly type: 'refuse'
-      readonly reader: Reader
+      readonly subscriber: Subscriber
       readonly code: Code
       readonly reason: string
       readonly limit?: Limit | undefined
@@ -196,7 +201,7 @@ export interface Status {
   readonly counters: { readonly [name: string]: number }
   readonly gauges: { readonly [name: string]: number }
   /** In milliseconds: from a publish to its result, and from the acceptance of a message to its delivery here. */
-  readonly times: { readonly publish: Spread; readonly delivery: Spread }
+  readonly times: { readonly publish: HistogramData; readonly delivery: HistogramData }
   /** The log of this node. */
   readonly log: LogStatus
   /** Observers that follow this node, directly or through others. An observer names itself first. */
@@ -253,7 +258,7 @@ export interface StreamStatus {
   readonly bytes: number
   readonly replicas: number
   /** The last message that this node has read, and how many are known to follow. */
-  readonly shown: number
+  readonly committed: number
   readonly lag: number
   /** Fetched pages of old messages, restarted readings, and messages that were deleted before this node read them. */
   readonly fetches: number
@@ -287,7 +292,7 @@ export interface MemberStatus extends KnownMember {
   /** Messages of this node that it has not confirmed yet. */
   readonly lag: number
   /** Missing if this node does not know. */
-  readonly waiters?: number
+  readonly subscribers?: number
   /** Milliseconds since the last sign of life, direct or through others. */
   readonly heardMs: number
   /** Living nodes that it does not hear over its own links. */

@@ -4,7 +4,7 @@ import type { NewMessage } from './log/record.js'
 import { detachMessage, sizeOfAll } from './log/store/entry.js'
 import type { CoreOptions } from './options.js'
 import { PendingPublish, type PendingPublishes } from './pending-publishes.js'
-import type { Poll, Publish, Reader } from './protocol.js'
+import type { Poll, Publish, Subscriber } from './protocol.js'
 import type { Results } from './results.js'
 
 /** Where accepted publishes go. */
@@ -64,22 +64,22 @@ export class Publishing {
   }
 
   /** Returns why this publish cannot be accepted, if there is a reason. */
-  #refusalOf({ drafts, minCopies }: Publish): Refusal | undefined {
+  #refusalOf({ messages, minCopies }: Publish): Refusal | undefined {
     const { options, results } = this.#parts
     const channels = this.#parts.channels()
     const copies = this.#parts.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
-    if (this.#parts.unconfirmedBytes() + sizeOfAll(drafts) > options.unstableBytes)
-      return overloaded('unstable_bytes', 'too many messages wait for confirmation by the other nodes')
+    if (this.#parts.unconfirmedBytes() + sizeOfAll(messages) > options.unacknowledgedBytes)
+      return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     let newKeys = 0
     let hasConflict = false
-    for (const { database, key, digest } of drafts) {
+    for (const { database, key, digest } of messages) {
       if (key === undefined) continue
       const holder = channels.keyed(database, key, results.nowMs)
       if (!holder) newKeys++
       else if (holder.extra.digest !== digest) hasConflict = true
     }
-    const limit = channels.reserve(drafts, newKeys, results.nowMs)
+    const limit = channels.reserve(messages, newKeys, results.nowMs)
     if (limit) return overQuota(limit, 'there are too many channels')
     return hasConflict ? keyConflict : undefined
   }
@@ -88,7 +88,7 @@ export class Publishing {
     const { results, log } = this.#parts
     const pending = new PendingPublish(publish, sinceMs, this.#parts.channels(), results.nowMs)
     results.counters.published += pending.fresh.length
-    if (pending.fresh.length > 0) log.append(pending, publish.drafts, publish.ack)
+    if (pending.fresh.length > 0) log.append(pending, publish.messages, publish.ack)
     else results.published(publish.publisher, pending.outcome(this.#parts.copies()), sinceMs)
   }
 
@@ -112,8 +112,8 @@ interface QueuedRequest {
 
 /** Requests that arrived before the log could take them, in order of arrival. */
 export class RequestQueue {
-  /** Polls by their readers, which may cancel them. */
-  readonly #requests = new Map<Reader | Publish, QueuedRequest>()
+  /** Polls by their subscribers, which may cancel them. */
+  readonly #requests = new Map<Subscriber | Publish, QueuedRequest>()
   /** How many of them are publishes, and the size of their messages. */
   publishes = 0
   bytes = 0
@@ -131,19 +131,19 @@ export class RequestQueue {
   }
 
   addPoll(poll: Poll, sinceMs: number): void {
-    this.#requests.set(poll.reader, { request: poll, sinceMs, bytes: 0 })
+    this.#requests.set(poll.subscriber, { request: poll, sinceMs, bytes: 0 })
   }
 
   addPublish(publish: Publish, sinceMs: number): void {
-    const request = { ...publish, drafts: publish.drafts.map(detachMessage) }
-    const bytes = sizeOfAll(request.drafts)
+    const request = { ...publish, messages: publish.messages.map(detachMessage) }
+    const bytes = sizeOfAll(request.messages)
     this.#requests.set(request, { request, sinceMs, bytes })
     this.publishes++
     this.bytes += bytes
   }
 
-  /** Removes the poll of this reader, or a publish. */
-  remove(key: Reader | Publish): void {
+  /** Removes the poll of this subscriber, or a publish. */
+  remove(key: Subscriber | Publish): void {
     const queued = this.#requests.get(key)
     if (!queued) return
     this.#requests.delete(key)

@@ -2,7 +2,7 @@ import type { MessageStore } from './channels/message-store.js'
 import type { Usage } from './channels/usage.js'
 import type { NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
-import type { Input, Now, Poll, Publish, Reader, Resubscribe, Status } from './protocol.js'
+import type { Input, Now, Poll, Publish, Resubscribe, Status, Subscriber } from './protocol.js'
 import type { Results } from './results.js'
 import type { Rules } from './rule-switches.js'
 
@@ -43,9 +43,9 @@ export interface ReplicatedLog {
   begin(now: Now): void
   publish(publish: Publish): void
   poll(poll: Poll): void
-  cancel(reader: Reader): void
+  cancel(subscriber: Subscriber): void
   /** Sends these open streams their current cursor. */
-  beat(readers: readonly Reader[]): void
+  refreshCursors(subscribers: readonly Subscriber[]): void
   /** Changes the channels of an open stream. */
   resubscribe(change: Resubscribe): void
   receive(input: LogInput): void

@@ -2,7 +2,18 @@ import type { Refusal } from './errors.js'
 import { Histogram } from './log/histogram.js'
 import type { NodeId } from './log/node-id.js'
 import { ForwardedPublisher } from './observer/forward-parts.js'
-import type { Answer, Effect, GapReason, Outcome, Poll, Publish, Publisher, Reader, Report, Shown } from './protocol.js'
+import type {
+  Answer,
+  DeliveredMessage,
+  Effect,
+  GapReason,
+  Outcome,
+  Poll,
+  Publish,
+  Publisher,
+  Report,
+  Subscriber,
+} from './protocol.js'
 
 /** Sends the results of requests, and counts them. */
 export class Results {
@@ -10,7 +21,7 @@ export class Results {
   nowMs = 0
   readonly counters = {
     published: 0,
-    shown: 0,
+    committed: 0,
     duplicates: 0,
     delivered: 0,
     delivered_to_streams: 0,
@@ -36,7 +47,7 @@ export class Results {
   }
 
   refuse(request: Poll | Publish, { code, reason, limit }: Refusal): void {
-    if (request.type === 'poll') this.emit({ type: 'refuse', reader: request.reader, code, reason, limit })
+    if (request.type === 'poll') this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
     else this.published(request.publisher, { ok: false, code, reason, unknown: false, limit })
   }
 
@@ -53,7 +64,7 @@ export class Results {
   }
 
   /** Makes an answer and counts its gap. `oldest`: the id of the oldest message that can still be read. */
-  makeAnswer(messages: readonly Shown[], cursor: string, reason?: GapReason, oldest?: string): Answer {
+  makeAnswer(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Answer {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
     if (reason === 'unknown_origin') this.counters.gaps_unknown_origin++
@@ -62,19 +73,19 @@ export class Results {
   }
 
   /** Answers polls. */
-  answer(readers: readonly Reader[], answer: Answer, isStream = false): void {
-    this.#count(readers, answer, isStream)
-    this.emit({ type: 'answer', readers, answer })
+  answer(subscribers: readonly Subscriber[], answer: Answer, isStream = false): void {
+    this.#count(subscribers, answer, isStream)
+    this.emit({ type: 'answer', subscribers, answer })
   }
 
   /** Sends messages to open streams. */
-  push(readers: readonly Reader[], answer: Answer): void {
-    this.#count(readers, answer, true)
-    this.emit({ type: 'tell', readers, answer })
+  push(subscribers: readonly Subscriber[], answer: Answer): void {
+    this.#count(subscribers, answer, true)
+    this.emit({ type: 'push', subscribers, answer })
   }
 
-  #count(readers: readonly Reader[], { messages }: Answer, isStream: boolean): void {
-    const count = messages.length * readers.length
+  #count(subscribers: readonly Subscriber[], { messages }: Answer, isStream: boolean): void {
+    const count = messages.length * subscribers.length
     this.counters.delivered += count
     if (isStream) this.counters.delivered_to_streams += count
   }

@@ -57,7 +57,7 @@ export const allRules = Object.freeze({
   commonHistory: true,
   /** R8: a cursor that names a later record has read a dead origin, even if it does not name it. */
   oldIsRead: true,
-  /** R7: a waiting reader that was ahead of its node has not missed what the node had yet to fetch. */
+  /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
   aheadIsRead: true,
   /** A key is free after the retention time, even if no other key was used since. */
   keysExpire: true,
@@ -77,7 +77,7 @@ export const allRules = Object.freeze({
   forgetAfterMessage: true,
   /** An observer that drops an origin reports a gap to older cursors. */
   gapAfterDrop: true,
-  /** An observer gives waiting readers their cursor before it drops an origin. */
+  /** An observer gives waiting subscribers their cursor before it drops an origin. */
   cursorBeforeDrop: true,
 })
 

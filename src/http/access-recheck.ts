@@ -1,6 +1,6 @@
 import type { Identity } from '../api/authenticator.js'
 import { errorResponseFor } from '../api/error-response.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { BusRequest } from './bus-request.js'
 import type { PendingRequest } from './connection.js'
 import type { ServerContext } from './context.js'
@@ -20,16 +20,16 @@ export const recheckOnChange = (context: ServerContext): void => {
     try {
       await authenticator?.confirm?.(identity)
     } catch (error) {
-      if (!(error instanceof EngineError)) context.counters.mistake(error)
+      if (!(error instanceof BusError)) context.counters.internalError(error)
       refuse(error)
     }
   }
 
   const endRequest = (request: PendingRequest & BusRequest, error: unknown): void => {
     if (!isHeld(request)) return
-    bus.step({ type: 'cancel', reader: request })
-    const reason = error instanceof EngineError ? error.message : 'the access check failed'
-    request.settle({ type: 'refuse', reader: request, code: 'unauthorized', reason })
+    bus.step({ type: 'cancel', subscriber: request })
+    const reason = error instanceof BusError ? error.message : 'the access check failed'
+    request.settle({ type: 'refuse', subscriber: request, code: 'unauthorized', reason })
   }
 
   authenticator?.watch?.(() => {

@@ -1,6 +1,6 @@
 import { isIP } from 'node:net'
 import type { HttpOptions } from '../api/limits.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 
 /** Top-level names that nobody can register. Kubernetes and Docker use the last two. */
 const privateNames = /\.(?:localhost|local|internal)$/
@@ -48,14 +48,14 @@ export class AllowedHosts {
     return this.isSafe(host) || corsOrigins.some((origin) => origin === '*' || hostOf(origin) === nameOf(host))
   }
 
-  /** Throws EngineError `wrong_host` for a request to the bus under another name. */
+  /** Throws BusError `wrong_host` for a request to the bus under another name. */
   check(host: string | undefined): void {
     if (!this.isAllowed(host)) throw wrongHost(host)
   }
 }
 
-export const wrongHost = (host = ''): EngineError => {
+export const wrongHost = (host = ''): BusError => {
   const name = nameOf(host).replace(/[^\w.-]/g, '?')
   const advice = `start it with --allow-host ${name} if this name is yours`
-  return new EngineError('wrong_host', `this node does not answer for the host ${name}: ${advice}`)
+  return new BusError('wrong_host', `this node does not answer for the host ${name}: ${advice}`)
 }

@@ -1,4 +1,4 @@
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import { type Inbound, inboundFull, type Sender } from './inbound.js'
 
@@ -26,7 +26,7 @@ export class Body {
 
   add(chunk: Buffer): void {
     const size = this.#size + chunk.length
-    if (size > this.max) throw new EngineError('too_large', `the body is larger than ${this.max} bytes`)
+    if (size > this.max) throw new BusError('too_large', `the body is larger than ${this.max} bytes`)
     // Most bodies arrive in one chunk, which is kept without copying.
     if (this.#size === 0) this.#keep(chunk)
     else {
@@ -42,7 +42,7 @@ export class Body {
       this.add(chunk)
       return true
     } catch (error) {
-      if (error instanceof EngineError) return false
+      if (error instanceof BusError) return false
       throw error
     }
   }
@@ -78,7 +78,7 @@ export class Body {
   #claim(bytes: number): void {
     const { inbound, sender } = this
     const more = bytes - this.#claimed
-    if (!inbound.hasRoom(sender, more)) throw new EngineError('overloaded', inboundFull, { limit: 'inbound_bytes' })
+    if (!inbound.hasRoom(sender, more)) throw new BusError('overloaded', inboundFull, { limit: 'inbound_bytes' })
     inbound.add(sender, more)
     this.#claimed = bytes
   }

@@ -4,7 +4,7 @@ import { type ErrorResponse, errorResponseFor, errorResponseOf } from '../api/er
 import { publishedBody } from '../api/publish.js'
 import type { Action, ApiRequest, PollCommand, PollFormat, PublishCommand, PublishFormat } from '../api/request.js'
 import type { ResultHandler } from '../core/bus.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { Answer, Effect } from '../core/protocol.js'
 import { JsonReader } from '../json/reader.js'
 import { Body, mustWait } from './body.js'
@@ -17,11 +17,11 @@ import { senderOf } from './inbound.js'
  * `api/poll.ts`), `publish` or `poll`, and `settle` with the result of the core. Three subclasses receive the request
  * and send the response: one each for node:http, the fast path and WebSocket.
  * 1. It is answered at most once. Results that come later, or after the connection has closed, are dropped.
- * 2. `isPolling` is true while the core may hold it as a reader. Then `abandon` must tell the core.
+ * 2. `isPolling` is true while the core may hold it as a subscriber. Then `abandon` must tell the core.
  */
 export abstract class BusRequest implements ApiRequest, ResultHandler {
   /** Belongs to the core. */
-  waiter?: object | undefined
+  subscription?: object | undefined
   identity: Identity = anonymous
   answered = false
   protected isPolling = false
@@ -44,8 +44,8 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
 
   /** Sends a successful response. */
   protected abstract succeed(body: string): void
-  /** Sends the result of a poll, which `readers` clients get. */
-  protected abstract deliver(answer: Answer, format: PollFormat, readers: number): void
+  /** Sends the result of a poll, which `subscribers` clients get. */
+  protected abstract deliver(answer: Answer, format: PollFormat, subscribers: number): void
   /** Sends an error response. */
   abstract refuse(response: ErrorResponse): void
   /** Stops reading requests while this one waits for its turn. */
@@ -65,7 +65,7 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
   }
 
-  /** Returns the identity of the client, or throws or rejects with an EngineError. */
+  /** Returns the identity of the client, or throws or rejects with an BusError. */
   protected authenticate(kind: Kind): Identity | Promise<Identity> {
     const { authenticator } = this.context
     return authenticator ? authenticator.admit(this.authRequest(kind)) : anonymous
@@ -120,14 +120,14 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     this.body = undefined
   }
 
-  /** Throws EngineError if the client may not publish to one of the channels, or publishes too fast. */
-  publish({ drafts, ack, minCopies, format }: PublishCommand): void {
+  /** Throws BusError if the client may not publish to one of the channels, or publishes too fast. */
+  publish({ messages, ack, minCopies, format }: PublishCommand): void {
     const { publishRate, bus, options } = this.context
     const { identity } = this
-    if (identity.checkPublish) for (const { channel } of drafts) identity.checkPublish(channel)
-    if (options.publishRate > 0) publishRate.charge(drafts.length, identity, this.clientAddress)
+    if (identity.checkPublish) for (const { channel } of messages) identity.checkPublish(channel)
+    if (options.publishRate > 0) publishRate.charge(messages.length, identity, this.clientAddress)
     this.#format = format
-    bus.step({ type: 'publish', publisher: this, drafts, ack, minCopies })
+    bus.step({ type: 'publish', publisher: this, messages, ack, minCopies })
   }
 
   /** Polls wait for their turn while many large responses are written. */
@@ -158,12 +158,12 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     if (this.answered) return
     this.#format = format
     this.isPolling = true
-    this.context.bus.step({ type: 'poll', reader: this, database, channels, from, limit, waitMs, lenientMs })
+    this.context.bus.step({ type: 'poll', subscriber: this, database, channels, from, limit, waitMs, lenientMs })
   }
 
   settle(effect: Effect): void {
     this.isPolling = false
-    if (effect.type === 'answer') this.deliver(effect.answer, this.#format as PollFormat, effect.readers.length)
+    if (effect.type === 'answer') this.deliver(effect.answer, this.#format as PollFormat, effect.subscribers.length)
     else if (effect.type === 'refuse') this.refuse(errorResponseOf(effect.code, effect.reason, effect))
     else if (effect.type === 'published') {
       const { outcome } = effect
@@ -172,10 +172,10 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     }
   }
 
-  /** Answers with an error. Anything but an EngineError is a bug, which is logged. */
+  /** Answers with an error. Anything but an BusError is a bug, which is logged. */
   fail(error: unknown): void {
     this.isPolling = false
-    if (!(error instanceof EngineError)) this.context.counters.mistake(error)
+    if (!(error instanceof BusError)) this.context.counters.internalError(error)
     this.refuse(errorResponseFor(error))
   }
 
@@ -185,6 +185,6 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     this.dropBody()
     if (!this.isPolling) return
     this.isPolling = false
-    this.context.bus.step({ type: 'cancel', reader: this })
+    this.context.bus.step({ type: 'cancel', subscriber: this })
   }
 }

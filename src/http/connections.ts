@@ -139,7 +139,7 @@ export class Connections {
 
   /** Closes the connection of a slow client. */
   cut(connection: Connection): void {
-    this.#counters.cutOff('slow_reader', connection.address)
+    this.#counters.cutOff('slow_subscriber', connection.address)
     this.#abandon(connection)
     connection.socket.destroy()
   }

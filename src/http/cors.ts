@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { isSameOrigin } from '../api/same-origin.js'
 import type { Bus } from '../core/bus.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { tracingHeaders } from './headers.js'
 import { Origins } from './origins.js'
 
@@ -125,7 +125,7 @@ export class Cors {
       return new Set([...members, ...observers].flatMap(({ url }) => originsOf(url)))
     } catch (error) {
       // A starting node has no status yet.
-      if (error instanceof EngineError) return new Set()
+      if (error instanceof BusError) return new Set()
       throw error
     }
   }

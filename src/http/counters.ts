@@ -13,7 +13,7 @@ const count = <Name extends string>(counts: Map<Name, number>, name: Name): void
 export class Counters {
   requests = 0
   /** Requests that took the fast path. */
-  quick = 0
+  fastPath = 0
   refused = 0
   cut = 0
   /** Counts by error code and by reason. */
@@ -46,15 +46,15 @@ export class Counters {
   }
 
   /** Logs a bug of the node. */
-  mistake(error: unknown): void {
+  internalError(error: unknown): void {
     const told = error instanceof Error ? (error.stack ?? error.message) : String(error)
     this.#report({ event: 'http_internal_error', detail: { error: told } })
   }
 
   counters(): { readonly [name: string]: number } {
-    const { requests, quick, refused, cut } = this
+    const { requests, fastPath, refused, cut } = this
     const limits = [...this.limits].map(([limit, count]) => [`limit_${limit}`, count] as const)
-    const http = { http_requests: requests, http_quick: quick, http_refused: refused, http_cut: cut }
+    const http = { http_requests: requests, http_fast_path: fastPath, http_refused: refused, http_cut: cut }
     return { ...http, ...Object.fromEntries(limits) }
   }
 

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { type ErrorResponse, errorResponseOf } from '../api/error-response.js'
 import type { HttpOptions } from '../api/limits.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { refuse } from '../json/fields.js'
 import type { Connection } from './connection.js'
 
@@ -21,15 +21,15 @@ export const tracingHeaders = [
 /** Advice for clients that name many channels in the URL. */
 const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{database}/bus/poll or over a WebSocket'
 
-/** Checks limits that node:http does not check. Throws EngineError. */
+/** Checks limits that node:http does not check. Throws BusError. */
 export const checkHeaders = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): void => {
   // Node:http keeps one line more than allowed, so that an excess is visible here.
   if (request.rawHeaders.length / 2 > headersMax) {
-    throw new EngineError('headers_too_large', `at most ${headersMax} header lines`)
+    throw new BusError('headers_too_large', `at most ${headersMax} header lines`)
   }
   if ((request.url ?? '').length > urlBytes) {
     const message = `the target is longer than ${urlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`
-    throw new EngineError('headers_too_large', message)
+    throw new BusError('headers_too_large', message)
   }
 }
 
@@ -40,13 +40,13 @@ const checkHost = ({ httpVersion, rawHeaders }: IncomingMessage): void => {
   if (count > 1) refuse('there are two Host headers')
 }
 
-/** Stops reading after an ambiguous request, or when too many requests wait on the connection. Throws EngineError. */
+/** Stops reading after an ambiguous request, or when too many requests wait on the connection. Throws BusError. */
 export const checkPlace = (request: IncomingMessage, connection: Connection, { pipelineMax }: HttpOptions): void => {
   try {
     // Otherwise a proxy could assign the request to another host.
     checkHost(request)
     if (connection.pending.length > pipelineMax) {
-      throw new EngineError('too_many_requests', 'too many requests wait on this connection', { limit: 'pipeline' })
+      throw new BusError('too_many_requests', 'too many requests wait on this connection', { limit: 'pipeline' })
     }
   } catch (error) {
     connection.stopReading()
@@ -67,11 +67,11 @@ export const isJson = (type: string): boolean => jsonType.test(type) && !otherCh
 export const checkPayload = ({ headers }: IncomingMessage, bytesMax: number): void => {
   const { 'content-encoding': encoding, 'content-type': type = '' } = headers
   if (encoding !== undefined && encoding.toLowerCase() !== 'identity') {
-    throw new EngineError('unsupported_encoding', 'the body must not be compressed')
+    throw new BusError('unsupported_encoding', 'the body must not be compressed')
   }
-  if (!isJson(type)) throw new EngineError('unsupported_media_type', 'the body must be application/json, in UTF-8')
+  if (!isJson(type)) throw new BusError('unsupported_media_type', 'the body must be application/json, in UTF-8')
   if (lengthOf(headers) > bytesMax) {
-    throw new EngineError('too_large', `the body is larger than ${bytesMax} bytes`)
+    throw new BusError('too_large', `the body is larger than ${bytesMax} bytes`)
   }
 }
 

@@ -1,7 +1,7 @@
 import type { Identity } from '../api/authenticator.js'
 import type { ErrorResponse } from '../api/error-response.js'
 import type { HttpOptions } from '../api/limits.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { clientNameOf } from './client-id.js'
 import type { TrustedProxies } from './trusted-proxies.js'
 
@@ -39,7 +39,7 @@ export class PublishRate {
     if (this.options.publishRate === 0) this.#buckets.clear()
   }
 
-  /** Throws EngineError `too_many_requests` if the client has to wait. The bucket then stays as it is. */
+  /** Throws BusError `too_many_requests` if the client has to wait. The bucket then stays as it is. */
   charge(messages: number, identity: Identity, clientAddress: string): void {
     if (identity.isServer) return
     const bucket = this.#bucketOf(clientNameOf(identity, clientAddress))
@@ -88,10 +88,10 @@ export class PublishRate {
     if (oldest !== undefined) this.#buckets.delete(oldest)
   }
 
-  #rateError(missing: number): EngineError {
+  #rateError(missing: number): BusError {
     const { publishRate } = this.options
     const retryAfterSeconds = Math.max(1, Math.ceil(missing / publishRate - tolerance))
     const words = `at most ${publishRate} messages a second are taken from one client`
-    return new EngineError('too_many_requests', words, { limit: 'publish_rate', retryAfterSeconds })
+    return new BusError('too_many_requests', words, { limit: 'publish_rate', retryAfterSeconds })
   }
 }

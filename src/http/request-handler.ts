@@ -11,7 +11,7 @@ import {
   unknownPath,
   type ViewRoute,
 } from '../api/routes.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { Answer } from '../core/protocol.js'
 import { plain, type Rope } from '../runtime/rope.js'
 import { BusRequest } from './bus-request.js'
@@ -80,7 +80,7 @@ export class RequestHandler extends BusRequest implements PendingRequest {
       return
     }
     const route = routeOf(url, options)
-    if (!route) throw new EngineError('not_found', unknownPath(url))
+    if (!route) throw new BusError('not_found', unknownPath(url))
     if (!('view' in route)) {
       allowedHosts.check(headers.host)
       this.database = route.database
@@ -160,7 +160,7 @@ export class RequestHandler extends BusRequest implements PendingRequest {
 
   #follow(route: StreamRoute, identity: Identity): void {
     if (this.answered) return
-    if (route.kind === 'socket') throw new EngineError('upgrade_required', 'this path speaks WebSocket only')
+    if (route.kind === 'socket') throw new BusError('upgrade_required', 'this path speaks WebSocket only')
     if (this.request.method === 'HEAD') this.#send(200, eventHeaders, '')
     else this.#stream = new EventStream(this, route, identity)
     this.connection.finishIfDue()

@@ -1,7 +1,7 @@
 import { STATUS_CODES } from 'node:http'
 import { pollBody } from '../api/poll.js'
 import type { PollFormat } from '../api/request.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { Answer } from '../core/protocol.js'
 import { Queue } from '../runtime/queue.js'
 import { type Body, framed } from '../runtime/rope.js'
@@ -57,14 +57,14 @@ interface ResponseParts {
   readonly last: boolean
 }
 
-/** The response to a poll, and how many readers have had it. */
+/** The response to a poll, and how many subscribers have had it. */
 interface SharedResponse {
   readonly answer: Answer
   text: Body
-  readers: number
+  subscribers: number
 }
 
-/** Builds whole responses, as node:http would. Many readers often get the same result, so the last one is cached. */
+/** Builds whole responses, as node:http would. Many subscribers often get the same result, so the last one is cached. */
 export class Responses {
   readonly #keepAlive: string
   /** The header `Date`, and its time in seconds. */
@@ -102,11 +102,11 @@ export class Responses {
   shared(format: PollFormat, answer: Answer): Body {
     let shared = this.#shared[format]
     if (shared?.answer !== answer) {
-      shared = { answer, text: this.ok(pollBody(format, answer)), readers: 0 }
+      shared = { answer, text: this.ok(pollBody(format, answer)), subscribers: 0 }
       this.#shared[format] = shared
     }
-    // Joins the parts of the string when the second reader needs it, so that V8 does not join them for each reader.
-    if (++shared.readers === 2 && typeof shared.text === 'string')
+    // Joins the parts of the string when the second subscriber needs it, so that V8 does not join them for each subscriber.
+    if (++shared.subscribers === 2 && typeof shared.text === 'string')
       shared.text = Buffer.from(shared.text, 'latin1').toString('latin1')
     return shared.text
   }
@@ -183,7 +183,7 @@ export class ResponseQueue {
     const { unsentBytes, outboundTotalBytes } = this.connections
     try {
       if (unsentBytes > outboundTotalBytes) {
-        throw new EngineError('overloaded', 'too many answers are not taken', { limit: 'outbound_total_bytes' })
+        throw new BusError('overloaded', 'too many answers are not taken', { limit: 'outbound_total_bytes' })
       }
       start()
     } catch (error) {

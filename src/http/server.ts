@@ -8,11 +8,11 @@ import type { Authenticator } from '../api/authenticator.js'
 import type { HttpOptions } from '../api/limits.js'
 import type { Secrets } from '../api/secrets.js'
 import type { Bus } from '../core/bus.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { type Address, isLoopback } from '../runtime/address.js'
 import { addressesOf, canSharePort, listenToo, sharedPort } from '../runtime/listening.js'
 import { type AcceptedHandle, replaceSocket, throttleAccept } from '../runtime/node-internals/accept-queue.js'
-import { inletOf, SocketReader } from '../runtime/node-internals/socket-reader.js'
+import { createBufferedSocket, SocketReader } from '../runtime/node-internals/socket-reader.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 import { WorkQueue } from '../runtime/work-queue.js'
@@ -93,7 +93,7 @@ export class HttpServer {
       streams: new Streams({ bus, options, connections, counters, workQueue, authenticator }),
       inbound: new Inbound(options),
       responseQueue: new ResponseQueue(connections),
-      writeBatch: new WriteBatch((error) => counters.mistake(error)),
+      writeBatch: new WriteBatch((error) => counters.internalError(error)),
       workQueue,
       publishRate: new PublishRate(options, trustedProxies),
       trustedProxies,
@@ -103,14 +103,14 @@ export class HttpServer {
     }
     recheckOnChange(this.#context)
     // With TLS, node:tls creates the sockets.
-    if (options.quick && !options.standardSockets && !tls)
-      this.#socketOf = (handle) => inletOf(handle, workQueue, options)
+    if (options.fastPath && !options.standardSockets && !tls)
+      this.#socketOf = (handle) => createBufferedSocket(handle, workQueue, options)
     const nodeHttp = new NodeHttpServer(this.#context, tls)
     this.#nodeHttp = nodeHttp
     this.#fastConnections = new FastConnections(this.#context, (stream) => nodeHttp.read(stream))
     nodeHttp.server.on(nodeHttp.event, (socket: Socket) => {
       const connection = connections.admit(socket)
-      if (connection && options.quick) this.#fastConnections.open(connection, new SocketReader(socket))
+      if (connection && options.fastPath) this.#fastConnections.open(connection, new SocketReader(socket))
       else if (connection) nodeHttp.read(socket)
     })
   }
@@ -129,7 +129,7 @@ export class HttpServer {
     if (this.#adminListen)
       await this.#adminServer.listen(await addressesOf(this.#adminListen.host), this.#adminListen.port)
     // Without free descriptors a new connection fails. The others continue.
-    this.#server.on('error', (error) => this.#context.counters.mistake(error))
+    this.#server.on('error', (error) => this.#context.counters.internalError(error))
     this.#timer = setInterval(() => this.#check(performance.now()), this.#context.options.checkMs).unref()
     return bound
   }
@@ -218,7 +218,7 @@ export class HttpServer {
     return this.#context.adminRoutes.metrics
   }
 
-  /** Returns the state of this process. Throws EngineError while the node is starting. */
+  /** Returns the state of this process. Throws BusError while the node is starting. */
   snapshot(): Snapshot {
     const status = this.#context.bus.status()
     const counters = { ...status.counters, ...this.counters() }
@@ -242,7 +242,7 @@ export class HttpServer {
       this.#context.adminRoutes.sample(nowMs)
     } catch (error) {
       // A node that is starting has no status to give yet.
-      if (!(error instanceof EngineError)) this.#context.counters.mistake(error)
+      if (!(error instanceof BusError)) this.#context.counters.internalError(error)
     }
   }
 }

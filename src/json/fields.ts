@@ -1,8 +1,8 @@
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { JsonReader } from './reader.js'
 
 export const refuse = (message: string): never => {
-  throw new EngineError('bad_request', message)
+  throw new BusError('bad_request', message)
 }
 
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
@@ -26,7 +26,7 @@ export class Fields<Values extends object, Source> {
    * A known member that occurs twice is an error, because JSON parsers differ on which one counts.
    */
   read(reader: JsonReader, what: string, source: Source, values: Partial<Values> = {}): Partial<Values> {
-    if (reader.kind !== 'object') misfit(reader, `${what} must be an object`)
+    if (reader.kind !== 'object') wrongType(reader, `${what} must be an object`)
     const { names } = this
     let seen = 0
     reader.open()
@@ -56,13 +56,13 @@ export class Fields<Values extends object, Source> {
 }
 
 /** Throws this message, or the JSON error if the value is not valid JSON. */
-export const misfit = (reader: JsonReader, message: string): never => {
+export const wrongType = (reader: JsonReader, message: string): never => {
   reader.skip()
   return refuse(message)
 }
 
 export const textOf = (reader: JsonReader, name: string): string =>
-  reader.kind === 'string' ? reader.string() : misfit(reader, `${name} must be a string`)
+  reader.kind === 'string' ? reader.string() : wrongType(reader, `${name} must be a string`)
 
 /** Returns a string, or undefined for any other value. */
 export const textOrNone = (reader: JsonReader): string | undefined => {
@@ -112,7 +112,7 @@ export interface NameLimits {
 
 export const checkChannel = (name: string, { channelBytes }: NameLimits): string => {
   if (fits(name, channelBytes)) return name
-  throw new EngineError('bad_channel', `a channel's name is 1 to ${channelBytes} bytes without control characters`)
+  throw new BusError('bad_channel', `a channel's name is 1 to ${channelBytes} bytes without control characters`)
 }
 
 /** Refuses `.` and `..`, because clients and proxies resolve them in paths. */
@@ -123,5 +123,5 @@ export const checkDatabase = (name: string, { channelBytes }: NameLimits): strin
 
 export const checkKey = (key: string, { keyBytes }: NameLimits): string => {
   if (fits(key, keyBytes)) return key
-  throw new EngineError('bad_key', `an idempotency key is 1 to ${keyBytes} bytes without control characters`)
+  throw new BusError('bad_key', `an idempotency key is 1 to ${keyBytes} bytes without control characters`)
 }

@@ -1,4 +1,4 @@
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 
 export interface JsonLimits {
   readonly jsonDepth: number
@@ -6,7 +6,7 @@ export interface JsonLimits {
   readonly jsonValues: number
 }
 
-export const tooManyValues = ({ jsonValues }: JsonLimits): EngineError => {
+export const tooManyValues = ({ jsonValues }: JsonLimits): BusError => {
   const advice = 'send fewer messages at a time, or raise --max-json-values'
-  return new EngineError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
+  return new BusError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
 }

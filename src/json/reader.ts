@@ -1,10 +1,10 @@
 import { isUtf8 } from 'node:buffer'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { Piece } from '../core/log/record.js'
 import { ByteSlice } from './byte-slice.js'
 import { escapes, isDigit, isHex, isSpace, spells } from './characters.js'
 import { type JsonLimits, tooManyValues } from './limits.js'
-import { findUnfit, placeOf, userOf } from './string-end.js'
+import { findStringEnd, placeOf, userOf } from './string-end.js'
 
 const quote = 0x22
 const comma = 0x2c
@@ -26,7 +26,7 @@ const windowMin = 64
 
 /**
  * Reads a JSON text (RFC 8259, UTF-8, no byte order mark) from the received bytes, once and without building objects.
- * Payloads are checked and skipped. It throws EngineError `bad_json` at the first byte that JSON.parse would refuse,
+ * Payloads are checked and skipped. It throws BusError `bad_json` at the first byte that JSON.parse would refuse,
  * and for deep nesting. It throws `too_large` for too many values.
  * The text is valid only after `end` has returned.
  *
@@ -44,7 +44,7 @@ export class JsonReader {
   #valuesLeft: number
   /** True directly after an opening bracket, where no comma is expected. */
   #isFirst = false
-  /** Number of this reader for `findUnfit`. */
+  /** Number of this reader for `findStringEnd`. */
   readonly #user: number
   /** The index where `text` starts. */
   #textAt = 0
@@ -92,8 +92,7 @@ export class JsonReader {
   /** Enters the object or array that starts here. */
   open(): void {
     const { jsonDepth } = this.limits
-    if (++this.#depth > jsonDepth)
-      throw new EngineError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
+    if (++this.#depth > jsonDepth) throw new BusError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
     this.at++
     this.#isFirst = true
   }
@@ -237,7 +236,7 @@ export class JsonReader {
     this.#isEscaped = false
     this.#isWide = false
     for (;;) {
-      const found = findUnfit(this.bytes, at, this.last, this.#user)
+      const found = findStringEnd(this.bytes, at, this.last, this.#user)
       if (found < 0) this.#isWide = this.#isAnyWide = true
       at = found < 0 ? placeOf(found) : found
       const code = this.#code(at)
@@ -285,12 +284,12 @@ export class JsonReader {
 
   #fail(): never {
     const what = this.at < this.last ? `goes wrong at byte ${this.at - this.start}` : 'ends too early'
-    throw new EngineError('bad_json', `the body is not JSON: it ${what}`)
+    throw new BusError('bad_json', `the body is not JSON: it ${what}`)
   }
 
   #checkUtf8(): void {
     if (this.#isUtf8) return
-    if (!isUtf8(this.bytes.subarray(this.start, this.last))) throw new EngineError('bad_json', 'the body is not UTF-8')
+    if (!isUtf8(this.bytes.subarray(this.start, this.last))) throw new BusError('bad_json', 'the body is not UTF-8')
     this.#isUtf8 = true
   }
 }

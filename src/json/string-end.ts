@@ -43,7 +43,7 @@ const makeFinder = (): Finder => {
   }
 }
 
-/** Searches byte by byte. Returns the same as `findUnfit`. */
+/** Searches byte by byte. Returns the same as `findStringEnd`. */
 export const walk = (bytes: Buffer, from: number, to: number): number => {
   let high = 0
   let at = from
@@ -55,7 +55,7 @@ export const walk = (bytes: Buffer, from: number, to: number): number => {
   return high < 0x80 ? at : at | signBit
 }
 
-/** Returns the index without the sign bit that `findUnfit` may set. */
+/** Returns the index without the sign bit that `findStringEnd` may set. */
 export const placeOf = (found: number): number => found & ~signBit
 
 const { memory, find } = makeFinder()
@@ -103,5 +103,5 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
  * The sign bit is set if a byte outside ASCII precedes it; see `placeOf`.
  * `by` is the number from `userOf`. The bytes must not change while it is in use.
  */
-export const findUnfit = (bytes: Buffer, start: number, end: number, by: number): number =>
+export const findStringEnd = (bytes: Buffer, start: number, end: number, by: number): number =>
   by === 0 ? find(start, end) : findInCopy(bytes, start, end, by)

@@ -2,7 +2,7 @@ import type { CreateBackend } from '../backend/backend.js'
 import { Mesh } from '../backend/mesh/mesh.js'
 import { meshOptionsFor, type Options, resolveOptions } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import { loadPg } from '../protocols/tryton/pg.js'
 import { Node } from './node.js'
 import type { ProcessRole } from './process-role.js'
@@ -38,6 +38,6 @@ export const startNode = async (given: Partial<Options>, role?: ProcessRole): Pr
 
 /** Starts a node and returns it once it listens. It becomes ready later: after joining a cluster or founding one. */
 export const createNode = async (given: Partial<Options> = {}): Promise<Node> => {
-  if (given.workers) throw new EngineError('bad_option', 'workers are processes: start them with carillon start')
+  if (given.workers) throw new BusError('bad_option', 'workers are processes: start them with carillon start')
   return await startNode(given)
 }

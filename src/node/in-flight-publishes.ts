@@ -3,7 +3,7 @@ import type { Input } from '../core/protocol.js'
 
 /** Copies the messages of a publish, because their buffers are reused when the call returns. */
 export const keepable = (input: Input): Input =>
-  input.type === 'publish' ? { ...input, drafts: input.drafts.map(detachMessage) } : input
+  input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
 
 /** Counts publishes without a response. A stopping node waits until there are none. */
 export class InFlightPublishes {

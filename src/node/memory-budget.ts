@@ -43,7 +43,7 @@ export const fitToMemory = (options: Options, { heapBytes, totalBytes }: Process
   }
   for (const [name, share] of Object.entries(heapShares)) fit(name as Name, heap * share)
   for (const [name, share] of Object.entries(outsideShares)) fit(name as Name, outside * share)
-  const maxConnections = Math.min(options.maxConnections, Math.floor((heap * connectionShare) / costs.reader))
+  const maxConnections = Math.min(options.maxConnections, Math.floor((heap * connectionShare) / costs.subscriber))
   if (maxConnections < options.maxConnections)
     lowered.push(`maxConnections: ${options.maxConnections} to ${maxConnections}`)
   const { maxConnectionsPerAddress: given } = options
@@ -55,7 +55,7 @@ export const fitToMemory = (options: Options, { heapBytes, totalBytes }: Process
   const wanted =
     options.maxChannels * costs.channel +
     options.maxKeys * costs.key +
-    options.maxWaiters * costs.reader +
+    options.maxWaiters * costs.subscriber +
     options.maxSubscriptions * costs.subscription
   const detail = { memory_mib: toMib(maxMemory), limits_mib: toMib(wanted), lowered }
   const report = wanted > maxMemory || lowered.length > 0 ? { event: 'limits_exceed_memory', detail } : undefined

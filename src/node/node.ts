@@ -6,10 +6,10 @@ import { addressOf, httpLimitsFor, limitsFor, type Options } from '../config/opt
 import { reloadOf } from '../config/reload.js'
 import type { Bus, ChannelScan } from '../core/bus.js'
 import type { Engine } from '../core/engine.js'
-import { EngineError } from '../core/errors.js'
+import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { coreDefaults } from '../core/options.js'
-import type { Effect, Input, Report, SurveyWish } from '../core/protocol.js'
+import type { ChannelQuery, Effect, Input, Report } from '../core/protocol.js'
 import { HttpServer } from '../http/server.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, parseAddress } from '../runtime/address.js'
@@ -17,7 +17,7 @@ import { clock, random, WakeTimer } from '../runtime/clock.js'
 import { addressesOf } from '../runtime/listening.js'
 import { processMemory } from '../runtime/memory.js'
 import { advertisedAddressOf } from './advertised-address.js'
-import { endReaders } from './end-readers.js'
+import { endSubscribers } from './end-readers.js'
 import { InFlightPublishes, keepable } from './in-flight-publishes.js'
 import { createLogger, logReport } from './logger.js'
 import { fitToMemory } from './memory-budget.js'
@@ -121,7 +121,7 @@ export class Node implements Bus {
   }
 
   status(): NodeStatus {
-    if (!this.#engine) throw new EngineError('not_ready', 'the node is starting')
+    if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const now = clock.now()
     const engine = this.#selfCheck.complete(this.#engine.status(now), this.#backend.warnings, now.wall)
     const counters = { ...engine.counters, ...this.#backend.counters }
@@ -130,9 +130,9 @@ export class Node implements Bus {
     return feeds.length > 0 ? { ...status, feeds } : status
   }
 
-  survey(wish: SurveyWish): ChannelScan {
-    if (!this.#engine) throw new EngineError('not_ready', 'the node is starting')
-    return this.#engine.survey(wish, clock.now())
+  listChannels(query: ChannelQuery): ChannelScan {
+    if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
+    return this.#engine.listChannels(query, clock.now())
   }
 
   report(report: Report): void {
@@ -262,14 +262,14 @@ export class Node implements Bus {
       case 'answer':
         this.#results.answer(effect)
         break
-      case 'tell':
+      case 'push':
         this.#results.push(effect)
         break
       case 'refuse':
-      case 'stays':
-      case 'behind':
+      case 'subscribed':
+      case 'catching_up':
       case 'resubscribed':
-        this.#results.deliver(effect.reader, effect)
+        this.#results.deliver(effect.subscriber, effect)
         break
       case 'published':
         this.#inFlightPublishes.end()
@@ -287,7 +287,7 @@ export class Node implements Bus {
     const end = performance.now() + this.#options.drainTimeout * 1000
     const leftMs = (): number => Math.max(0, end - performance.now())
     for (const bridge of this.#bridges) bridge.close()
-    await endReaders(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
+    await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
     await this.#inFlightPublishes.none(leftMs())
     this.step({ type: 'leave' })
     const isReleased = isTrue(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))

@@ -17,7 +17,7 @@ export class ResultDelivery {
     this.#failed = failed
   }
 
-  /** The HTTP side creates all readers and publishers as result handlers. */
+  /** The HTTP side creates all subscribers and publishers as result handlers. */
   deliver(handler: object, effect: Effect): void {
     try {
       ;(handler as ResultHandler).settle(effect)
@@ -28,10 +28,10 @@ export class ResultDelivery {
 
   /** Answers polls. Thousands may wait for one message, so other requests are served in between. */
   answer(effect: AnswerEffect, from = 0): void {
-    const { readers } = effect
-    const end = Math.min(readers.length, from + turnMax)
-    for (let i = from; i < end; i++) this.deliver(readers[i] as object, effect)
-    if (end === readers.length) return
+    const { subscribers } = effect
+    const end = Math.min(subscribers.length, from + turnMax)
+    for (let i = from; i < end; i++) this.deliver(subscribers[i] as object, effect)
+    if (end === subscribers.length) return
     if (this.#waiting.length === 0) setImmediate(this.#goOn)
     this.#waiting.add({ effect, from: end })
   }
@@ -44,10 +44,10 @@ export class ResultDelivery {
   }
 
   /** Sends messages to streams. The separate call site sees few classes, which lets V8 cache the method lookup. */
-  push(effect: Extract<Effect, { type: 'tell' }>): void {
-    for (const reader of effect.readers)
+  push(effect: Extract<Effect, { type: 'push' }>): void {
+    for (const subscriber of effect.subscribers)
       try {
-        ;(reader as ResultHandler).settle(effect)
+        ;(subscriber as ResultHandler).settle(effect)
       } catch (error) {
         this.#failed(error, effect)
       }

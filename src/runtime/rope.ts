@@ -33,9 +33,9 @@ export class Rope {
     this.length = length
   }
 
-  /** Returns the bytes in a scratch buffer. They are valid until the next call for any rope; see `keepSheet`. */
-  lend(): Buffer {
-    // A second call means that many readers share this body: keep its bytes.
+  /** Returns the bytes in a scratch buffer. They are valid until the next call for any rope; see `detachScratch`. */
+  borrow(): Buffer {
+    // A second call means that many subscribers share this body: keep its bytes.
     if (this.#wasBorrowed) return this.whole()
     this.#wasBorrowed = true
     return this.#fill(scratchFor(this.length))
@@ -59,7 +59,7 @@ export class Rope {
 }
 
 /** Call it when the system is still sending these bytes. Their scratch buffer is then not used again. */
-export const keepSheet = ({ buffer }: Buffer): void => {
+export const detachScratch = ({ buffer }: Buffer): void => {
   const index = scratchBuffers.findIndex((each) => each?.buffer === buffer)
   if (index >= 0) scratchBuffers[index] = undefined
 }

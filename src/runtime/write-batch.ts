@@ -6,7 +6,7 @@ export interface PendingWrite {
   /** Undefined if nothing is left to write. */
   readonly reply: { readonly length: number } | undefined
   /** Writes the response. `nowMs` is the time at which the batch began. */
-  fire(nowMs: number): void
+  write(nowMs: number): void
 }
 
 /** Responses closer together than this are batched. */
@@ -34,7 +34,7 @@ export class WriteBatch {
   add(write: PendingWrite, nowMs: number): void {
     const isAlone = nowMs - this.#lastMs > batchGapMs
     this.#lastMs = nowMs
-    if (isAlone) write.fire(nowMs)
+    if (isAlone) write.write(nowMs)
     else this.#defer(write)
   }
 
@@ -59,13 +59,13 @@ export class WriteBatch {
   #write(maxBytes: number): void {
     const nowMs = performance.now()
     let left = maxBytes
-    // Take one at a time, because `fire` may flush the others.
+    // Take one at a time, because `write` may flush the others.
     while (left > 0) {
       const write = this.#writes.take()
       if (!write) return
       left -= write.reply?.length ?? 0
       try {
-        write.fire(nowMs)
+        write.write(nowMs)
       } catch (error) {
         this.#onError(error)
       }

@@ -10,7 +10,7 @@ test('/channels', async (t) => {
   t.match(jsonOf(list), { total: 0, matched: 1, channels: [{ channel: 'a', depth: 3 }] })
   await stage.ask('GET', '/channels?top=99')
   await stage.ask('GET', '/channels')
-  t.same(stage.bus.surveys, [
+  t.same(stage.bus.queries, [
     { count: 3, by: 'rate', match: 'ü&' },
     { count: 5, by: 'depth', match: '' },
   ])
@@ -30,42 +30,42 @@ test('equal requests share one list', async (t) => {
   live(t)
   const bus = new FakeBus()
   bus.channels = 5000
-  const surveys = new ChannelLists(bus)
-  const wish = { count: 5, by: 'depth', match: '' } as const
-  const [a, b] = await Promise.all([surveys.list(wish), surveys.list(wish)])
+  const queries = new ChannelLists(bus)
+  const query = { count: 5, by: 'depth', match: '' } as const
+  const [a, b] = await Promise.all([queries.list(query), queries.list(query)])
   t.equal(a, b)
-  t.equal(await surveys.list(wish), a, 'for as long as it is good')
-  t.equal(bus.surveys.length, 1)
-  await surveys.list({ ...wish, by: 'rate' })
-  t.equal(bus.surveys.length, 2)
+  t.equal(await queries.list(query), a, 'for as long as it is good')
+  t.equal(bus.queries.length, 1)
+  await queries.list({ ...query, by: 'rate' })
+  t.equal(bus.queries.length, 2)
 })
 
 test('one after the other, and only so many wait', async (t) => {
   live(t)
   const bus = new FakeBus()
   bus.channels = 2000
-  const surveys = new ChannelLists(bus)
+  const queries = new ChannelLists(bus)
   const wishes = Array.from({ length: 17 }, (_, i) => ({ count: 5, by: 'depth', match: `${i}` }) as const)
-  const results = await Promise.allSettled(wishes.map((wish) => surveys.list(wish)))
+  const results = await Promise.allSettled(wishes.map((query) => queries.list(query)))
   t.same(
     results.map(({ status }) => status),
     [...Array(16).fill('fulfilled'), 'rejected'],
   )
   t.match(results.at(-1), { reason: { code: 'overloaded' } })
-  for (const wish of wishes) await surveys.list(wish)
-  t.equal(bus.surveys.at(-1)?.match, '16', 'and it goes on')
+  for (const query of wishes) await queries.list(query)
+  t.equal(bus.queries.at(-1)?.match, '16', 'and it goes on')
 })
 
 test('an error in one list is reported and affects no other', async (t) => {
   live(t)
   const bus = new FakeBus()
-  const surveys = new ChannelLists(bus)
-  const wish = { count: 5, by: 'depth', match: '' } as const
-  const survey = bus.survey
-  bus.survey = () => {
+  const queries = new ChannelLists(bus)
+  const query = { count: 5, by: 'depth', match: '' } as const
+  const listChannels = bus.listChannels
+  bus.listChannels = () => {
     throw new Error('no')
   }
-  await t.rejects(surveys.list(wish), /no/)
-  bus.survey = survey
-  t.equal((await surveys.list(wish)).matched, 1)
+  await t.rejects(queries.list(query), /no/)
+  bus.listChannels = listChannels
+  t.equal((await queries.list(query)).matched, 1)
 })

@@ -4,7 +4,7 @@ import type { Snapshot } from '../../src/admin/metrics/families.js'
 import { Histogram } from '../../src/core/log/histogram.js'
 import type { Status } from '../../src/core/protocol.js'
 
-const spreadOf = (...ms: readonly number[]) => {
+const histogramOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
   return histogram.spread()
@@ -19,10 +19,10 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     state: 'ready',
     view: { id: '1', members: [name] },
     members: [],
-    counters: { published: n, shown: n, delivered: n, http_requests: n, peer_frames_sent: n },
-    gauges: { waiters: n, retained_messages: n },
+    counters: { published: n, committed: n, delivered: n, http_requests: n, peer_frames_sent: n },
+    gauges: { subscribers: n, retained_messages: n },
     log: { kind: 'mesh' },
-    times: { publish: spreadOf(n), delivery: spreadOf(n) },
+    times: { publish: histogramOf(n), delivery: histogramOf(n) },
   },
   traffic: {
     requests: n,
@@ -39,9 +39,9 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
 test('a node counts its messages once, and the clients of all its workers', (t) => {
   const total = [snapshotOf('x', 2), snapshotOf('y', 2)].reduce(plusWorker, snapshotOf('node', 1))
   t.equal(total.status.name, 'node')
-  t.same(total.status.counters, { published: 1, shown: 1, delivered: 5, http_requests: 5, peer_frames_sent: 1 })
-  t.same(total.status.gauges, { waiters: 5, retained_messages: 1 })
-  t.same(total.status.times, { publish: spreadOf(1), delivery: spreadOf(1, 2, 2) })
+  t.same(total.status.counters, { published: 1, committed: 1, delivered: 5, http_requests: 5, peer_frames_sent: 1 })
+  t.same(total.status.gauges, { subscribers: 5, retained_messages: 1 })
+  t.same(total.status.times, { publish: histogramOf(1), delivery: histogramOf(1, 2, 2) })
   t.same(total.traffic, {
     requests: 5,
     refusals: new Map([['bad_json', 5]]),
@@ -64,7 +64,7 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
 
 test('what an ended worker did still counts, but it has no clients', (t) => {
   const { status, traffic } = plusWorker(snapshotOf('node', 1), endedWorker(snapshotOf('x', 2)))
-  t.match(status, { counters: { delivered: 3 }, gauges: { waiters: 1 } })
+  t.match(status, { counters: { delivered: 3 }, gauges: { subscribers: 1 } })
   t.match(traffic, { requests: 3, connections: 1, streams: { sse: 1 }, delivered: { ws: 3 } })
   t.end()
 })

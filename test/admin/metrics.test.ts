@@ -7,7 +7,7 @@ import type { Answer, Status } from '../../src/core/protocol.js'
 import { readText } from '../support/paths.js'
 import { TestServer } from '../support/test-server.js'
 
-const spreadOf = (...ms: readonly number[]) => {
+const histogramOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
   return histogram.spread()
@@ -23,7 +23,7 @@ const member = (name: string, state: Status['members'][number]['state'], lag: nu
   ready: true,
   inView: state === 'alive',
   lag,
-  waiters: 0,
+  subscribers: 0,
   heardMs: 0,
   unheard: [],
 })
@@ -40,7 +40,7 @@ const snapshot: Snapshot = {
     counters: {
       published: 5,
       cluster_secret_2: 1,
-      shown: 9,
+      committed: 9,
       delivered: 100,
       delivered_to_streams: 60,
       gaps: 3,
@@ -48,9 +48,9 @@ const snapshot: Snapshot = {
       views: 2,
       duplicates: 4,
     },
-    gauges: { waiters: 11, retained_messages: 8, retained_bytes: 800, tls_cert_seconds: -60 },
+    gauges: { subscribers: 11, retained_messages: 8, retained_bytes: 800, tls_cert_seconds: -60 },
     log: { kind: 'mesh' },
-    times: { publish: spreadOf(0.2, 3, 20_000), delivery: spreadOf(1) },
+    times: { publish: histogramOf(0.2, 3, 20_000), delivery: histogramOf(1) },
     feeds: [
       {
         database: 'site',
@@ -68,7 +68,7 @@ const snapshot: Snapshot = {
   traffic: {
     requests: 42,
     refusals: new Map([['bad_json', 2]]),
-    cuts: new Map([['slow_reader', 6]]),
+    cuts: new Map([['slow_subscriber', 6]]),
     limits: new Map([['publish_rate', 9]]),
     connections: 12,
     secretUses: [{ secret: 'api_key', line: 2, uses: 3 }],
@@ -92,7 +92,7 @@ test('all counters are exported under stable names', async (t) => {
     ['carillon_subscribers{transport="poll"}', 11],
     ['carillon_subscribers{transport="sse"}', 3],
     ['carillon_subscribers{transport="ws"}', 4],
-    ['carillon_poll_waiters', 11],
+    ['carillon_waiting_polls', 11],
     ['carillon_publish_duration_seconds_bucket{le="0.0005"}', 1],
     ['carillon_publish_duration_seconds_bucket{le="0.005"}', 2],
     ['carillon_publish_duration_seconds_bucket{le="10"}', 2],

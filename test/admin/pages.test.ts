@@ -2,8 +2,8 @@ import { createHash } from 'node:crypto'
 import { Script } from 'node:vm'
 import { gunzipSync } from 'node:zlib'
 import { test } from 'tap'
-import { EngineError } from '../../src/core/errors.js'
-import { bearer, door, mint } from '../support/auth-server.js'
+import { BusError } from '../../src/core/errors.js'
+import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -71,7 +71,7 @@ const proxied = 'X-Forwarded-For: 10.0.0.1'
 const browser = 'Accept: text/html,application/xhtml+xml,*/*;q=0.8'
 
 test('a browser that is refused is shown where to put a token', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const user = bearer(await mint({ subscribe: ['a'] }))
   const none = await stage.ask('GET', '/', undefined, [proxied, browser])
   t.equal(none.status, 401)
@@ -94,7 +94,7 @@ test('a browser that is refused is shown where to put a token', async (t) => {
 
 const member = (url: string, state: 'alive' | 'down' = 'alive'): TestServer['bus']['members'][number] => ({
   ...{ id: url as never, name: url, address: '', url, self: false, state, ready: true, inView: true },
-  ...{ lag: 0, waiters: 0, heardMs: 0, unheard: [] },
+  ...{ lag: 0, subscribers: 0, heardMs: 0, unheard: [] },
 })
 
 test('the pages of the nodes may use the other nodes', async (t) => {
@@ -125,15 +125,17 @@ test('the pages of the nodes may use the other nodes', async (t) => {
   for (const origin of [...others, 'https://example.org']) t.equal(await may(origin), undefined, origin)
   const preflight = await stage.ask('OPTIONS', '/main/bus/publish', undefined, ['Origin: http://127.0.0.1:7401'])
   t.match(preflight.headers.get('access-control-allow-headers'), /Authorization, Content-Type/)
-  const quick = await stage.post('/main/bus/publish', '{"channel":"a","message":{}}', ['Origin: http://127.0.0.1:7401'])
-  t.equal(quick.headers.get('access-control-allow-origin'), 'http://127.0.0.1:7401')
-  t.equal(stage.server.counters()['http_quick'], 1)
+  const fastPath = await stage.post('/main/bus/publish', '{"channel":"a","message":{}}', [
+    'Origin: http://127.0.0.1:7401',
+  ])
+  t.equal(fastPath.headers.get('access-control-allow-origin'), 'http://127.0.0.1:7401')
+  t.equal(stage.server.counters()['http_fast_path'], 1)
 })
 
 test('a node that is starting knows no pages', async (t) => {
   const stage = await TestServer.set(t)
   stage.bus.status = () => {
-    throw new EngineError('not_ready', 'the node is starting')
+    throw new BusError('not_ready', 'the node is starting')
   }
   const asked = await stage.ask('GET', '/livez', undefined, ['Origin: http://127.0.0.1:7401'])
   t.equal(asked.status, 200)

@@ -69,14 +69,14 @@ test('a refused origin is logged once, with the option that allows it', async (t
 
 test('rates are over a span that is not too short', (t) => {
   const rates = new Rates()
-  t.same(rates.until({ atMs: 0, counts: { shown: 5 } }), {}, 'nothing to compare with')
-  rates.sample({ atMs: 1000, counts: { shown: 5 } })
-  t.same(rates.until({ atMs: 1000, counts: { shown: 5 } }), {})
-  t.same(rates.until({ atMs: 3000, counts: { shown: 10, late: 1 } }), { shown: 2.5, late: 0.5 })
-  rates.sample({ atMs: 3000, counts: { shown: 10 } })
-  t.same(rates.until({ atMs: 3001, counts: { shown: 10 } }), { shown: 2.5 }, 'the last sample but one counts')
-  rates.sample({ atMs: 5000, counts: { shown: 10 } })
-  t.same(rates.until({ atMs: 6000, counts: { shown: 10 } }), { shown: 0 })
+  t.same(rates.until({ atMs: 0, counts: { committed: 5 } }), {}, 'nothing to compare with')
+  rates.sample({ atMs: 1000, counts: { committed: 5 } })
+  t.same(rates.until({ atMs: 1000, counts: { committed: 5 } }), {})
+  t.same(rates.until({ atMs: 3000, counts: { committed: 10, late: 1 } }), { committed: 2.5, late: 0.5 })
+  rates.sample({ atMs: 3000, counts: { committed: 10 } })
+  t.same(rates.until({ atMs: 3001, counts: { committed: 10 } }), { committed: 2.5 }, 'the last sample but one counts')
+  rates.sample({ atMs: 5000, counts: { committed: 10 } })
+  t.same(rates.until({ atMs: 6000, counts: { committed: 10 } }), { committed: 0 })
   t.end()
 })
 

@@ -7,7 +7,7 @@ import { AdminServer } from '../../src/admin/server.js'
 import { httpDefaults } from '../../src/api/limits.js'
 import { AllowedHosts } from '../../src/http/allowed-hosts.js'
 import { createNode } from '../../src/index.js'
-import { bearer, door, mint } from '../support/auth-server.js'
+import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
 import { freePort } from '../support/free-port.js'
 import { codeOf, jsonOf } from '../support/raw-connection.js'
@@ -17,7 +17,7 @@ const proxied = 'X-Forwarded-For: 10.0.0.1'
 const views = ['/', '/metrics', '/cluster'] as const
 
 test('with access control, the state of the node is for admins only, also on its own machine', async (t) => {
-  const { stage } = await door(t, { tokens: ['an-operators-token'] })
+  const { stage } = await startAuthServer(t, { tokens: ['an-operators-token'] })
   const [user, admin] = [await mint({ subscribe: ['a'] }), await mint({ admin: true })]
   for (const view of views) {
     t.equal((await stage.ask('GET', view)).status, 401, `${view} from here`)
@@ -53,7 +53,7 @@ test('a site that lets its name point to this machine learns nothing of it', asy
   const stage = await TestServer.set(t)
   const url = 'http://node.example:7400'
   const node = { id: 'n' as never, name: 'n', address: '', url, self: true, state: 'alive', ready: true } as const
-  stage.bus.members = [{ ...node, inView: true, lag: 0, waiters: 0, heardMs: 0, unheard: [] }]
+  stage.bus.members = [{ ...node, inView: true, lag: 0, subscribers: 0, heardMs: 0, unheard: [] }]
   const sees = async (host: string): Promise<number> => {
     const wire = await stage.open()
     const { status } = await wire.write(`GET /metrics HTTP/1.1\r\nHost: ${host}\r\n\r\n`).reply()

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { resolveOptions } from '../../src/config/options.js'
 import { readSecrets } from '../../src/config/secrets.js'
-import { bearer, door, secret } from '../support/auth-server.js'
+import { bearer, secret, startAuthServer } from '../support/auth-server.js'
 
 const key = 'a-key-of-a-server'
 
@@ -23,7 +23,7 @@ test('settings after an API key limit its rights', async (t) => {
     ['admin', [403, 403, 403, 403], 200],
   ] as const
   const tokens = cases.map(([settings], i) => `${key}-${i} ${settings}`)
-  const { stage } = await door(t, { tokens })
+  const { stage } = await startAuthServer(t, { tokens })
   for (const [i, [settings, statuses, admin]] of cases.entries()) {
     const headers = [bearer(`${key}-${i}`), 'X-Forwarded-For: 10.0.0.1']
     const replies = Object.values(asked).map(([path, body]) => stage.post(path, body, headers))

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { RemoteKeys } from '../../src/auth/remote-keys.js'
-import { bearer, door, ec, mint } from '../support/auth-server.js'
+import { bearer, ec, mint, startAuthServer } from '../support/auth-server.js'
 import { FakeServer } from '../support/fake-server.js'
 import { codeOf } from '../support/raw-connection.js'
 
@@ -18,7 +18,7 @@ test('a JWKS is cached, fetched again for an unknown key, and kept while its ser
   const server = await FakeServer.listen(() => (isUp ? { body: JSON.stringify({ keys }) } : { status: 500 }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: `${server.url}/jwks`, timeoutMs: 2000, cacheMs: 0, pauseMs: 0 })
-  const { stage } = await door(t, { keys: source })
+  const { stage } = await startAuthServer(t, { keys: source })
   const statusOf = async (token: string): Promise<number> =>
     (await stage.post('/main/bus/poll', body, [bearer(token)])).status
   t.equal(await statusOf(await tokenBy(first, '1')), 200)
@@ -36,7 +36,7 @@ test('a JWKS is fetched once for many tokens, and not again at once for an unkno
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys: [jwk(first, '1')] }) }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 60_000, pauseMs: 60_000 })
-  const { stage } = await door(t, { keys: source })
+  const { stage } = await startAuthServer(t, { keys: source })
   for (let i = 0; i < 5; i++) {
     const [good, strange] = [await tokenBy(first, '1', 100 + i), await tokenBy(second, `x${i}`)]
     t.equal((await stage.post('/main/bus/poll', body, [bearer(good)])).status, 200)
@@ -52,7 +52,7 @@ test('without any keys so far, tokens are neither accepted nor refused', async (
   )
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 1000, pauseMs: 0 })
-  const { stage, reports } = await door(t, { keys: source })
+  const { stage, reports } = await startAuthServer(t, { keys: source })
   const reply = await stage.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])
   t.equal(reply.status, 503)
   t.equal(codeOf(reply), 'auth_unavailable')
@@ -82,7 +82,7 @@ test('a key that was fetched for a token stops counting, although no periodic re
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 600_000, pauseMs: 0 })
-  const { stage } = await door(t, { keys: source })
+  const { stage } = await startAuthServer(t, { keys: source })
   const statusOf = async (token: string): Promise<number> =>
     (await stage.post('/main/bus/poll', body, [bearer(token)])).status
   t.equal(await statusOf(await tokenBy(first, '1')), 200)

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { fileKeys, secretKeys } from '../../src/auth/jwt-keys.js'
-import { bearer, door, ec, mint, pemOf, rsa, secret } from '../support/auth-server.js'
+import { bearer, ec, mint, pemOf, rsa, secret, startAuthServer } from '../support/auth-server.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import type { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -14,7 +14,7 @@ const poll = (stage: TestServer, token?: string, channel = 'a'): Promise<Reply> 
 const challengeOf = (reply: Reply): string | undefined => reply.headers.get('www-authenticate')
 
 test('a token permits exactly what its claims say', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a', 'news.*'], publish: ['orders.*.new'], databases: ['main'] })
   const rows: readonly (readonly [target: string, body: string, status: number])[] = [
     ['/main/bus/poll', pollOf('a'), 200],
@@ -40,7 +40,7 @@ test('a token permits exactly what its claims say', async (t) => {
 })
 
 test('a refusal does not reveal whether the channel exists', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'], publish: ['b'] })
   await stage.post('/main/bus/publish', publishOf('b'), [bearer(token)])
   const [there, not] = [await poll(stage, token, 'b'), await poll(stage, token, 'c')]
@@ -48,7 +48,7 @@ test('a refusal does not reveal whether the channel exists', async (t) => {
 })
 
 test('a missing or bad token is explained as in RFC 6750', async (t) => {
-  const { stage, reports } = await door(t)
+  const { stage, reports } = await startAuthServer(t)
   const bare = await poll(stage)
   t.match([bare.status, codeOf(bare), challengeOf(bare)], [401, 'unauthorized', 'Bearer realm="carillon"'])
   t.notMatch(challengeOf(bare), 'error', 'nothing is wrong with what was not brought')
@@ -80,13 +80,13 @@ test('a missing or bad token is explained as in RFC 6750', async (t) => {
     t.notOk(words.includes(token.slice(0, 20)), 'no token is in the log')
   }
   t.equal(stage.bus.inputs.length, 0)
-  const confused = await door(t, { keys: fileKeys(pemOf(publicKey), 'k') })
+  const confused = await startAuthServer(t, { keys: fileKeys(pemOf(publicKey), 'k') })
   const forged = await mint(good, { key: Buffer.from(pemOf(publicKey)) })
   t.equal((await poll(confused.stage, forged)).status, 401, 'a public key is no secret')
 })
 
 test('header, then ticket, then cookie', async (t) => {
-  const { stage } = await door(t, { options: { jwtCookie: 'session' } })
+  const { stage } = await startAuthServer(t, { options: { jwtCookie: 'session' } })
   const token = await mint({ subscribe: ['a'] })
   const bad = await mint({ subscribe: ['a'] }, { expires: -1 })
   const ask = (...headers: readonly string[]): Promise<Reply> => stage.post('/main/bus/poll', pollOf('a'), headers)
@@ -94,12 +94,12 @@ test('header, then ticket, then cookie', async (t) => {
   t.equal((await ask(`Cookie: carillon=${token}`)).status, 401, 'only this cookie')
   t.equal((await ask(`Cookie: session=${token}`, bearer(bad))).status, 401, 'the header counts')
   t.equal((await ask('Authorization: Basic YTpi', `Cookie: session=${token}`)).status, 200)
-  const off = await door(t, { options: { jwtCookie: '' } })
+  const off = await startAuthServer(t, { options: { jwtCookie: '' } })
   t.equal((await off.stage.post('/main/bus/poll', pollOf('a'), [`Cookie: =${token}`])).status, 401)
 })
 
 test('a whole token is no ticket, also when a header has brought it before', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'] })
   t.equal((await poll(stage, token)).status, 200)
   const wire = await stage.open()
@@ -108,7 +108,7 @@ test('a whole token is no ticket, also when a header has brought it before', asy
 })
 
 test('a cookie with an old token hides no valid one', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const [token, old] = [await mint({ subscribe: ['a'] }), await mint({ subscribe: ['a'] }, { expires: -1 })]
   const ask = (cookie: string): Promise<Reply> => stage.post('/main/bus/poll', pollOf('a'), [`Cookie: ${cookie}`])
   const good = [
@@ -124,7 +124,7 @@ test('a cookie with an old token hides no valid one', async (t) => {
 })
 
 test('the clock of an issuer may be some seconds off', async (t) => {
-  const { stage } = await door(t, { options: { jwtLeeway: 10 } })
+  const { stage } = await startAuthServer(t, { options: { jwtLeeway: 10 } })
   const now = Math.floor(Date.now() / 1000)
   const rows: readonly (readonly [name: string, token: string, status: number])[] = [
     ['nbf 5 s ahead', await mint({ subscribe: ['a'], nbf: now + 5 }), 200],
@@ -138,10 +138,10 @@ test('the clock of an issuer may be some seconds off', async (t) => {
 
 test('several secrets are valid at the same time, and a token can be inspected', async (t) => {
   const other = 'o'.repeat(40)
-  const two = await door(t, { keys: secretKeys([other, secret]) })
+  const two = await startAuthServer(t, { keys: secretKeys([other, secret]) })
   t.equal((await poll(two.stage, await mint({ subscribe: '*' }))).status, 200)
   t.equal((await poll(two.stage, await mint({ subscribe: '*' }, { key: Buffer.from(other) }))).status, 200)
-  const strict = await door(t, { options: { jwtIssuer: 'me', jwtAudience: 'bus' } })
+  const strict = await startAuthServer(t, { options: { jwtIssuer: 'me', jwtAudience: 'bus' } })
   const rows: readonly (readonly [claims: object, status: number])[] = [
     [{ iss: 'me', aud: 'bus' }, 200],
     [{ iss: 'me', aud: ['x', 'bus'] }, 200],
@@ -159,7 +159,7 @@ test('several secrets are valid at the same time, and a token can be inspected',
 })
 
 test('a checked token is remembered until it expires', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'] }, { expires: 4 })
   for (let i = 0; i < 3; i++) t.equal((await poll(stage, token)).status, 200)
   t.match(stage.server.counters(), { auth_checks: 1, auth_failures: 0 })
@@ -167,7 +167,7 @@ test('a checked token is remembered until it expires', async (t) => {
 })
 
 test('a poll ends when its token expires', async (t) => {
-  const { stage } = await door(t)
+  const { stage } = await startAuthServer(t)
   const wire = await stage.open()
   wire.send('POST', '/main/bus', '{"channels":["a"]}', [bearer(await mint({ subscribe: ['a'] }, { expires: 60 }))])
   await until('waiting', () => stage.bus.polls.length === 1)
@@ -182,7 +182,7 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
   const set = fileKeys(JSON.stringify({ keys: [jwk(rsaPair, '1'), jwk(ecPair, '2'), jwk(other, '3')] }), 'keys.json')
   const claims = { subscribe: ['*'] }
   for (const keys of [pem, set]) {
-    const { stage } = await door(t, { keys })
+    const { stage } = await startAuthServer(t, { keys })
     const [byRsa, byEc, kept, stranger, secretly] = await Promise.all([
       mint(claims, { key: rsaPair.privateKey, alg: 'RS256', kid: '1' }),
       mint(claims, { key: ecPair.privateKey, alg: 'ES256', kid: '2' }),

@@ -46,7 +46,7 @@ class Clients {
   /** Three polls wait for each of `all`. */
   static async open(stage: StreamingNode, all: readonly Clients[]): Promise<void> {
     for (const { events, socket } of all) await Promise.all([events.events.first(1), socket.frames.first(1)])
-    const waiting = (): boolean => (stage.node.status().gauges.waiters ?? 0) >= 5 * all.length
+    const waiting = (): boolean => (stage.node.status().gauges.subscribers ?? 0) >= 5 * all.length
     await until('all wait', waiting)
   }
 

@@ -37,7 +37,7 @@ interface Growth {
   readonly observed: Growth['traffic']
 }
 
-test('a publish does no more for more channels, messages that are kept, or waiters elsewhere', async (t) => {
+test('a publish does no more for more channels, messages that are kept, or subscribers elsewhere', async (t) => {
   const page = join(t.testdir(), 'growth.html')
   const args = ['--quick', '--json', '--retained', '100000', '--html', page]
   const { code, stdout, stderr } = await run(args, '', {}, 'bench/growth.ts')

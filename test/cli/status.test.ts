@@ -25,7 +25,7 @@ const lookAt = (published: number, atMs: number, publishMs: readonly number[]): 
         ready: true,
         inView: true,
         lag: 0,
-        waiters: 3,
+        subscribers: 3,
         heardMs: 0,
         unheard: [],
       },

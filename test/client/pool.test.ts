@@ -7,12 +7,12 @@ const urls: readonly string[] = [a, b, c]
 
 const prng = (seed = 1): (() => number) => new Prng(`${seed}`).next
 
-const members = (...waiters: readonly number[]): readonly Member[] =>
-  waiters.map((each, i) => ({ url: urls[i] ?? '', state: 'alive', ready: true, waiters: each }))
+const members = (...subscribers: readonly number[]): readonly Member[] =>
+  subscribers.map((each, i) => ({ url: urls[i] ?? '', state: 'alive', ready: true, subscribers: each }))
 
-const knowing = (random: () => number, ...waiters: readonly number[]): Pool => {
-  const pool = new Pool(urls.slice(0, waiters.length), random)
-  pool.learn(members(...waiters))
+const knowing = (random: () => number, ...subscribers: readonly number[]): Pool => {
+  const pool = new Pool(urls.slice(0, subscribers.length), random)
+  pool.learn(members(...subscribers))
   return pool
 }
 
@@ -63,7 +63,7 @@ test('the longer it fails the longer it is passed over', (t) => {
 
 test('a discovered server is used after its first answer', (t) => {
   const pool = new Pool([a], prng())
-  const told = [...members(5, 0), { url: c, state: 'down', ready: false, waiters: 0 }]
+  const told = [...members(5, 0), { url: c, state: 'down', ready: false, subscribers: 0 }]
   t.same(pool.learn(told), [b], 'who is down need not be asked')
   t.same(pool.urls, [a])
   t.equal(pool.pick(0), a)

@@ -235,7 +235,9 @@ test('an answer that is no page is a fault of that node', async (t) => {
 })
 
 const cluster = (...loads: readonly number[]): Said =>
-  json({ members: loads.map((waiters, i) => ({ url: `http://${'abc'[i]}`, state: 'alive', ready: true, waiters })) })
+  json({
+    members: loads.map((subscribers, i) => ({ url: `http://${'abc'[i]}`, state: 'alive', ready: true, subscribers })),
+  })
 
 test('discovers other nodes and moves away from an overloaded one', async (t) => {
   const log = new Log(1)

@@ -52,7 +52,7 @@ const fixed = {
     'retransmitMs',
     'cursorOriginsMax',
     'frameBytes',
-    'stayLimit',
+    'streamBatchMax',
   ],
   http: [
     'channelBytes',
@@ -62,7 +62,7 @@ const fixed = {
     'lingerMs',
     'lingerMax',
     'dropBytes',
-    'quick',
+    'fastPath',
     'requestMemoryBytes',
     'streamCheckMs',
   ],
@@ -74,7 +74,7 @@ const fixed = {
     'dialMinMs',
     'probeMs',
     'proveAgainMs',
-    'awayMs',
+    'blockedMs',
     'closeMs',
   ],
 } as const

@@ -1,12 +1,12 @@
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { draft } from '../support/single-node.js'
-import type { Story } from './scenarios.js'
+import { message } from '../support/single-node.js'
+import type { Scenario } from './scenarios.js'
 
 export const size = 20
 
 /** Three nodes. The third publishes a batch, of which only the first frame gets to the others. */
 export const sendHalf = (
-  rules?: Parameters<Story>[0],
+  rules?: Parameters<Scenario>[0],
 ): { net: SimulatedNetwork; boxes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
   const net = new SimulatedNetwork(rules)
   const boxes = net.start(['a', 'b', 'c'], { frameBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -17,13 +17,13 @@ export const sendHalf = (
     first ??= message.first
     return message.first > first
   }
-  c.publish(Array.from({ length: size }, (_, i) => draft('a', i)))
+  c.publish(Array.from({ length: size }, (_, i) => message('a', i)))
   net.pass(50)
   return { net, boxes }
 }
 
 /** The process of the publisher's node ends in the middle of a batch. */
-export const killInBatch: Story = (rules) => {
+export const killInBatch: Scenario = (rules) => {
   const { net, boxes } = sendHalf(rules)
   const [a, b, c] = boxes
   net.kill(c)

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { draft } from '../support/single-node.js'
+import { message } from '../support/single-node.js'
 import { killInBatch, sendHalf, size } from './batch-scenarios.js'
 
 const all = Array.from({ length: size }, (_, i) => i)
@@ -25,7 +25,7 @@ test('a node that was only cut off in the middle of a batch brings all of it', (
   for (const box of [a, b]) net.cut(box, c)
   net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
   t.same([a.texts(), b.texts(), c.texts()], [[], [], all])
-  a.publish(draft('a', 'meanwhile'))
+  a.publish(message('a', 'meanwhile'))
   for (const box of [a, b]) net.mend(box, c)
   net.until(() => boxes.every((box) => box.view === 'abc'))
   net.pass(100)
@@ -41,7 +41,7 @@ test('publishing continues after a partial batch was dropped', (t) => {
   const [a, b, c] = boxes
   net.lose = () => false
   net.kill(c)
-  const publisher = a.publish(draft('a', 'next'))
+  const publisher = a.publish(message('a', 'next'))
   net.until(() => a.outcomes.has(publisher))
   const d = net.add('d', { founder: false })
   net.link(a, d)

@@ -1,8 +1,8 @@
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { draft } from '../support/single-node.js'
-import type { Story } from './scenarios.js'
+import { message } from '../support/single-node.js'
+import type { Scenario } from './scenarios.js'
 
-const keyed = draft('a', 1, { key: 'k', digest: '1' })
+const keyed = message('a', 1, { key: 'k', digest: '1' })
 
 const publish = (net: SimulatedNetwork, box: SimulatedNode): boolean | undefined => {
   const publisher = box.publish(keyed)
@@ -13,7 +13,7 @@ const publish = (net: SimulatedNetwork, box: SimulatedNode): boolean | undefined
 }
 
 /** A key is used again after the retention time of its node. The other node keeps messages for longer. */
-export const useKeyAgain: Story = (rules) => {
+export const useKeyAgain: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const a = net.add('a', { retentionMs: 5000 })
   const b = net.add('b', { retentionMs: 60_000, founder: false })

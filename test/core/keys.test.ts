@@ -4,16 +4,16 @@ import { observerKeyMark } from '../../src/core/channels/idempotency-keys.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import type { Outcome } from '../../src/core/protocol.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { draft, SingleNode } from '../support/single-node.js'
+import { message, SingleNode } from '../support/single-node.js'
 import { useKeyAgain } from './key-scenarios.js'
 
 const retentionMs = 15_000
 
-const keyed = (text: unknown, key = 'k'): NewMessage => draft('a', text, { key, digest: String(text) })
+const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
 
 /** Publishes, waits for the outcome, and says what it was. */
-const publish = (net: SimulatedNetwork, box: SimulatedNode, drafts: NewMessage | readonly NewMessage[]): Outcome => {
-  const publisher = box.publish(drafts)
+const publish = (net: SimulatedNetwork, box: SimulatedNode, messages: NewMessage | readonly NewMessage[]): Outcome => {
+  const publisher = box.publish(messages)
   net.until(() => box.outcomes.has(publisher))
   net.pass(20)
   return box.outcomes.get(publisher) as Outcome
@@ -101,7 +101,7 @@ test('two publishes at the same moment, by nodes whose clocks differ: one messag
   for (const aheadMs of [0, 600_000]) {
     const net = new SimulatedNetwork()
     const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
-    publish(net, a, draft('a', 0))
+    publish(net, a, message('a', 0))
     b.aheadMs = aheadMs
     const publishers = [a, b].map((box) => [box, box.publish(keyed(1))] as const)
     net.pass(1000)

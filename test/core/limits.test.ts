@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { formatCursor } from '../../src/core/log/cursor.js'
 import { sizeOf } from '../../src/core/log/store/entry.js'
 import type { From } from '../../src/core/protocol.js'
-import { draft, nodeId, SingleNode, textsOf } from '../support/single-node.js'
+import { message, nodeId, SingleNode, textsOf } from '../support/single-node.js'
 
 const limitOf = (outcome: ReturnType<SingleNode['publish']>): string | undefined =>
   outcome && !outcome.ok ? outcome.limit : undefined
@@ -13,7 +13,7 @@ const failure = (outcome: ReturnType<SingleNode['publish']>): string | undefined
 test('retentionCount evicts the oldest messages, and readers that missed them get a gap', (t) => {
   const lone = new SingleNode({ retentionCount: 3 })
   const start = lone.poll('now', ['a'], { waitMs: 0 }).cursor
-  for (let i = 1; i <= 5; i++) lone.publish(draft('a', i))
+  for (let i = 1; i <= 5; i++) lone.publish(message('a', i))
   const asked = lone.poll({ cursor: start }, ['a'], { waitMs: 0 })
   t.same(asked.texts, [3, 4, 5])
   t.equal(asked.answer?.gap?.reason, 'evicted')
@@ -26,7 +26,7 @@ test('retentionCount evicts the oldest messages, and readers that missed them ge
 test('retentionMs evicts old messages', (t) => {
   const lone = new SingleNode({ retentionMs: 1000 })
   const start = lone.poll('now', ['a'], { waitMs: 0 }).cursor
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   lone.pass(1500)
   t.equal(lone.gauge('retained_messages'), 0)
   t.equal(lone.gauge('retained_bytes'), 0)
@@ -40,29 +40,29 @@ test('retentionMs evicts old messages', (t) => {
 })
 
 test('retentionBytes: the oldest of all channels go', (t) => {
-  const each = sizeOf(draft('a', 1))
+  const each = sizeOf(message('a', 1))
   const lone = new SingleNode({ retentionBytes: 4 * each })
-  for (let i = 1; i <= 6; i++) lone.publish(draft(i % 2 ? 'a' : 'b', i))
+  for (let i = 1; i <= 6; i++) lone.publish(message(i % 2 ? 'a' : 'b', i))
   t.same(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [3, 4, 5, 6])
   t.ok(lone.gauge('retained_bytes') <= 4 * each)
   t.end()
 })
 
 test('a node on its own never has unconfirmed messages', (t) => {
-  const lone = new SingleNode({ unstableBytes: 100 })
-  t.equal(failure(lone.publish(draft('a', 1))), 'overloaded false')
-  t.equal(limitOf(lone.publish(draft('a', 1))), 'unstable_bytes')
+  const lone = new SingleNode({ unacknowledgedBytes: 100 })
+  t.equal(failure(lone.publish(message('a', 1))), 'overloaded false')
+  t.equal(limitOf(lone.publish(message('a', 1))), 'unacknowledged_bytes')
   t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
 
-test('waitersMax', (t) => {
-  const lone = new SingleNode({ waitersMax: 2 })
+test('subscribersMax', (t) => {
+  const lone = new SingleNode({ subscribersMax: 2 })
   const first = lone.poll('now', ['a'])
   lone.poll('now', ['b'])
   t.equal(lone.poll('now', ['a']).refusal, 'overloaded')
   t.equal(lone.poll('now', ['a'], { waitMs: 0 }).refusal, undefined, 'who does not wait is answered')
-  lone.step({ type: 'cancel', reader: first.reader })
+  lone.step({ type: 'cancel', subscriber: first.subscriber })
   t.equal(lone.poll('now', ['a']).refusal, undefined)
   t.end()
 })
@@ -73,15 +73,15 @@ test('subscriptionsMax: each reader counts once for each of its channels', (t) =
   const stream = lone.poll('now', ['a', 'c'], { isStream: true })
   t.equal(lone.gauge('subscriptions'), 4)
   for (const more of [{}, { isStream: true }] as const) {
-    const refused = lone.poll('now', ['a'], more).reader
-    t.match(lone.effects.at(-1), { type: 'refuse', reader: refused, code: 'overloaded', limit: 'subscriptions' })
+    const refused = lone.poll('now', ['a'], more).subscriber
+    t.match(lone.effects.at(-1), { type: 'refuse', subscriber: refused, code: 'overloaded', limit: 'subscriptions' })
   }
-  lone.step({ type: 'resubscribe', reader: stream.reader, add: ['d'], remove: [] })
+  lone.step({ type: 'resubscribe', subscriber: stream.subscriber, add: ['d'], remove: [] })
   t.match(lone.effects.at(-1), { type: 'refuse', limit: 'subscriptions' })
-  lone.step({ type: 'resubscribe', reader: stream.reader, add: [], remove: ['a'] })
-  lone.step({ type: 'resubscribe', reader: stream.reader, add: ['c', 'd'], remove: [] })
+  lone.step({ type: 'resubscribe', subscriber: stream.subscriber, add: [], remove: ['a'] })
+  lone.step({ type: 'resubscribe', subscriber: stream.subscriber, add: ['c', 'd'], remove: [] })
   t.match(lone.effects.at(-1), { type: 'resubscribed', added: ['d'] }, 'it had one of them')
-  for (const { reader } of [poll, stream]) lone.step({ type: 'cancel', reader })
+  for (const { subscriber } of [poll, stream]) lone.step({ type: 'cancel', subscriber })
   t.equal(lone.gauge('subscriptions'), 0)
   t.end()
 })
@@ -93,11 +93,11 @@ test('a reader that returns to an idle channel and opens new ones hears of all',
   ]) {
     const lone = new SingleNode()
     const idle = lone.poll('now', ['a', 'b'])
-    lone.step({ type: 'cancel', reader: idle.reader })
+    lone.step({ type: 'cancel', subscriber: idle.subscriber })
     const polls = [lone.poll('now', names), lone.poll('now', names, { isStream: true })]
-    for (const name of names) lone.publish(draft(name, name))
+    for (const name of names) lone.publish(message(name, name))
     t.same(polls[0]?.texts, [names[0]])
-    const pushed = lone.effects.flatMap((effect) => (effect.type === 'tell' ? textsOf(effect.answer) : []))
+    const pushed = lone.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.answer) : []))
     t.same(pushed, names)
   }
   t.end()
@@ -106,11 +106,11 @@ test('a reader that returns to an idle channel and opens new ones hears of all',
 test('a stream that is further than its node can have more channels, too', (t) => {
   const lone = new SingleNode()
   const cursor = formatCursor({ time: 5, origins: [nodeId(5)], seqs: [1], marks: [2] })
-  const { reader } = lone.poll({ cursor }, ['a'], { isStream: true })
-  t.match(lone.effects.at(-1), { type: 'stays', cursor })
-  lone.step({ type: 'resubscribe', reader, add: ['a', 'b'], remove: [] })
+  const { subscriber } = lone.poll({ cursor }, ['a'], { isStream: true })
+  t.match(lone.effects.at(-1), { type: 'subscribed', cursor })
+  lone.step({ type: 'resubscribe', subscriber, add: ['a', 'b'], remove: [] })
   t.match(lone.effects.at(-1), { type: 'resubscribed', cursor, added: ['b'] })
-  lone.publish(draft('b', 1))
+  lone.publish(message('b', 1))
   t.ok(lone.effects.some((effect) => effect.type === 'answer' && effect.answer.messages.length === 1))
   t.end()
 })
@@ -119,23 +119,23 @@ test('subscriptionsPerConnectionMax: of all requests on one connection', (t) => 
   const lone = new SingleNode({ subscriptionsPerConnectionMax: 2 })
   const poll = (account: { subscriptions: number }, channels: readonly string[]): void => {
     const terms = { database: 'main', from: 'now', limit: 1, waitMs: 1000 } as const
-    lone.step({ type: 'poll', reader: { account }, channels, ...terms })
+    lone.step({ type: 'poll', subscriber: { account }, channels, ...terms })
   }
   const account = { subscriptions: 0 }
   poll(account, ['a'])
   poll(account, ['a', 'b'])
   t.match(lone.effects, [{ type: 'refuse', limit: 'subscriptions_per_connection' }])
   poll({ subscriptions: 0 }, ['a', 'b'])
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   poll(account, ['c', 'd'])
   t.equal(lone.effects.filter(({ type }) => type === 'refuse').length, 1, 'an answered poll counts no more')
   t.end()
 })
 
 test('databaseShare: one database always leaves room for the next', (t) => {
-  const lone = new SingleNode({ channelsMax: 100, subscriptionsMax: 100, waitersMax: 100, databaseShare: 90 })
+  const lone = new SingleNode({ channelsMax: 100, subscriptionsMax: 100, subscribersMax: 100, databaseShare: 90 })
   const publish = (database: string, i: number): boolean =>
-    lone.publish({ ...draft(`c${i}`, i), database })?.ok === true
+    lone.publish({ ...message(`c${i}`, i), database })?.ok === true
   const poll = (database: string, i: number): boolean => lone.poll('now', [`w${i}`], { database }).refusal === undefined
   const taken = (database: string, take: (database: string, i: number) => boolean): number =>
     Array.from({ length: 100 }, (_, i) => take(database, i)).filter(Boolean).length
@@ -150,48 +150,49 @@ test('databaseShare: one database always leaves room for the next', (t) => {
 test('subjectShare: one subject leaves room for others on the same database', (t) => {
   const lone = new SingleNode({ subscriptionsMax: 10, subjectShare: 50 })
   const poll = (subject: string): string | undefined => {
-    const reader = { identity: { subject } }
+    const subscriber = { identity: { subject } }
     const terms = { database: 'main', channels: ['a', 'b', 'c'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = lone.step({ type: 'poll', reader, ...terms })
+    const [effect] = lone.step({ type: 'poll', subscriber, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   t.same(['one', 'one', 'two'].map(poll), [undefined, 'subscriptions', undefined])
   t.end()
 })
 
-test('memoryBytes: channels, keys and readers are refused by name, and all of it comes back', (t) => {
+test('memoryBytes: channels, keys and subscribers are refused by name, and all of it comes back', (t) => {
   const lone = new SingleNode({ memoryBytes: 200_000, retentionMs: 1000 })
   const takers = [
-    (i: number) => lone.publish(draft(`c${i}`, i)),
-    (i: number) => lone.publish(draft('a', i, { key: `k${i}`, digest: '' })),
+    (i: number) => lone.publish(message(`c${i}`, i)),
+    (i: number) => lone.publish(message('a', i, { key: `k${i}`, digest: '' })),
     (i: number) => lone.poll('now', [`r${i}`]),
     (i: number) => lone.poll('now', [`s${i}`], { isStream: true }),
   ]
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   for (const take of takers) {
     for (let i = 0; i < 1000; i++) take(i)
-    t.equal(limitOf(lone.publish(draft('new', 1))), 'memory')
+    t.equal(limitOf(lone.publish(message('new', 1))), 'memory')
     const waiting = lone.poll('earliest', ['a'], { waitMs: 0 }).texts.length
-    t.equal(limitOf(lone.publish(draft('a', 1))), undefined, 'what is there goes on')
+    t.equal(limitOf(lone.publish(message('a', 1))), undefined, 'what is there goes on')
     t.equal(lone.poll('earliest', ['a'], { waitMs: 0 }).texts.length, Math.min(100, waiting + 1))
-    for (const effect of lone.effects) if ('reader' in effect) lone.step({ type: 'cancel', reader: effect.reader })
+    for (const effect of lone.effects)
+      if ('subscriber' in effect) lone.step({ type: 'cancel', subscriber: effect.subscriber })
     lone.effects = []
     lone.pass(120_000)
     t.equal(lone.gauge('memory_bytes'), 0)
-    lone.publish(draft('a', 1))
+    lone.publish(message('a', 1))
   }
   t.end()
 })
 
 test('memoryBytes: one database, and one subject, leave memory to others', (t) => {
   const lone = new SingleNode({ memoryBytes: 1_000_000, subjectShare: 50 })
-  for (let i = 0; i < 2000; i++) lone.publish({ ...draft(`c${i}`, i), database: 'greedy' })
-  const publish = (database: string): string | undefined => limitOf(lone.publish({ ...draft('new', 1), database }))
+  for (let i = 0; i < 2000; i++) lone.publish({ ...message(`c${i}`, i), database: 'greedy' })
+  const publish = (database: string): string | undefined => limitOf(lone.publish({ ...message('new', 1), database }))
   t.same(['greedy', 'modest'].map(publish), ['memory', undefined])
   lone.pass(2_000_000)
   const poll = (subject: string): string | undefined => {
     const terms = { database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = lone.step({ type: 'poll', reader: { identity: { subject } }, ...terms })
+    const [effect] = lone.step({ type: 'poll', subscriber: { identity: { subject } }, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   while (poll('greedy') === undefined);
@@ -205,9 +206,9 @@ test('memoryBytes: cursors and request heads of waiting readers count', (t) => {
   const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
   const polls = Array.from({ length: 10 }, () => lone.poll({ cursor }, ['a']))
   t.equal(polls.filter(({ refusal }) => refusal === undefined).length, 3)
-  for (const { reader } of polls) lone.step({ type: 'cancel', reader })
-  const reader = { headBytes: 16_000 }
-  lone.step({ type: 'poll', reader, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
+  for (const { subscriber } of polls) lone.step({ type: 'cancel', subscriber })
+  const subscriber = { headBytes: 16_000 }
+  lone.step({ type: 'poll', subscriber, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
   t.ok(lone.gauge('memory_bytes') > 16_000)
   lone.pass(120_000)
   t.equal(lone.gauge('memory_bytes'), 0)
@@ -217,10 +218,10 @@ test('memoryBytes: cursors and request heads of waiting readers count', (t) => {
 test('databaseShare: a batch takes no more channels than single messages', (t) => {
   const lone = new SingleNode({ channelsMax: 100, databaseShare: 90 })
   const batch = (count: number): string | undefined =>
-    limitOf(lone.publish(Array.from({ length: count }, (_, i) => draft(`c${i}`, i))))
+    limitOf(lone.publish(Array.from({ length: count }, (_, i) => message(`c${i}`, i))))
   t.same([91, 90].map(batch), ['channels', undefined])
   t.equal(
-    limitOf(lone.publish(Array.from({ length: 20 }, (_, i) => ({ ...draft('new', i), database: 'b' })))),
+    limitOf(lone.publish(Array.from({ length: 20 }, (_, i) => ({ ...message('new', i), database: 'b' })))),
     undefined,
   )
   t.end()
@@ -228,20 +229,20 @@ test('databaseShare: a batch takes no more channels than single messages', (t) =
 
 test('channelsMax', (t) => {
   const lone = new SingleNode({ channelsMax: 2 })
-  lone.publish([draft('a', 1), draft('b', 2)])
-  t.equal(failure(lone.publish(draft('c', 3))), 'overloaded false')
-  t.equal(limitOf(lone.publish(draft('c', 3))), 'channels')
-  t.equal(failure(lone.publish(draft('a', 3))), undefined)
-  const reader = lone.poll('now', ['c', 'd'])
-  t.equal(reader.refusal, undefined, 'to wait takes no channel from those who publish')
+  lone.publish([message('a', 1), message('b', 2)])
+  t.equal(failure(lone.publish(message('c', 3))), 'overloaded false')
+  t.equal(limitOf(lone.publish(message('c', 3))), 'channels')
+  t.equal(failure(lone.publish(message('a', 3))), undefined)
+  const subscriber = lone.poll('now', ['c', 'd'])
+  t.equal(subscriber.refusal, undefined, 'to wait takes no channel from those who publish')
   t.equal(lone.gauge('channels'), 2)
-  t.equal(limitOf(lone.publish(draft('c', 3))), 'channels')
+  t.equal(limitOf(lone.publish(message('c', 3))), 'channels')
   t.end()
 })
 
 test('cursorOriginsMax', (t) => {
   const lone = new SingleNode({ cursorOriginsMax: 1 })
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   const of = (count: number): string => {
     const origins = [1, 2].slice(0, count).map(nodeId)
     return formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: [] })
@@ -257,7 +258,7 @@ test('a reader that has seen many clusters come and go does not carry all of the
   let cursor = ''
   for (let i = 0; i < 40; i++) {
     const lone = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
-    lone.publish(draft('a', i))
+    lone.publish(message('a', i))
     const asked = lone.poll(cursor === '' ? 'earliest' : { cursor }, ['a'], { waitMs: 0 })
     t.same(asked.texts, [i])
     cursor = asked.cursor
@@ -268,7 +269,7 @@ test('a reader that has seen many clusters come and go does not carry all of the
 
 test('a cursor with too many unknown origins gets one gap, and then continues', (t) => {
   const lone = new SingleNode({ cursorOriginsMax: 2 })
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   const news = [5, 6].map((number) => nodeId(number))
   const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
   const asked = lone.poll({ cursor }, ['a'], { waitMs: 0 })
@@ -281,12 +282,12 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
 test('a cursor of a younger cluster hears of its gap, even if its reader continues meanwhile', (t) => {
   const here = new SingleNode()
   const elsewhere = new SingleNode({}, 1500)
-  elsewhere.publish(draft('a', 'elsewhere'))
+  elsewhere.publish(message('a', 'elsewhere'))
   let { cursor } = elsewhere.poll('earliest', ['a'], { waitMs: 0 })
   const gaps: unknown[] = []
   for (let i = 0; i < 20; i++) {
     here.pass(1000)
-    here.publish(draft('a', i))
+    here.publish(message('a', i))
     const asked = here.poll({ cursor }, ['a'], { waitMs: 0 })
     t.same(asked.texts, [i])
     if (asked.answer?.gap) gaps.push(asked.answer.gap.reason)
@@ -297,14 +298,14 @@ test('a cursor of a younger cluster hears of its gap, even if its reader continu
 })
 
 test('answerBytes: an answer ends before it grows too large, but one message always fits', (t) => {
-  const size = draft('a', 1).tail.length
+  const size = message('a', 1).tail.length
   const lone = new SingleNode({ answerBytes: 2 * size })
-  lone.publish([1, 2, 3, 4, 5].map((text) => draft('a', text)))
+  lone.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
   const first = lone.poll('earliest', ['a'], { waitMs: 0 })
   t.same(first.texts, [1, 2])
   t.same(lone.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
   const small = new SingleNode({ answerBytes: 1 })
-  small.publish([draft('a', 1), draft('a', 2)])
+  small.publish([message('a', 1), message('a', 2)])
   const one = small.poll('earliest', ['a'], { waitMs: 0 })
   t.same(one.texts, [1])
   t.same(small.poll({ cursor: one.cursor }, ['a'], { waitMs: 0 }).texts, [2])
@@ -314,10 +315,10 @@ test('answerBytes: an answer ends before it grows too large, but one message alw
 test('answerBytes: the next answer continues where the last one ended, on any number of channels', (t) => {
   const all = Array.from({ length: 24 }, (_, i) => i + 1)
   for (const names of [['a'], ['a', 'b'], ['c', 'a', 'b']])
-    for (let answerBytes = 1; answerBytes < 8 * draft('a', 1).tail.length; answerBytes += 7) {
+    for (let answerBytes = 1; answerBytes < 8 * message('a', 1).tail.length; answerBytes += 7) {
       const lone = new SingleNode({ answerBytes })
       // Runs of each, so that one channel's list is cut before the other's begins.
-      lone.publish(all.map((text) => draft(names[Math.floor(text / 5) % names.length] ?? '', text)))
+      lone.publish(all.map((text) => message(names[Math.floor(text / 5) % names.length] ?? '', text)))
       const read: unknown[] = []
       let from: From = 'earliest'
       for (let answers = 0; read.length < all.length && answers < all.length; answers++) {
@@ -333,23 +334,23 @@ test('answerBytes: the next answer continues where the last one ended, on any nu
 test('keysMax: beyond it the oldest keys are forgotten, not the messages', (t) => {
   const lone = new SingleNode({ keysMax: 1 })
   const first = { key: 'k1', digest: '1' }
-  lone.publish(draft('a', 1, first))
-  t.match(lone.publish(draft('a', 1, first)), { ok: true, duplicates: [true] })
-  lone.publish(draft('a', 2, { key: 'k2', digest: '2' }))
-  t.match(lone.publish(draft('a', 1, first)), { ok: true, duplicates: [false] })
+  lone.publish(message('a', 1, first))
+  t.match(lone.publish(message('a', 1, first)), { ok: true, duplicates: [true] })
+  lone.publish(message('a', 2, { key: 'k2', digest: '2' }))
+  t.match(lone.publish(message('a', 1, first)), { ok: true, duplicates: [false] })
   t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [1, 2, 1])
   t.end()
 })
 
 test('a key names one message: again it is a duplicate, for another body a conflict', (t) => {
   const lone = new SingleNode()
-  const outcome = lone.publish(draft('a', 1, { key: 'k', digest: '1' }))
-  const again = lone.publish(draft('a', 1, { key: 'k', digest: '1' }))
+  const outcome = lone.publish(message('a', 1, { key: 'k', digest: '1' }))
+  const again = lone.publish(message('a', 1, { key: 'k', digest: '1' }))
   t.ok(outcome?.ok && again?.ok && outcome.ids[0] === again.ids[0] && again.duplicates[0])
-  t.equal(failure(lone.publish(draft('a', 2, { key: 'k', digest: '2' }))), 'key_conflict false')
-  const both = lone.publish([draft('a', 1, { key: 'k', digest: '1' }), draft('a', 3)])
+  t.equal(failure(lone.publish(message('a', 2, { key: 'k', digest: '2' }))), 'key_conflict false')
+  const both = lone.publish([message('a', 1, { key: 'k', digest: '1' }), message('a', 3)])
   t.match(both, { ok: true, duplicates: [true, false] })
-  const twice = lone.publish([draft('b', 4, { key: 'n', digest: '4' }), draft('b', 4, { key: 'n', digest: '4' })])
+  const twice = lone.publish([message('b', 4, { key: 'n', digest: '4' }), message('b', 4, { key: 'n', digest: '4' })])
   t.match(twice, { ok: true, duplicates: [false, true] })
   t.same(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 3, 4])
   t.end()
@@ -357,7 +358,7 @@ test('a key names one message: again it is a duplicate, for another body a confl
 
 test('minCopies is refused before anything is accepted', (t) => {
   const lone = new SingleNode()
-  t.equal(failure(lone.publish(draft('a', 1), { minCopies: 2 })), 'too_few_copies false')
+  t.equal(failure(lone.publish(message('a', 1), { minCopies: 2 })), 'too_few_copies false')
   t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
@@ -365,7 +366,7 @@ test('minCopies is refused before anything is accepted', (t) => {
 test('a node that joins or stops accepts no publish', (t) => {
   const joining = new SingleNode({ founder: false })
   t.notOk(joining.engine.ready)
-  t.equal(failure(joining.publish(draft('a', 1))), 'not_ready false')
+  t.equal(failure(joining.publish(message('a', 1))), 'not_ready false')
   t.equal(joining.poll('now', ['a']).refusal, 'not_ready')
   joining.pass(3000)
   t.ok(joining.engine.ready, 'nobody is there to join')
@@ -377,7 +378,7 @@ test('a node that joins or stops accepts no publish', (t) => {
   joining.step({ type: 'drain' })
   t.equal(answered(), 4)
   t.notOk(joining.engine.ready)
-  t.equal(failure(joining.publish(draft('a', 1))), 'draining false')
+  t.equal(failure(joining.publish(message('a', 1))), 'draining false')
   t.equal(joining.poll('now', ['a']).refusal, 'draining')
   t.equal(joining.engine.status(joining.now).state, 'draining')
   t.end()
@@ -385,13 +386,13 @@ test('a node that joins or stops accepts no publish', (t) => {
 
 test('135,000 polls that end in the same moment are all answered, a few in each step', (t) => {
   const count = 135_000
-  const lone = new SingleNode({ waitersMax: 2 * count })
+  const lone = new SingleNode({ subscribersMax: 2 * count })
   for (let i = 0; i < count; i++) lone.poll('now', ['a'], { waitMs: 1000 })
-  t.equal(lone.gauge('waiters'), count)
+  t.equal(lone.gauge('subscribers'), count)
   lone.pass(60_000)
-  const answers = lone.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.readers] : []))
+  const answers = lone.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.subscribers] : []))
   t.equal(new Set(answers.flat()).size, count)
   t.ok(answers.every(({ length }) => length < count / 100))
-  t.same([lone.gauge('waiters'), lone.gauge('memory_bytes')], [0, 0])
+  t.same([lone.gauge('subscribers'), lone.gauge('memory_bytes')], [0, 0])
   t.end()
 })

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { draft, SingleNode } from '../support/single-node.js'
+import { message, SingleNode } from '../support/single-node.js'
 
-/** What a reader should get, said in the plainest way: all messages ever, and which of them are still kept. */
+/** What a subscriber should get, said in the plainest way: all messages ever, and which of them are still kept. */
 class Twin {
   readonly all: { readonly channel: string; readonly text: number }[] = []
 
@@ -68,28 +68,28 @@ test('readers get each message once and in order, or a gap, like the model', (t)
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
       const lone = new SingleNode({ retentionCount: perChannel })
       const twin = new Twin(perChannel)
-      const readers = Array.from({ length: 4 }, () => ({ cursor: '', at: 0 }))
-      for (const reader of readers) reader.cursor = lone.poll('earliest', ['a'], { waitMs: 0 }).cursor
+      const subscribers = Array.from({ length: 4 }, () => ({ cursor: '', at: 0 }))
+      for (const subscriber of subscribers) subscriber.cursor = lone.poll('earliest', ['a'], { waitMs: 0 }).cursor
       let text = 0
       for (const move of list) {
         if ('publish' in move) {
-          const drafts = Array.from({ length: move.count }, () => draft(move.publish, ++text))
+          const messages = Array.from({ length: move.count }, () => message(move.publish, ++text))
           for (let i = 0; i < move.count; i++) twin.publish(move.publish, text - move.count + 1 + i)
-          if (!lone.publish(drafts)?.ok) return false
+          if (!lone.publish(messages)?.ok) return false
           continue
         }
-        const reader = readers[move.read]
-        if (!reader) return false
+        const subscriber = subscribers[move.read]
+        if (!subscriber) return false
         const { channels, limit } = move
-        const asked = lone.poll({ cursor: reader.cursor }, channels, { limit, waitMs: 0 })
-        const expected = twin.read(reader.at, channels, limit)
+        const asked = lone.poll({ cursor: subscriber.cursor }, channels, { limit, waitMs: 0 })
+        const expected = twin.read(subscriber.at, channels, limit)
         if (JSON.stringify(asked.texts) !== JSON.stringify(expected.texts)) return false
         // A gap is told as soon as anything is missing, also of what comes later in the order.
         if (asked.answer?.gap === undefined && expected.gap) return false
-        if (asked.answer?.gap !== undefined && !twin.read(reader.at, channels, Number.POSITIVE_INFINITY).gap)
+        if (asked.answer?.gap !== undefined && !twin.read(subscriber.at, channels, Number.POSITIVE_INFINITY).gap)
           return false
-        reader.cursor = asked.cursor
-        reader.at = expected.next
+        subscriber.cursor = asked.cursor
+        subscriber.at = expected.next
       }
       return lone.engine.audit().length === 0
     }),
@@ -103,15 +103,15 @@ test('a waiter is answered by the next message on any of its channels, and only 
   const lone = new SingleNode()
   const asked = lone.poll('now', ['a', 'b'])
   const other = lone.poll('now', ['c'])
-  lone.publish(draft('x', 0))
+  lone.publish(message('x', 0))
   t.equal(asked.answer, undefined)
-  lone.publish([draft('b', 1), draft('a', 2), draft('c', 3)])
+  lone.publish([message('b', 1), message('a', 2), message('c', 3)])
   t.same(asked.texts, [1, 2])
   t.same(other.texts, [3])
   const answers = lone.effects.filter(({ type }) => type === 'answer').length
-  lone.publish(draft('a', 4))
+  lone.publish(message('a', 4))
   t.equal(lone.effects.filter(({ type }) => type === 'answer').length, answers)
-  t.equal(lone.gauge('waiters'), 0)
+  t.equal(lone.gauge('subscribers'), 0)
   t.same(
     lone.poll({ cursor: asked.cursor }, ['a', 'b', 'c'], { waitMs: 0 }).texts,
     [4],
@@ -123,7 +123,7 @@ test('a waiter is answered by the next message on any of its channels, and only 
 test('equal waiting polls share one answer', (t) => {
   const lone = new SingleNode()
   const many = Array.from({ length: 50 }, () => lone.poll('now', ['a']))
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   const answers = lone.effects.filter(({ type }) => type === 'answer')
   t.equal(answers.length, 1)
   t.ok(many.every(({ texts }) => texts[0] === 1))
@@ -134,9 +134,9 @@ test('an abandoned poll is dropped, and an expired one returns a new cursor', (t
   const lone = new SingleNode()
   const gone = lone.poll('now', ['a'])
   const patient = lone.poll('now', ['a'], { waitMs: 500 })
-  lone.step({ type: 'cancel', reader: gone.reader })
-  lone.step({ type: 'cancel', reader: gone.reader })
-  lone.publish(draft('b', 1))
+  lone.step({ type: 'cancel', subscriber: gone.subscriber })
+  lone.step({ type: 'cancel', subscriber: gone.subscriber })
+  lone.publish(message('b', 1))
   lone.pass(499)
   t.equal(patient.answer, undefined)
   lone.pass(40)
@@ -148,9 +148,9 @@ test('an abandoned poll is dropped, and an expired one returns a new cursor', (t
 
 test('reads from the oldest message, from now, and from a recent time', (t) => {
   const lone = new SingleNode()
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   lone.pass(6000)
-  lone.publish([draft('a', 2), draft('b', 3)])
+  lone.publish([message('a', 2), message('b', 3)])
   t.same(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 2, 3])
   t.same(lone.poll('now', ['a', 'b'], { waitMs: 0 }).texts, [])
   t.same(lone.poll({ recentMs: 5000 }, ['a', 'b'], { waitMs: 0 }).texts, [2, 3])
@@ -160,7 +160,7 @@ test('reads from the oldest message, from now, and from a recent time', (t) => {
 
 test('databases never meet', (t) => {
   const lone = new SingleNode()
-  lone.publish({ ...draft('a', 1), database: 'other' })
+  lone.publish({ ...message('a', 1), database: 'other' })
   t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.same(lone.poll('earliest', ['a'], { waitMs: 0, database: 'other' }).texts, [1])
   t.end()
@@ -169,13 +169,13 @@ test('databases never meet', (t) => {
 test('a cursor of another cluster gets one gap, and then continues', (t) => {
   const stranger = new SingleNode({ name: 'stranger' })
   const elsewhere = new SingleNode({ name: 'elsewhere' }, 60_000)
-  stranger.publish(draft('a', 1))
+  stranger.publish(message('a', 1))
   const { cursor } = stranger.poll('earliest', ['a'], { waitMs: 0 })
-  elsewhere.publish(draft('a', 2))
+  elsewhere.publish(message('a', 2))
   const asked = elsewhere.poll({ cursor }, ['a'], { waitMs: 0 })
   t.equal(asked.answer?.gap?.reason, 'unknown_origin')
   t.same(asked.texts, [2])
-  elsewhere.publish(draft('a', 3))
+  elsewhere.publish(message('a', 3))
   const next = elsewhere.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 })
   t.equal(next.answer?.gap, undefined)
   t.same(next.texts, [3])

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import type { From } from '../../src/core/protocol.js'
-import { draft, SingleNode } from '../support/single-node.js'
+import { message, SingleNode } from '../support/single-node.js'
 
 /** All polls share this array, as the HTTP server does for repeated polls. */
 const channels = ['a', 'b']
@@ -12,7 +12,7 @@ const answers = (lone: SingleNode): unknown[] =>
 test('equal polls share one answer until something changes', (t) => {
   const lone = new SingleNode()
   const from: From = { cursor: lone.poll('now', channels, { waitMs: 0 }).cursor }
-  lone.publish(draft('a', 1))
+  lone.publish(message('a', 1))
   lone.effects = []
   const all = Array.from({ length: 20 }, () => lone.poll(from, channels))
   t.equal(new Set(answers(lone)).size, 1)
@@ -21,7 +21,7 @@ test('equal polls share one answer until something changes', (t) => {
     all.map(() => [1]),
   )
   t.equal(lone.engine.status(lone.now).counters.delivered, 20, 'each of them counts')
-  lone.publish(draft('b', 2))
+  lone.publish(message('b', 2))
   t.same(lone.poll(from, channels).texts, [1, 2], 'and once something has come, that too')
   t.end()
 })
@@ -30,7 +30,7 @@ test('shared answers still count gaps and look for recent messages each time', (
   const lone = new SingleNode({ retentionCount: 1 })
   const recent: From = { recentMs: 1000 }
   const old: From = { cursor: lone.poll('now', channels, { waitMs: 0 }).cursor }
-  lone.publish([draft('a', 1), draft('a', 2)])
+  lone.publish([message('a', 1), message('a', 2)])
   t.same(lone.poll(recent, channels).texts, [2])
   lone.ms += 2000
   t.same(lone.poll(recent, channels).texts, [])
@@ -59,7 +59,7 @@ test('equal polls and differently written ones get the same answer', (t) => {
       }))
       let text = 0
       for (const move of list) {
-        if ('publish' in move) lone.publish(Array.from({ length: move.count }, () => draft(move.publish, ++text)))
+        if ('publish' in move) lone.publish(Array.from({ length: move.count }, () => message(move.publish, ++text)))
         else if ('pass' in move) lone.pass(move.pass)
         else {
           const from = froms[move.ask] as { readonly cursor: string }

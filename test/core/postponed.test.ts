@@ -1,40 +1,42 @@
 import { type Test, test } from 'tap'
 import type { Subscription } from '../../src/core/channels/subscription.js'
-import type { Answer, Reader } from '../../src/core/protocol.js'
-import { draft, SingleNode, textsOf } from '../support/single-node.js'
+import type { Answer, Subscriber } from '../../src/core/protocol.js'
+import { message, SingleNode, textsOf } from '../support/single-node.js'
 
 const names = Array.from({ length: 300 }, (_, i) => `c${i}`)
-const batch = names.map((channel, i) => draft(channel, i))
-/** All channels but one, so that each reader needs an answer of its own. */
+const batch = names.map((channel, i) => message(channel, i))
+/** All channels but one, so that each subscriber needs an answer of its own. */
 const allBut = (i: number): readonly string[] => names.filter((_, other) => other !== i)
 const expected = (i: number): readonly number[] => names.map((_, each) => each).filter((each) => each !== i)
 
-const answersOf = (lone: SingleNode, reader: Reader): readonly Answer[] =>
+const answersOf = (lone: SingleNode, subscriber: Subscriber): readonly Answer[] =>
   lone.effects.flatMap((effect) =>
-    (effect.type === 'answer' || effect.type === 'tell') && effect.readers.includes(reader) ? [effect.answer] : [],
+    (effect.type === 'answer' || effect.type === 'push') && effect.subscribers.includes(subscriber)
+      ? [effect.answer]
+      : [],
   )
 
-/** Starts 40 readers, and publishes to all of them. Those that the first step has not answered are `postponed`. */
+/** Starts 40 subscribers, and publishes to all of them. Those that the first step has not answered are `postponed`. */
 const start = (
   t: Test,
   isStream: boolean,
-): { lone: SingleNode; readers: readonly Reader[]; postponed: readonly Reader[] } => {
+): { lone: SingleNode; subscribers: readonly Subscriber[]; postponed: readonly Subscriber[] } => {
   const lone = new SingleNode()
   const more = { limit: 1000, waitMs: 1000, ...(isStream ? ({ isStream } as const) : {}) }
-  const readers = names.slice(0, 40).map((_, i) => lone.poll('now', allBut(i), more).reader)
+  const subscribers = names.slice(0, 40).map((_, i) => lone.poll('now', allBut(i), more).subscriber)
   lone.publish(batch)
-  const postponed = readers.filter((reader) => answersOf(lone, reader).length === 0)
-  t.ok(postponed.length > 0 && postponed.length < readers.length)
-  return { lone, readers, postponed }
+  const postponed = subscribers.filter((subscriber) => answersOf(lone, subscriber).length === 0)
+  t.ok(postponed.length > 0 && postponed.length < subscribers.length)
+  return { lone, subscribers, postponed }
 }
 
 for (const isStream of [false, true])
   test(`a publish to many ${isStream ? 'streams' : 'polls'} takes several steps, and nothing is lost`, (t) => {
-    const { lone, readers } = start(t, isStream)
-    lone.publish(draft('c299', 'later'))
+    const { lone, subscribers } = start(t, isStream)
+    lone.publish(message('c299', 'later'))
     lone.pass(100)
-    for (const [i, reader] of readers.entries()) {
-      const texts = answersOf(lone, reader).flatMap(textsOf)
+    for (const [i, subscriber] of subscribers.entries()) {
+      const texts = answersOf(lone, subscriber).flatMap(textsOf)
       t.same(texts.slice(0, 299), expected(i))
       if (isStream) t.same(texts.slice(299), ['later'])
     }
@@ -45,7 +47,7 @@ test('a postponed poll that times out can return for its messages', (t) => {
   const { lone, postponed } = start(t, false)
   lone.ms += 2000
   lone.step({ type: 'tick' })
-  const answers = postponed.map((reader) => answersOf(lone, reader)[0])
+  const answers = postponed.map((subscriber) => answersOf(lone, subscriber)[0])
   const [empty] = answers.filter((answer) => answer?.messages.length === 0)
   t.equal(answers.filter((answer) => answer === undefined).length, 0)
   t.equal(lone.poll({ cursor: empty?.cursor ?? '' }, ['c299'], { waitMs: 0 }).texts.length, 1)
@@ -53,15 +55,15 @@ test('a postponed poll that times out can return for its messages', (t) => {
 })
 
 test('a postponed stream gets no cursor beyond its messages', (t) => {
-  const { lone, readers, postponed } = start(t, true)
-  const [late, gone] = postponed as [Reader, Reader]
-  lone.step({ type: 'beat', readers })
+  const { lone, subscribers, postponed } = start(t, true)
+  const [late, gone] = postponed as [Subscriber, Subscriber]
+  lone.step({ type: 'refreshCursors', subscribers })
   t.equal(answersOf(lone, late).length, 0)
-  lone.step({ type: 'resubscribe', reader: late, add: ['new'], remove: [] })
+  lone.step({ type: 'resubscribe', subscriber: late, add: ['new'], remove: [] })
   const [effect] = lone.effects.slice(-1)
   const cursor = effect?.type === 'resubscribed' ? effect.cursor : ''
   t.equal(lone.poll({ cursor }, ['c299'], { waitMs: 0 }).texts.length, 1, 'it can go on from there')
-  lone.step({ type: 'cancel', reader: gone })
+  lone.step({ type: 'cancel', subscriber: gone })
   lone.pass(100)
   t.equal(answersOf(lone, late).flatMap(textsOf).length, 299)
   t.equal(answersOf(lone, gone).length, 0)
@@ -69,22 +71,26 @@ test('a postponed stream gets no cursor beyond its messages', (t) => {
 })
 
 /** Starts 2,000 streams. Each has one channel of its own, and shares 20 quiet ones. */
-const startQuiet = (): { lone: SingleNode; last: Reader; publish: () => void } => {
+const startQuiet = (): { lone: SingleNode; last: Subscriber; publish: () => void } => {
   const lone = new SingleNode()
   const own = Array.from({ length: 2000 }, (_, i) => `own${i}`)
-  const readers = own.map((name) => lone.poll('now', [...names.slice(0, 20), name], { isStream: true }).reader)
-  return { lone, last: readers.at(-1) as Reader, publish: () => lone.publish(own.map((name) => draft(name, name))) }
+  const subscribers = own.map((name) => lone.poll('now', [...names.slice(0, 20), name], { isStream: true }).subscriber)
+  return {
+    lone,
+    last: subscribers.at(-1) as Subscriber,
+    publish: () => lone.publish(own.map((name) => message(name, name))),
+  }
 }
 
 test('a delivery does not look at the quiet channels of a reader, even if it is postponed', (t) => {
   const { lone, last, publish } = startQuiet()
-  const { channels } = last.waiter as Subscription
+  const { channels } = last.subscription as Subscription
   const [, quiet] = channels
   let reads = 0
   Object.defineProperty(channels, 1, { get: () => ++reads && quiet })
   publish()
   t.same(answersOf(lone, last), [], 'it is postponed')
-  lone.publish([draft('c0', 'shared'), draft('own1999', 'again')])
+  lone.publish([message('c0', 'shared'), message('own1999', 'again')])
   lone.pass(100)
   t.same(answersOf(lone, last).flatMap(textsOf), ['own1999', 'shared', 'again'])
   t.equal(reads, 0)
@@ -94,7 +100,7 @@ test('a delivery does not look at the quiet channels of a reader, even if it is 
 test('a postponed stream gets the messages of an added channel, and none of a removed one', (t) => {
   const { lone, last, publish } = startQuiet()
   publish()
-  lone.step({ type: 'resubscribe', reader: last, add: ['own0'], remove: ['own1999'] })
+  lone.step({ type: 'resubscribe', subscriber: last, add: ['own0'], remove: ['own1999'] })
   lone.pass(100)
   t.same(answersOf(lone, last).flatMap(textsOf), ['own0'])
   t.end()

@@ -1,26 +1,26 @@
 import { test } from 'tap'
 import { costs } from '../../src/core/channels/usage.js'
 import { formatCursor } from '../../src/core/log/cursor.js'
-import type { Reader } from '../../src/core/protocol.js'
-import { draft, nodeId, SingleNode } from '../support/single-node.js'
+import type { Subscriber } from '../../src/core/protocol.js'
+import { message, nodeId, SingleNode } from '../support/single-node.js'
 
 const memoryBytes = 400 * costs.message
 
 test('messages keep to a quarter of the memory, and leave the room of other databases', (t) => {
   const node = new SingleNode({ memoryBytes })
   let channels = 0
-  while (node.publish(draft(`c${channels}`, 0))?.ok) channels++
-  for (let i = 0; i < 2000; i++) node.publish(draft(`c${i % channels}`, i))
+  while (node.publish(message(`c${channels}`, 0))?.ok) channels++
+  for (let i = 0; i < 2000; i++) node.publish(message(`c${i % channels}`, i))
   t.equal(node.gauge('retained_messages'), 100)
   t.ok(node.gauge('memory_bytes') < memoryBytes)
-  t.match(node.publish(draft('new', 1, { database: 'other' })), { ok: true })
+  t.match(node.publish(message('new', 1, { database: 'other' })), { ok: true })
   t.equal(node.poll('now', ['a'], { database: 'other' }).refusal, undefined)
   t.end()
 })
 
 test('a trace counts as memory of its message, until that is evicted', (t) => {
   const node = new SingleNode({ memoryBytes, retentionMs: 1000 })
-  for (let i = 0; i < 200; i++) node.publish(draft('a', i, { traceparent: 'trace' }))
+  for (let i = 0; i < 200; i++) node.publish(message('a', i, { traceparent: 'trace' }))
   t.equal(node.gauge('retained_messages'), 50)
   node.pass(10_000)
   t.equal(node.gauge('memory_bytes'), 0)
@@ -29,11 +29,12 @@ test('a trace counts as memory of its message, until that is evicted', (t) => {
 
 test('a subject has a share of its own in each database', (t) => {
   const admitted = (isBusyElsewhere: boolean): number => {
-    const node = new SingleNode({ waitersMax: 20, databaseShare: 50, subjectShare: 50 })
+    const node = new SingleNode({ subscribersMax: 20, databaseShare: 50, subjectShare: 50 })
     const fill = (database: string, subject: string): number => {
-      const before = node.gauge('waiters')
-      for (let i = 0; i < 20; i++) node.poll('now', ['a'], { database, reader: { identity: { subject } } as Reader })
-      return node.gauge('waiters') - before
+      const before = node.gauge('subscribers')
+      for (let i = 0; i < 20; i++)
+        node.poll('now', ['a'], { database, subscriber: { identity: { subject } } as Subscriber })
+      return node.gauge('subscribers') - before
     }
     fill('one', isBusyElsewhere ? 'alice' : 'bob')
     return fill('two', 'alice')
@@ -45,7 +46,7 @@ test('a subject has a share of its own in each database', (t) => {
 test('a cursor with many unknown origins gets its messages in small pages', (t) => {
   const node = new SingleNode()
   const all = Array.from({ length: 300 }, (_, i) => i)
-  node.publish(all.map((i) => draft('a', i)))
+  node.publish(all.map((i) => message('a', i)))
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(-1e9 + i))
   let cursor = formatCursor({ time: 1, origins, seqs: origins.map(() => 9), marks: origins.map(() => 1) })
   const pages = [1, 2, 3, 4].map(() => {
@@ -63,7 +64,7 @@ test('a cursor with many unknown origins gets its messages in small pages', (t) 
 
 test('a batch takes no more memory than the share of its database', (t) => {
   const node = new SingleNode({ memoryBytes })
-  const batch = Array.from({ length: 40 }, (_, i) => draft(`c${i}`, i, { key: `k${i}`, digest: '' }))
+  const batch = Array.from({ length: 40 }, (_, i) => message(`c${i}`, i, { key: `k${i}`, digest: '' }))
   t.match(node.publish(batch), { limit: 'memory' })
   t.match(node.publish(batch.slice(10)), { ok: true })
   t.end()

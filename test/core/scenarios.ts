@@ -2,17 +2,17 @@ import { parseCursor } from '../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../src/core/log/lamport-order.js'
 import type { Rules } from '../../src/core/rule-switches.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { draft, textsOf } from '../support/single-node.js'
+import { message, textsOf } from '../support/single-node.js'
 
 /** Plays one scenario in virtual time. Returns what went wrong, in words; nothing if all went well. */
-export type Story = (rules?: Partial<Rules>) => string | undefined
+export type Scenario = (rules?: Partial<Rules>) => string | undefined
 
 const publishEveryMs = 300
 
 /** Lets time pass while every node publishes. */
 export const busy = (net: SimulatedNetwork, ms: number): void => {
   for (const end = net.ms + ms; net.ms < end; net.pass(publishEveryMs))
-    for (const box of net.boxes) if (box.up) box.publish(draft('a', net.ms))
+    for (const box of net.boxes) if (box.up) box.publish(message('a', net.ms))
 }
 
 const viewsOf = (box: SimulatedNode): number => box.engine.status(box.net.now).counters['views'] ?? 0
@@ -23,7 +23,7 @@ type Cut = 'silent' | 'one way' | 'refused'
 
 /** One of three cables is cut, then mended, while all publish. */
 const cutOneCable =
-  (cable: readonly [number, number], how: Cut): Story =>
+  (cable: readonly [number, number], how: Cut): Scenario =>
   (rules) => {
     const net = new SimulatedNetwork(rules)
     const boxes = net.start(['a', 'b', 'c'])
@@ -49,7 +49,7 @@ const cables = [
   [1, 2],
 ] as const
 
-export const cutCable: Story = (rules) => {
+export const cutCable: Scenario = (rules) => {
   for (const cable of cables)
     for (const how of ['silent', 'one way', 'refused'] as const) {
       const wrong = cutOneCable(cable, how)(rules)
@@ -59,7 +59,7 @@ export const cutCable: Story = (rules) => {
 }
 
 /** A member that could not keep up for a while can again. */
-export const memberReturns: Story = (rules) => {
+export const memberReturns: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [c, a] = net.start(['c', 'a', 'b']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   net.lose = (from, to, { type }) => from === a && to === c && type === 'batch'
@@ -89,14 +89,14 @@ const forgetful = { retentionMs, goneMs: 1000 }
 const forgottenMs = 40_000
 
 /** A node publishes, is silent until the others have forgotten that, is cut off for a while and comes back. */
-export const silentNodeReturns: Story = (rules) => {
+export const silentNodeReturns: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  c.publish(draft('a', 'old'))
+  c.publish(message('a', 'old'))
   net.pass(30_000)
   for (const box of [a, b]) net.cut(box, c)
   const talk = (): void => {
-    for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(draft('a', 'news'))
+    for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('a', 'news'))
   }
   talk()
   if (tipOf(a).includes(c.id)) return 'the silent node is never forgotten'
@@ -111,21 +111,21 @@ export const silentNodeReturns: Story = (rules) => {
       if (gap) return `a gap (${gap}) where nothing is missing`
     }
   }
-  c.publish(draft('a', 'back'))
+  c.publish(message('a', 'back'))
   net.pass(20)
   const { texts, gap } = read(a, cursors[1] ?? '')
   return gap || texts.join() !== 'back' ? `reads ${texts}, gap ${gap}` : undefined
 }
 
-/** A reader has read everything. It changes sides after a split that was longer than messages are kept. */
-export const splitOutlastsMessages: Story = (rules) => {
+/** A subscriber has read everything. It changes sides after a split that was longer than messages are kept. */
+export const splitOutlastsMessages: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  for (const box of [a, b, c]) box.publish(draft('a', 'before'))
+  for (const box of [a, b, c]) box.publish(message('a', 'before'))
   net.pass(50)
   for (const box of [b, c]) net.cut(a, box)
   net.until(() => a.view === 'a' && b.view === 'bc')
-  for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(draft('b', 'elsewhere'))
+  for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
   const { gap } = read(b, tipOf(a))
   return gap ? `a gap (${gap}) where nothing is missing` : undefined
 }
@@ -143,11 +143,11 @@ const otherSide = (talks: boolean, isGone: boolean, rules?: Partial<Rules>): str
   ]
   for (const box of [b, c]) net.cut(a, box)
   net.until(() => a.view === 'a' && b.view === 'bc')
-  c.publish(draft('a', 'lost'))
+  c.publish(message('a', 'lost'))
   net.pass(50)
   net.kill(c)
   const end = net.ms + 2 * forgottenMs
-  for (; net.ms < end; net.pass(500)) for (const box of talks ? [a, b] : [a]) box.publish(draft('b', 'elsewhere'))
+  for (; net.ms < end; net.pass(500)) for (const box of talks ? [a, b] : [a]) box.publish(message('b', 'elsewhere'))
   if (talks && isGone && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
   const cursor = tipOf(a)
   if (read(b, cursor).gap === undefined) return 'a reader that changes sides hears of no gap'
@@ -157,14 +157,14 @@ const otherSide = (talks: boolean, isGone: boolean, rules?: Partial<Rules>): str
   return undefined
 }
 
-export const otherSideForgets: Story = (rules) =>
+export const otherSideForgets: Scenario = (rules) =>
   otherSide(false, false, rules) ?? otherSide(false, true, rules) ?? otherSide(true, true, rules)
 
-/** A reader changes between the sides of a split, of which one has a new node. */
-export const readerHops: Story = (rules) => {
+/** A subscriber changes between the sides of a split, of which one has a new node. */
+export const subscriberHops: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  for (const box of [a, b, c]) box.publish(draft('a', 'before'))
+  for (const box of [a, b, c]) box.publish(message('a', 'before'))
   net.pass(50)
   let cursor = tipOf(a)
   for (const box of [b, c]) net.cut(a, box)
@@ -177,7 +177,7 @@ export const readerHops: Story = (rules) => {
   let gaps = 0
   for (let i = 0; i < 20; i++) {
     const side = i % 2 ? a : again
-    side.publish(draft('a', i))
+    side.publish(message('a', i))
     net.pass(2000)
     const { cursor: next, gap } = read(side, cursor)
     cursor = next
@@ -190,13 +190,13 @@ export const readerHops: Story = (rules) => {
 const sleepsAfter = (beforeMs: number, rules?: Partial<Rules>): string | undefined => {
   const net = new SimulatedNetwork(rules)
   const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  c.publish(draft('a', 'old'))
+  c.publish(message('a', 'old'))
   net.pass(50)
   net.kill(c)
   net.until(() => a.view === 'ab')
   net.pass(beforeMs)
   net.suspend(a)
-  for (const end = net.ms + 2 * forgottenMs; net.ms < end; net.pass(500)) b.publish(draft('b', 'elsewhere'))
+  for (const end = net.ms + 2 * forgottenMs; net.ms < end; net.pass(500)) b.publish(message('b', 'elsewhere'))
   const cursor = tipOf(b)
   if (cursor.includes(c.id)) return 'the dead node is never forgotten'
   const waiting = b.poll('now', ['a'], { waitMs: 60_000 })
@@ -213,17 +213,17 @@ const sleepsAfter = (beforeMs: number, rules?: Partial<Rules>): string | undefin
 }
 
 /** The second time the old messages are evicted before the machine sleeps. */
-export const machineSleeps: Story = (rules) => sleepsAfter(0, rules) ?? sleepsAfter(6000, rules)
+export const machineSleeps: Scenario = (rules) => sleepsAfter(0, rules) ?? sleepsAfter(6000, rules)
 
-/** A reader waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
-export const readerWaitsAhead: Story = (rules) => {
+/** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
+export const subscriberWaitsAhead: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
-  b.publish(draft('a', 'old'))
+  b.publish(message('a', 'old'))
   net.pass(50)
   net.kill(b)
   net.until(() => a.view === 'a')
-  for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(draft('b', 'elsewhere'))
+  for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
   const c = net.add('c', { retentionMs })
   const told = read(c, tipOf(a))
   if (!told.gap) return 'a reader from another cluster hears of no gap'
@@ -231,23 +231,23 @@ export const readerWaitsAhead: Story = (rules) => {
   net.link(a, c)
   net.until(() => a.view === 'ac' && c.view === 'ac')
   if (tipOf(a).includes(b.id)) return 'the dead node is never forgotten'
-  a.publish(draft('a', 'new'))
+  a.publish(message('a', 'new'))
   net.until(() => c.answers.has(waiting))
   const answer = c.answers.get(waiting)
   return answer?.gap ? `a gap (${answer.gap.reason}) where nothing is missing` : undefined
 }
 
 /** A node dies that never published. All later messages are kept. */
-export const silentNodeDies: Story = (rules) => {
+export const silentNodeDies: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 'before'))
+  a.publish(message('a', 'before'))
   net.pass(50)
   net.kill(b)
   net.until(() => a.view === 'a')
   net.pass(6000)
   const cursor = tipOf(a)
-  a.publish(draft('a', 'after'))
+  a.publish(message('a', 'after'))
   net.link(a, net.add('c', { founder: false, retentionMs }))
   net.until(() => a.view === 'ac')
   const { gap, texts } = read(a, cursor)
@@ -260,7 +260,7 @@ const lifeCount = 130
 const cursorOriginsMax = 90
 
 const say = (net: SimulatedNetwork, box: SimulatedNode): boolean => {
-  const publisher = box.publish(draft('a', net.ms))
+  const publisher = box.publish(message('a', net.ms))
   net.until(() => box.outcomes.has(publisher))
   return box.outcomes.get(publisher)?.ok === true
 }
@@ -281,8 +281,8 @@ const liveOn = (
   return box
 }
 
-/** One node dies again and again, then the other is restarted, too. A reader follows. */
-export const diesOften: Story = (rules) => {
+/** One node dies again and again, then the other is restarted, too. A subscriber follows. */
+export const diesOften: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   let [a, b] = net.start(['a', 'b'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode]
   let cursor = tipOf(a)
@@ -301,7 +301,7 @@ export const diesOften: Story = (rules) => {
 }
 
 /** Two nodes of three die by turns. Each life gets a cursor from the time before it. */
-export const lateLifeMeetsCursor: Story = () => {
+export const lateLifeMeetsCursor: Scenario = () => {
   const net = new SimulatedNetwork()
   let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
   for (let life = 1; life <= lifeCount / 2; life++) {
@@ -317,8 +317,8 @@ export const lateLifeMeetsCursor: Story = () => {
   return undefined
 }
 
-/** The same on each side of a split. Afterwards readers of both sides go on, and are given all or told of a gap. */
-export const dieOftenApart: Story = (rules) => {
+/** The same on each side of a split. Afterwards subscribers of both sides go on, and are given all or told of a gap. */
+export const dieOftenApart: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { cursorOriginsMax }) as [
     SimulatedNode,
@@ -354,7 +354,7 @@ export const dieOftenApart: Story = (rules) => {
 }
 
 /** The clock of a node that joins is two hours ahead. */
-export const wrongClock: Story = (rules) => {
+export const wrongClock: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const c = net.add('c', { founder: false }, 7_200_000)
@@ -368,7 +368,7 @@ export const wrongClock: Story = (rules) => {
 }
 
 /** A node starts, and hears the other node late: its link takes long, or one of the machines is busy. */
-export const nodeIsHeardLate: Story = (rules) => {
+export const nodeIsHeardLate: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a] = net.start(['a']) as [SimulatedNode]
   const b = net.add('b', { founder: false })
@@ -383,7 +383,7 @@ export const nodeIsHeardLate: Story = (rules) => {
 }
 
 /** A node starts, and the only other node refuses it: by another secret, say. */
-export const nodeIsRefused: Story = (rules) => {
+export const nodeIsRefused: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a] = net.start(['a']) as [SimulatedNode]
   const c = net.add('c', { founder: false })
@@ -401,16 +401,16 @@ export const nodeIsRefused: Story = (rules) => {
 }
 
 /** A new node looks the oldest, because its clock is behind. It hears of one member later than of the other. */
-export const oldestNodeJoins: Story = (rules) => {
+export const oldestNodeJoins: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 'first'))
+  a.publish(message('a', 'first'))
   net.pass(1000)
   const c = net.add('c', { founder: false }, -60_000)
   net.cut(b, c)
   // So the new node has only an old state of b, and seems to differ from it.
   net.lose = (from, _, { type }) => from === b && type === 'heartbeat'
-  a.publish(draft('a', 'before'))
+  a.publish(message('a', 'before'))
   net.pass(50)
   net.link(a, c)
   for (let ms = 0; ms < 1000; ms++) {
@@ -424,7 +424,7 @@ export const oldestNodeJoins: Story = (rules) => {
 }
 
 /** A node with wrong options starts before the others. */
-export const firstNodeIsRefused: Story = (rules) => {
+export const firstNodeIsRefused: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const c = net.add('c', { founder: false })
   const refuse = (): void => {
@@ -432,10 +432,10 @@ export const firstNodeIsRefused: Story = (rules) => {
     net.pass(1000)
   }
   net.until(() => c.engine.ready)
-  c.publish(draft('a', 'early'))
-  const reader = c.poll('now', ['a'], { waitMs: 60_000 })
+  c.publish(message('a', 'early'))
+  const subscriber = c.poll('now', ['a'], { waitMs: 60_000 })
   refuse()
-  if (c.engine.ready || !c.answers.has(reader)) return 'a refused node serves alone'
+  if (c.engine.ready || !c.answers.has(subscriber)) return 'a refused node serves alone'
   const a = net.add('a', { founder: false })
   net.link(a, c)
   net.until(() => a.engine.ready && c.engine.ready)
@@ -446,11 +446,11 @@ export const firstNodeIsRefused: Story = (rules) => {
 }
 
 /** The only member counts a new node as a copy, and dies before that node hears of their view. */
-export const memberDiesAtInstall: Story = (rules) => {
+export const memberDiesAtInstall: Scenario = (rules) => {
   for (const aheadMs of [0, -60_000]) {
     const net = new SimulatedNetwork(rules)
     const [a] = net.start(['a']) as [SimulatedNode]
-    a.publish(draft('a', 'kept'))
+    a.publish(message('a', 'kept'))
     net.pass(50)
     const b = net.add('b', { founder: false })
     net.lose = (from) => from === a && a.view === 'ab'
@@ -466,7 +466,7 @@ export const memberDiesAtInstall: Story = (rules) => {
 }
 
 /** A member is without a network for 1.6 seconds, from the moment in which a view change begins. */
-export const outageMeetsViewChange: Story = (rules) => {
+export const outageMeetsViewChange: Scenario = (rules) => {
   for (const name of ['a', 'b', 'c']) {
     const net = new SimulatedNetwork(rules)
     const [dying, ...members] = net.start(['a', 'b', 'c', 'd']).toReversed() as [SimulatedNode, ...SimulatedNode[]]
@@ -488,13 +488,13 @@ export const outageMeetsViewChange: Story = (rules) => {
 }
 
 /** An observer drops the origins of dead members. A cursor is older than one of them, and does not name it. */
-export const observerOutlivesMembers: Story = (rules) => {
+export const observerOutlivesMembers: Scenario = (rules) => {
   const net = new SimulatedNetwork(rules)
   const [a] = net.start(['a'], forgetful) as [SimulatedNode]
   const observer = net.observe('o', [a], forgetful)
   net.until(() => observer.engine.ready)
   const cursor = tipOf(observer)
-  a.publish(draft('a', 'missed'))
+  a.publish(message('a', 'missed'))
   net.pass(100)
   net.kill(a)
   const [again] = net.start(['a'], forgetful) as [SimulatedNode]

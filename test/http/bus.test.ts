@@ -1,10 +1,10 @@
 import { test } from 'tap'
-import type { Answer, Shown } from '../../src/core/protocol.js'
+import type { Answer, DeliveredMessage } from '../../src/core/protocol.js'
 import { codeOf, jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
-const shown = (message: string, more: Partial<Shown> = {}): Shown => {
+const shown = (message: string, more: Partial<DeliveredMessage> = {}): DeliveredMessage => {
   const [head = '', tail = ''] = Buffer.from(message).toString('latin1').split('ID')
   return { channel: 'a', head, tail, id: 'id-1', late: false, ...more }
 }
@@ -29,12 +29,12 @@ test('a Tryton client is given one message, byte by byte as it was published', a
 })
 
 test('headers that stay in memory while a poll waits count as its own', async (t) => {
-  const stage = await TestServer.set(t, { quick: false })
+  const stage = await TestServer.set(t, { fastPath: false })
   const wire = await stage.open()
   wire.send('POST', '/main/bus/poll', '{"channels":["a"]}')
   await waiting(stage, 1)
-  const [reader] = stage.bus.waiting
-  t.ok((reader?.headBytes ?? 0) > '/main/bus/poll'.length)
+  const [subscriber] = stage.bus.waiting
+  t.ok((subscriber?.headBytes ?? 0) > '/main/bus/poll'.length)
   stage.bus.answer(one)
   await wire.reply()
 })
@@ -83,7 +83,7 @@ test('a page of messages with gap and late marks', async (t) => {
   )
 })
 
-test('many waiters, of both kinds, share one answer', async (t) => {
+test('many subscribers, of both kinds, share one answer', async (t) => {
   const stage = await TestServer.set(t)
   const wires = await Promise.all(Array.from({ length: 20 }, () => stage.open()))
   wires.forEach((wire, i) => {
@@ -103,7 +103,11 @@ test('a publish is answered with id and copies', async (t) => {
   const reply = await stage.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['Idempotency-Key: k'])
   t.equal(reply.status, 200)
   t.equal(reply.body, '{"message_id":"id-0","copies":3}')
-  t.match(stage.bus.publishes[0], { drafts: [{ database: 'main', channel: 'a', key: 'k' }], ack: 'all', minCopies: 1 })
+  t.match(stage.bus.publishes[0], {
+    messages: [{ database: 'main', channel: 'a', key: 'k' }],
+    ack: 'all',
+    minCopies: 1,
+  })
   stage.bus.outcome = () => ({ ok: true, ids: ['first'], copies: 2, duplicates: [true] })
   const again = await stage.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['idempotency-key: k'])
   t.equal(again.body, '{"message_id":"first","copies":2,"duplicate":true}')
@@ -116,7 +120,7 @@ test('a batch is answered with ids', async (t) => {
   const items = '{"channel":"a","message":{}},{"channel":"b","message":{}}'
   const reply = await stage.post('/d%2Fb/bus/publish', `{"messages":[${items}],"ack":"local","min_copies":2}`)
   t.equal(reply.body, '{"message_ids":["id-0","id-1"],"copies":3}')
-  t.match(stage.bus.publishes[0], { drafts: [{ database: 'd/b' }, { channel: 'b' }], ack: 'local', minCopies: 2 })
+  t.match(stage.bus.publishes[0], { messages: [{ database: 'd/b' }, { channel: 'b' }], ack: 'local', minCopies: 2 })
   stage.bus.outcome = () => ({ ok: true, ids: ['new', 'old'], copies: 2, duplicates: [false, true] })
   const again = await stage.post('/main/bus/publish', `{"messages":[${items}]}`)
   t.equal(again.body, '{"message_ids":["new","old"],"copies":2,"duplicates":[1]}')
@@ -131,8 +135,8 @@ test('a body in pieces is the same as a body in one', async (t) => {
   wire.write('Transfer-Encoding: chunked\r\n\r\n')
   wire.write(Buffer.from(`${chunks.join('')}0\r\n\r\n`, 'latin1'))
   t.equal((await wire.reply()).status, 200)
-  const draft = stage.bus.publishes[0]?.drafts[0]
-  t.equal(Buffer.from(String(draft?.tail), 'latin1').toString(), `"d":"${'é'.repeat(3000)}"}`)
+  const message = stage.bus.publishes[0]?.messages[0]
+  t.equal(Buffer.from(String(message?.tail), 'latin1').toString(), `"d":"${'é'.repeat(3000)}"}`)
 })
 
 test('a request that is cut at any byte is the same as one in a piece', async (t) => {
@@ -147,7 +151,7 @@ test('a request that is cut at any byte is the same as one in a piece', async (t
     if (i % 16 === 0) await stage.ask('GET', '/livez')
     t.equal((await wire.write(bytes.subarray(i)).reply()).status, 200)
   }
-  const [first, ...others] = stage.bus.publishes.map(({ drafts }) => drafts[0])
+  const [first, ...others] = stage.bus.publishes.map(({ messages }) => messages[0])
   t.equal(others.length, bytes.length - 2)
   t.match(first, { channel: 'a', key: 'é' })
   for (const other of others) t.same(other, first)

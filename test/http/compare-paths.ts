@@ -46,7 +46,7 @@ export const madeOf = async (stage: TestServer, pieces: readonly Buffer[]): Prom
   await wire.closed.finally(() => clearInterval(patience))
   await until('nobody waits', () => stage.bus.waiting.size === 0)
   const inputs = stage.bus.inputs.slice(from).flatMap((input) => {
-    if (input.type === 'poll') return { ...input, reader: 'reader' }
+    if (input.type === 'poll') return { ...input, subscriber: 'subscriber' }
     return input.type === 'publish' ? { ...input, publisher: 'publisher' } : []
   })
   return { answers: wire.rest.replace(/^Date: .*\r\n/gm, ''), inputs: JSON.stringify(inputs) }
@@ -58,7 +58,7 @@ const answerAtOnce = ({ bus }: TestServer): void => {
   }
 }
 
-export const quickOf = (stage: TestServer): number => stage.server.counters().http_quick ?? 0
+export const fastPathCount = (stage: TestServer): number => stage.server.counters().http_fast_path ?? 0
 
 /** Where the first `count` requests end. The fast path recognised them, so their form is known. */
 export const endsOf = (bytes: Buffer, count: number): readonly number[] => {
@@ -88,28 +88,28 @@ export const compare = async (
   stages: Pair,
   bytes: Buffer,
   places: readonly number[],
-): Promise<Made & { quick: number }> => {
-  const [quick, slow] = stages
-  const before = quickOf(quick)
-  const made = await madeOf(quick, cut(bytes, places))
-  const count = quickOf(quick) - before
+): Promise<Made & { fastPath: number }> => {
+  const [fastPath, slow] = stages
+  const before = fastPathCount(fastPath)
+  const made = await madeOf(fastPath, cut(bytes, places))
+  const count = fastPathCount(fastPath) - before
   const expected = await madeOf(slow, cut(bytes, [...places, ...endsOf(bytes, count)]))
   same(made, expected, bytes)
-  return { ...made, quick: count }
+  return { ...made, fastPath: count }
 }
 
 /** Waits until a piece is processed, however busy the machine is. The result of node:http depends on it. */
 const evenTurns = { reportMs: 0, turnMs: 10_000 }
 
-export type Pair = readonly [quick: TestServer, slow: TestServer]
+export type Pair = readonly [fastPath: TestServer, slow: TestServer]
 
 export const pair = async (
   t: Parameters<typeof TestServer.set>[0],
   options: Partial<HttpOptions> = {},
 ): Promise<Pair> => {
   const stages = [
-    await TestServer.set(t, { ...evenTurns, ...options, quick: true }),
-    await TestServer.set(t, { ...evenTurns, ...options, quick: false }),
+    await TestServer.set(t, { ...evenTurns, ...options, fastPath: true }),
+    await TestServer.set(t, { ...evenTurns, ...options, fastPath: false }),
   ] as const
   for (const stage of stages) answerAtOnce(stage)
   return stages

@@ -2,7 +2,7 @@ import { type Test, test } from 'tap'
 import { type Authenticator, anonymous, type Identity } from '../../src/api/authenticator.js'
 import { httpDefaults } from '../../src/api/limits.js'
 import { cookiesOf } from '../../src/auth/bearer.js'
-import { EngineError } from '../../src/core/errors.js'
+import { BusError } from '../../src/core/errors.js'
 import { Inbound } from '../../src/http/inbound.js'
 import type { Stream } from '../../src/http/streaming/stream.js'
 import { Streams } from '../../src/http/streaming/streams.js'
@@ -79,13 +79,13 @@ test('an incomplete WebSocket message ends with the body timeout', async (t) => 
 })
 
 /** With a budget of 0, every turn is over at once. Returns the channels of publishes, and whether each has waited. */
-const recordPublishes = async (t: Test, quick = true, authenticator?: Authenticator) => {
-  const server = await TestServer.set(t, { turnMs: 0, quick }, authenticator)
+const recordPublishes = async (t: Test, fastPath = true, authenticator?: Authenticator) => {
+  const server = await TestServer.set(t, { turnMs: 0, fastPath }, authenticator)
   const seen: string[] = []
   const { outcome } = server.bus
   server.bus.outcome = (publish) => {
     const hasWaited = /work-queue/.test(String(new Error().stack))
-    seen.push(`${publish.drafts[0]?.channel}${hasWaited ? ' waited' : ''}`)
+    seen.push(`${publish.messages[0]?.channel}${hasWaited ? ' waited' : ''}`)
     return outcome(publish)
   }
   return { server, seen }
@@ -95,9 +95,9 @@ const large = { channel: 'large', message: { text: 'x'.repeat(40_000) } }
 const small = { channel: 'small', message: {} }
 Error.stackTraceLimit = 50
 
-for (const quick of [true, false])
-  test(`large bodies wait for their turn, and keep their order (fast path: ${quick})`, async (t) => {
-    const { server, seen } = await recordPublishes(t, quick)
+for (const fastPath of [true, false])
+  test(`large bodies wait for their turn, and keep their order (fast path: ${fastPath})`, async (t) => {
+    const { server, seen } = await recordPublishes(t, fastPath)
     const wire = await server.open()
     for (const body of [large, small]) wire.send('POST', '/main/bus/publish', JSON.stringify(body))
     t.same([(await wire.reply()).status, (await wire.reply()).status], [200, 200])
@@ -135,7 +135,7 @@ test('a body that becomes complete does not pass one that waits after its authen
 
 test('incomplete bodies without a token leave inbound bytes to clients with one', async (t) => {
   const authenticator = authenticatorOf(({ headers }) => {
-    if (!headers.authorization) throw new EngineError('unauthorized', 'no token')
+    if (!headers.authorization) throw new BusError('unauthorized', 'no token')
     return Promise.resolve(anonymous)
   })
   const server = await TestServer.set(
@@ -179,7 +179,7 @@ test('streams whose tokens expire together end in several turns', async (t) => {
 
 test('the reason of a close frame fits, whatever the error says', async (t) => {
   const reads = (): never => {
-    throw new EngineError('forbidden', 'é'.repeat(100))
+    throw new BusError('forbidden', 'é'.repeat(100))
   }
   const authenticator = authenticatorOf(() => ({ ...anonymous, reads }))
   const client = await socketTo(t, await TestServer.set(t, {}, authenticator), '?channel=a')

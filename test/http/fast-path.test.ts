@@ -8,13 +8,13 @@ import {
   compare,
   cut,
   endsOf,
+  fastPathCount,
   good,
   madeOf,
   message,
   pair,
   post,
   publishing,
-  quickOf,
   same,
   smuggled,
   waits,
@@ -23,33 +23,41 @@ import {
 test('requests of which each byte is understood are answered alike', async (t) => {
   const stages = await pair(t)
   for (const text of good) {
-    const { quick, answers } = await compare(stages, Buffer.from(text), [])
-    t.equal(quick, 1, 'recognised')
+    const { fastPath, answers } = await compare(stages, Buffer.from(text), [])
+    t.equal(fastPath, 1, 'recognised')
     t.match(answers, /^HTTP\/1.1 200 OK\r\n/)
   }
-  t.equal((await compare(stages, Buffer.from(good.join('')), [])).quick, good.length)
+  t.equal((await compare(stages, Buffer.from(good.join('')), [])).fastPath, good.length)
 })
 
 test('ambiguous requests are left to node:http', async (t) => {
   const stages = await pair(t)
   for (const [name, text] of smuggled) {
-    t.equal((await compare(stages, Buffer.from(text, 'latin1'), [])).quick, 0, name)
-    t.equal((await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).quick, 1, `${name}, behind another`)
-    t.equal((await compare(stages, Buffer.from(text + publishing, 'latin1'), [])).quick, 0, `${name}, before another`)
+    t.equal((await compare(stages, Buffer.from(text, 'latin1'), [])).fastPath, 0, name)
+    t.equal(
+      (await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).fastPath,
+      1,
+      `${name}, behind another`,
+    )
+    t.equal(
+      (await compare(stages, Buffer.from(text + publishing, 'latin1'), [])).fastPath,
+      0,
+      `${name}, before another`,
+    )
   }
 })
 
 test('requests that wait for deferred work get the same answer', async (t) => {
   const stages = await pair(t, { turnMs: 0 })
   const live = 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'
-  for (const [text, quick] of [
+  for (const [text, fastPath] of [
     [good.join(''), good.length],
     [live, 0],
     [publishing + publishing + live, 2],
     [live + publishing, 0],
   ] as const) {
     const made = await compare(stages, Buffer.from(text), [])
-    t.equal(made.quick, quick)
+    t.equal(made.fastPath, fastPath)
     t.match(made.answers, /^HTTP\/1.1 200 OK\r\n/)
   }
 })
@@ -124,10 +132,10 @@ test('whatever is asked, and in whatever pieces', async (t) => {
   let recognised = 0
   await fc.assert(
     fc.asyncProperty(asked, fc.array(fc.nat(), { maxLength: 4 }), async (bytes, places) => {
-      const [quick, slow] = stages
-      const before = quickOf(quick)
-      const whole = await madeOf(quick, cut(bytes, places))
-      const ends = endsOf(bytes, quickOf(quick) - before)
+      const [fastPath, slow] = stages
+      const before = fastPathCount(fastPath)
+      const whole = await madeOf(fastPath, cut(bytes, places))
+      const ends = endsOf(bytes, fastPathCount(fastPath) - before)
       recognised += ends.length
       const end = ends.at(-1) ?? 0
       const known = await madeOf(slow, cut(bytes.subarray(0, end), ends))
@@ -136,7 +144,7 @@ test('whatever is asked, and in whatever pieces', async (t) => {
       // The result of node:http for several requests in one piece depends on timing.
       // So it gets them byte by byte.
       const rest = [...bytes.keys()].slice(end)
-      same(await madeOf(quick, cut(bytes, rest)), await madeOf(slow, cut(bytes, [...ends, ...rest])), bytes)
+      same(await madeOf(fastPath, cut(bytes, rest)), await madeOf(slow, cut(bytes, [...ends, ...rest])), bytes)
     }),
     { numRuns: 100 },
   )
@@ -167,14 +175,14 @@ test('answers keep the order of the requests, whichever is known first', async (
   wire.send('POST', '/main/bus/publish', message).send('POST', '/main/bus/publish', '{}')
   await until('published', () => stage.bus.inputs.length === 4)
   const [first, second, third] = stage.bus.waiting
-  for (const [reader, cursor] of [
+  for (const [subscriber, cursor] of [
     [third, '3'],
     [first, '1'],
     [second, '2'],
   ] as const) {
-    if (!reader) throw new Error('nobody waits')
+    if (!subscriber) throw new Error('nobody waits')
     stage.bus.waiting.clear()
-    stage.bus.waiting.add(reader)
+    stage.bus.waiting.add(subscriber)
     stage.bus.answer({ messages: [], cursor })
   }
   for (const cursor of ['1', '2', '3']) t.equal(jsonOf(await wire.reply()).cursor, cursor)

@@ -6,7 +6,7 @@ import { mutated, pieces } from '../support/mutate.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-import { cut, endsOf, good, madeOf, type Pair, pair, post, quickOf, same, smuggled } from './compare-paths.js'
+import { cut, endsOf, fastPathCount, good, madeOf, type Pair, pair, post, same, smuggled } from './compare-paths.js'
 
 const names = [
   '"a"',
@@ -195,11 +195,11 @@ const serves = async (port: number): Promise<boolean> => {
 }
 
 /** Both servers must answer the same; `quick.test.ts` says which requests can be compared. */
-const compareTwins = async ([quick, slow]: Pair, bytes: Buffer, prng: Prng): Promise<number> => {
+const compareTwins = async ([fastPath, slow]: Pair, bytes: Buffer, prng: Prng): Promise<number> => {
   const places = prng.chance(0.5) ? [] : [prng.below(bytes.length + 1), prng.below(bytes.length + 1)]
-  const before = quickOf(quick)
-  const whole = await madeOf(quick, cut(bytes, places))
-  const ends = endsOf(bytes, quickOf(quick) - before)
+  const before = fastPathCount(fastPath)
+  const whole = await madeOf(fastPath, cut(bytes, places))
+  const ends = endsOf(bytes, fastPathCount(fastPath) - before)
   const end = ends.at(-1) ?? 0
   const parts = await madeOf(slow, cut(bytes.subarray(0, end), ends))
   const answers = whole.answers.slice(0, parts.answers.length)
@@ -207,7 +207,7 @@ const compareTwins = async ([quick, slow]: Pair, bytes: Buffer, prng: Prng): Pro
   checkAnswers(whole.answers, bytes)
   if (prng.chance(0.15)) {
     const rest = [...bytes.keys()].slice(end)
-    same(await madeOf(quick, cut(bytes, rest)), await madeOf(slow, cut(bytes, [...ends, ...rest])), bytes)
+    same(await madeOf(fastPath, cut(bytes, rest)), await madeOf(slow, cut(bytes, [...ends, ...rest])), bytes)
   }
   return ends.length
 }
@@ -250,7 +250,7 @@ test('a node answers any input, and frees the connection', async (t) => {
     checkAnswers(wire.rest, bytes)
     if (n % 20 > 0) return
     must(await serves(port), 'others are not served')
-    const { waiters, streams, publishing } = node.status().gauges
-    must(waiters === 0 && streams === 0 && publishing === 0, 'held for nobody', node.status().gauges)
+    const { subscribers, streams, publishing } = node.status().gauges
+    must(subscribers === 0 && streams === 0 && publishing === 0, 'held for nobody', node.status().gauges)
   })
 })

@@ -41,7 +41,7 @@ class Scene {
     const files = authority?.issue('node')
     this.#ca = authority?.pem
     const tls = files && { cert: readFileSync(files.cert, 'utf8'), key: readFileSync(files.key, 'utf8') }
-    const options = { ...httpDefaults, quick: way.startsWith('fast path') }
+    const options = { ...httpDefaults, fastPath: way.startsWith('fast path') }
     this.#server = new HttpServer({ bus: this.bus, options, tls, authenticator })
   }
 

@@ -25,10 +25,10 @@ const answeredInTheMiddle = async (t: Test, next: string): Promise<{ stage: Stre
   const wire = await RawConnection.open(stage.port)
   t.teardown(() => wire.close())
   wire.send('POST', '/main/bus', poll)
-  await until('it waits', async () => (await stage.count('waiters')) === 1)
+  await until('it waits', async () => (await stage.count('subscribers')) === 1)
   wire.write(next.slice(0, 20))
   // The node has read the rest by the time it answers this request.
-  await stage.count('waiters')
+  await stage.count('subscribers')
   await stage.publish('a', { n: 1 })
   t.match(jsonOf(await wire.reply()), { message: { n: 1 } })
   wire.write(next.slice(20))

@@ -125,7 +125,7 @@ test('requests that wait on one connection', async (t) => {
 })
 
 test('a client that pipelines too much is not read until it gets its answers', async (t) => {
-  const stage = await TestServer.set(t, { pipelineMax: 2, quick: false })
+  const stage = await TestServer.set(t, { pipelineMax: 2, fastPath: false })
   const wire = await stage.open()
   for (let i = 0; i < 4; i++) wire.send('POST', '/main/bus/poll', poll)
   const request = Buffer.from(
@@ -195,7 +195,7 @@ test('a client that does not read is disconnected', async (t) => {
   await waiting(stage, 1)
   stage.bus.answer(large(32 * 2 ** 20))
   await until('cut', () => stage.server.counters().http_cut === 1)
-  t.match(stage.bus.reports, [{ event: 'http_client_error', detail: { what: 'slow_reader' } }])
+  t.match(stage.bus.reports, [{ event: 'http_client_error', detail: { what: 'slow_subscriber' } }])
   t.ok(await serves(other))
   t.ok(await serves(willing))
 })

@@ -5,7 +5,7 @@ import { clientNameOf } from '../../src/http/client-id.js'
 import { PublishRate } from '../../src/http/publish-rate.js'
 import { TrustedProxies } from '../../src/http/trusted-proxies.js'
 import { isNetwork } from '../../src/runtime/cidr.js'
-import { bearer, door, mint } from '../support/auth-server.js'
+import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { reload } from '../support/test-nodes.js'
@@ -145,7 +145,7 @@ test('without a limit, clients are not tracked', async (t) => {
 })
 
 test('a subject has one bucket, wherever it publishes from; the operator has none', async (t) => {
-  const { stage } = await door(t, { http: tight, tokens: ['the-token-of-a-server'] })
+  const { stage } = await startAuthServer(t, { http: tight, tokens: ['the-token-of-a-server'] })
   const publishes = async (headers: readonly string[]): Promise<number> =>
     (await stage.post('/main/bus/publish', one, headers)).status
   const of = async (sub: string, more = {}): Promise<readonly string[]> => [

@@ -36,9 +36,9 @@ test('no answer is added for a client that does not read', async (t) => {
   t.match(error, { code: 'overloaded', limit: 'outbound_total_bytes' })
 })
 
-for (const quick of [true, false]) {
-  test(`large answers take turns, ${quick ? 'recognised' : 'by node:http'}`, async (t) => {
-    const stage = await TestServer.set(t, { quick })
+for (const fastPath of [true, false]) {
+  test(`large answers take turns, ${fastPath ? 'recognised' : 'by node:http'}`, async (t) => {
+    const stage = await TestServer.set(t, { fastPath })
     stage.bus.onStep = (input) => {
       if (input.type === 'poll') stage.bus.answer(large)
     }

@@ -44,17 +44,17 @@ const requests: readonly ((headers: readonly string[]) => string)[] = [
 
 const withoutId = ({ body }: Reply): string => body.replace(/id-\d+/, '')
 
-const staged = async (t: Test, quick: boolean): Promise<TestServer> => {
-  const stage = await TestServer.set(t, { quick })
+const staged = async (t: Test, fastPath: boolean): Promise<TestServer> => {
+  const stage = await TestServer.set(t, { fastPath })
   stage.bus.onStep = (input) => {
     if (input.type === 'poll') stage.bus.answer({ messages: [], cursor: '1.b' })
   }
   return stage
 }
 
-for (const quick of [true, false]) {
-  test(`an offered protocol changes no answer, ${quick ? 'with' : 'without'} the fast path`, async (t) => {
-    const stage = await staged(t, quick)
+for (const fastPath of [true, false]) {
+  test(`an offered protocol changes no answer, ${fastPath ? 'with' : 'without'} the fast path`, async (t) => {
+    const stage = await staged(t, fastPath)
     for (const request of requests) {
       const plain = await stage.open()
       const offering = await stage.open()

@@ -1,7 +1,7 @@
 import { inspect, isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { test } from 'tap'
-import { EngineError } from '../../src/core/errors.js'
+import { BusError } from '../../src/core/errors.js'
 import { JsonReader } from '../../src/json/reader.js'
 import { shared } from '../../src/json/string-end.js'
 
@@ -20,32 +20,32 @@ const depthOf = (value: unknown): number =>
   typeof value === 'object' && value !== null ? 1 + Math.max(0, ...Object.values(value).map(depthOf)) : 0
 
 /** Builds a value by the reader itself, so that each of its steps is compared. */
-const built = (scan: JsonReader): unknown => {
-  switch (scan.kind) {
+const built = (reader: JsonReader): unknown => {
+  switch (reader.kind) {
     case 'object': {
       const members: [string, unknown][] = []
-      scan.open()
-      while (scan.nextMember()) {
-        const key = scan.key()
-        if (!scan.keyIs(key) && /^[ -~]*$/.test(key)) throw new Error(`keyIs denies ${key}`)
-        members.push([key, built(scan)])
+      reader.open()
+      while (reader.nextMember()) {
+        const key = reader.key()
+        if (!reader.keyIs(key) && /^[ -~]*$/.test(key)) throw new Error(`keyIs denies ${key}`)
+        members.push([key, built(reader)])
       }
       return Object.fromEntries(members)
     }
     case 'array': {
       const items: unknown[] = []
-      scan.open()
-      while (scan.nextItem()) items.push(built(scan))
+      reader.open()
+      while (reader.nextItem()) items.push(built(reader))
       return items
     }
     case 'string':
-      return scan.string()
+      return reader.string()
     case 'number':
-      return scan.number()
+      return reader.number()
     default: {
-      const from = scan.at
-      scan.skip()
-      return JSON.parse(scan.own(from, scan.at))
+      const from = reader.at
+      reader.skip()
+      return JSON.parse(reader.own(from, reader.at))
     }
   }
 }
@@ -64,18 +64,18 @@ const beginShared: Begin = (bytes) => {
 }
 
 const scanned = (bytes: Buffer, by = begin): unknown => {
-  const scan = by(bytes)
-  const value = built(scan)
-  scan.end()
+  const reader = by(bytes)
+  const value = built(reader)
+  reader.end()
   return value
 }
 
 const skipped = (bytes: Buffer): string => {
-  const scan = begin(bytes)
-  const from = scan.at
-  scan.skip()
-  const text = bytes.toString('utf8', from, scan.at)
-  scan.end()
+  const reader = begin(bytes)
+  const from = reader.at
+  reader.skip()
+  const text = bytes.toString('utf8', from, reader.at)
+  reader.end()
   return text
 }
 
@@ -85,7 +85,7 @@ const attempt = (read: () => unknown): Result => {
   try {
     return { value: read() }
   } catch (error) {
-    if (error instanceof EngineError && error.code !== 'bad_json') throw error
+    if (error instanceof BusError && error.code !== 'bad_json') throw error
     return 'refused'
   }
 }
@@ -158,20 +158,20 @@ test('edges that chance may miss', (t) => {
 
 test('a key counts in any spelling, and values keep their bytes', (t) => {
   const bytes = Buffer.from('{ "\\u006dessage_id" : 1.50 , "b":[ 1 ]}')
-  const scan = new JsonReader(bytes, limits)
-  scan.open()
-  t.ok(scan.nextMember())
-  t.ok(scan.keyIs('message_id'))
-  t.equal(scan.from, 2)
-  const from = scan.at
-  scan.skip()
-  t.equal(bytes.toString('utf8', from, scan.at), '1.50')
-  t.ok(scan.nextMember())
-  t.notOk(scan.keyIs('a'))
-  t.ok(scan.keyIs('b'))
-  scan.skip()
-  t.notOk(scan.nextMember())
-  scan.end()
+  const reader = new JsonReader(bytes, limits)
+  reader.open()
+  t.ok(reader.nextMember())
+  t.ok(reader.keyIs('message_id'))
+  t.equal(reader.from, 2)
+  const from = reader.at
+  reader.skip()
+  t.equal(bytes.toString('utf8', from, reader.at), '1.50')
+  t.ok(reader.nextMember())
+  t.notOk(reader.keyIs('a'))
+  t.ok(reader.keyIs('b'))
+  reader.skip()
+  t.notOk(reader.nextMember())
+  reader.end()
   t.end()
 })
 
@@ -257,11 +257,11 @@ test('keeps a slice of a large request that is mostly message, and copies from o
     ['', ' '.repeat(6000)],
   ]) {
     const bytes = Buffer.from(`${before}${large}${after}`)
-    const scan = new JsonReader(bytes, limits, before?.length)
-    const from = scan.at
-    scan.skip()
-    t.equal(scan.own(from, scan.at), large)
-    scan.end()
+    const reader = new JsonReader(bytes, limits, before?.length)
+    const from = reader.at
+    reader.skip()
+    t.equal(reader.own(from, reader.at), large)
+    reader.end()
   }
   t.end()
 })

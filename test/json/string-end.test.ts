@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import loadWabt from 'wabt'
-import { findUnfit, placeOf, shared, userOf, walk } from '../../src/json/string-end.js'
+import { findStringEnd, placeOf, shared, userOf, walk } from '../../src/json/string-end.js'
 import { compiled } from '../../src/json/string-end-module.js'
 import { readText } from '../support/paths.js'
 
@@ -29,7 +29,7 @@ test('the compiled module comes from string-end.wat', async (t) => {
 })
 
 const isRight = (bytes: Buffer, from: number, to: number): boolean =>
-  findUnfit(bytes, from, to, userOf(bytes)) === walk(bytes, from, to)
+  findStringEnd(bytes, from, to, userOf(bytes)) === walk(bytes, from, to)
 
 test('the vector search finds the same byte as a loop, at any offset', (t) => {
   fc.assert(
@@ -60,7 +60,7 @@ test('finds every byte value at every place of a vector', (t) => {
 
 test('finds the last byte of the read buffer', (t) => {
   shared.fill('a')
-  const found = (start: number): number => findUnfit(shared, start, shared.length, userOf(shared))
+  const found = (start: number): number => findStringEnd(shared, start, shared.length, userOf(shared))
   t.equal(found(0), shared.length)
   shared[shared.length - 1] = 0xff
   t.equal(placeOf(found(0)), shared.length)
@@ -78,7 +78,7 @@ test('two alternating readers never see each other’s bytes', (t) => {
     fc.property(places, (list) =>
       list.every(([which, start]) => {
         const bytes = texts[which] ?? Buffer.alloc(0)
-        return findUnfit(bytes, start, bytes.length, users[which] ?? 0) === walk(bytes, start, bytes.length)
+        return findStringEnd(bytes, start, bytes.length, users[which] ?? 0) === walk(bytes, start, bytes.length)
       }),
     ),
     { numRuns: 300 },

@@ -92,7 +92,7 @@ class Pair {
   }
 }
 
-const held = ['waiters', 'channels', 'keys', 'publishing', 'unstable_bytes', 'queued_bytes', 'staged_bytes']
+const held = ['subscribers', 'channels', 'keys', 'publishing', 'unacknowledged_bytes', 'queued_bytes', 'staged_bytes']
 
 /** What a node reports to hold for clients, without the share of the good clients. */
 const heldBy = async (node: Node): Promise<object> => {
@@ -122,7 +122,7 @@ const abandonPolls = async (node: Node): Promise<void> => {
   const body = '{"channels":["nobody publishes here"]}'
   const sockets = Array.from({ length: 30 }, () => connect(client, '127.0.0.1'))
   for (const socket of sockets) socket.on('error', () => {}).write(assault.post('/main/bus/poll', body))
-  await until('they wait', async () => Number((await statusOf(node)).gauges.waiters) >= sockets.length)
+  await until('they wait', async () => Number((await statusOf(node)).gauges.subscribers) >= sockets.length)
   for (const socket of sockets) socket.resetAndDestroy()
 }
 

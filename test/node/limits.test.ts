@@ -73,11 +73,11 @@ const cases: readonly Case[] = [
     },
   },
   {
-    limit: 'waiters',
+    limit: 'subscribers',
     options: { maxWaiters: 1 },
     reach: async (t, node, count) => {
       await post(t, node, 'poll', forEver)
-      await until('it waits', async () => (await count('waiters')) === 1)
+      await until('it waits', async () => (await count('subscribers')) === 1)
       await refusedOn(t, await post(t, node, 'poll', forEver), 503)
     },
   },
@@ -114,7 +114,7 @@ const cases: readonly Case[] = [
     },
   },
   {
-    limit: 'unstable_bytes',
+    limit: 'unacknowledged_bytes',
     options: { maxUnacknowledgedBytes: mib },
     reach: async (t, node) => {
       const messages = [1, 2].map(() => ({ channel: 'a', message: { text: 'x'.repeat(0.9 * mib) } }))

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { httpDefaults } from '../../src/api/limits.js'
-import { readDraft } from '../../src/api/publish.js'
+import { readNewMessage } from '../../src/api/publish.js'
 import { resolveOptions } from '../../src/config/options.js'
 import { Channels } from '../../src/core/channels/channels.js'
 import { Engine } from '../../src/core/engine.js'
@@ -14,7 +14,7 @@ import { allRules } from '../../src/core/rule-switches.js'
 import { fitToMemory } from '../../src/node/memory-budget.js'
 import { heapUsed } from '../support/fuzz.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { draft, nodeId, SingleNode, wallMs } from '../support/single-node.js'
+import { message, nodeId, SingleNode, wallMs } from '../support/single-node.js'
 
 const count = 200
 const space = ' '.repeat(100_000)
@@ -34,12 +34,12 @@ const bodies: { readonly [part: string]: (n: number) => string } = {
 }
 
 /** In what a message is kept: in the log, and, before it is there, where it waits for a view or for the other log. */
-const keepers: { readonly [place: string]: () => (draft: NewMessage, n: number) => object } = {
+const keepers: { readonly [place: string]: () => (message: NewMessage, n: number) => object } = {
   'the log': () => {
     const { slabs } = new OrderedLog()
     const origin = new OriginLog(nodeId(1), slabs)
-    return (draft, n) => {
-      const entry = entryOf(origin, n + 1, n + 1, draft, 0)
+    return (message, n) => {
+      const entry = entryOf(origin, n + 1, n + 1, message, 0)
       slabs.endStep()
       return entry
     }
@@ -51,8 +51,8 @@ const keepers: { readonly [place: string]: () => (draft: NewMessage, n: number) 
     net.kill(c)
     net.until(() => a.state === 'frozen' || b.state === 'frozen')
     const frozen = a.state === 'frozen' ? a : b
-    return (draft) => {
-      frozen.publish(draft)
+    return (message) => {
+      frozen.publish(message)
       if (frozen.state !== 'frozen') throw new Error('it waits no longer')
       return frozen
     }
@@ -62,9 +62,9 @@ const keepers: { readonly [place: string]: () => (draft: NewMessage, n: number) 
     const engine = new Engine({ options: coreDefaults, random: () => 0.5, now, Log: JetStreamLog })
     engine.step({ type: 'log', event: { is: 'connected', bytesMax: 2 ** 20 } }, now)
     engine.step({ type: 'log', event: { is: 'listed', databases: ['main'] } }, now)
-    return (draft) => {
+    return (message) => {
       const publisher = {}
-      const effects = engine.step({ type: 'publish', publisher, drafts: [draft], ack: 'all', minCopies: 1 }, now)
+      const effects = engine.step({ type: 'publish', publisher, messages: [message], ack: 'all', minCopies: 1 }, now)
       if (effects.length > 0) throw new Error('it does not wait')
       return engine
     }
@@ -77,7 +77,7 @@ for (const [part, bodyOf] of Object.entries(bodies))
       const keep = begin()
       const kept: object[] = []
       const before = heapUsed()
-      for (let n = 0; n < count; n++) kept.push(keep(readDraft(Buffer.from(bodyOf(n)), 'main', httpDefaults), n))
+      for (let n = 0; n < count; n++) kept.push(keep(readNewMessage(Buffer.from(bodyOf(n)), 'main', httpDefaults), n))
       t.ok(heapUsed() - before < (count * space.length) / 10)
       t.equal(kept.length, count)
       t.end()
@@ -100,7 +100,7 @@ test('an unsent answer keeps nothing else in memory', (t) => {
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
     lone.poll('now', ['c'])
-    lone.publish(readDraft(Buffer.from(bodies.tail?.(n) ?? ''), 'main', httpDefaults))
+    lone.publish(readNewMessage(Buffer.from(bodies.tail?.(n) ?? ''), 'main', httpDefaults))
   }
   t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
   t.ok(heapUsed() - before < (count * space.length) / 10)
@@ -111,7 +111,7 @@ test('readers of one step share one copy of a long message', (t) => {
   const lone = new SingleNode()
   for (let n = 0; n < count; n++) lone.poll('now', ['all'], { waitMs: 1000, limit: n + 1 })
   const before = heapUsed()
-  lone.publish(draft('all', space))
+  lone.publish(message('all', space))
   t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
   t.ok(heapUsed() - before < (count * space.length) / 10)
   t.end()

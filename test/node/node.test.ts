@@ -36,7 +36,7 @@ test('three nodes find each other, and each returns the messages of the others',
   }
   const { cursor } = await poll(two, { channels: ['a'], timeout: 0 })
   const waiting = poll(two, { channels: ['a'], cursor, timeout: 15 })
-  await until('it waits', async () => (await statusOf(two)).gauges.waiters === 1)
+  await until('it waits', async () => (await statusOf(two)).gauges.subscribers === 1)
   const reply = await publish(one, 'a', { text: 'hi' })
   t.match(JSON.parse(reply.text), { copies: 3, message_id: /./ })
   const batch = await waiting
@@ -53,7 +53,7 @@ test('close() answers waiting polls, finishes publishes and tells the other node
   const nodes = await startNodes(t, 3, { drainTimeout: 5 })
   const [one, ...others] = nodes as [Node, Node, Node]
   const waiting = Array.from({ length: 20 }, () => poll(one, { channels: ['quiet'], timeout: 15 }))
-  await until('all wait', async () => (await statusOf(one)).gauges.waiters === 20)
+  await until('all wait', async () => (await statusOf(one)).gauges.subscribers === 20)
   let answered = 0
   const publishes = Array.from({ length: 200 }, async (_, n): Promise<Reply | undefined> => {
     const reply = await publish(one, 'busy', { n }).catch(() => undefined)
@@ -113,8 +113,8 @@ test('a publish that was taken before close() is finished by it', async (t) => {
   const [one, two] = (await startNodes(t, 2)) as [Node, Node]
   const outcomes: unknown[] = []
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
-  const draft = { database: 'main', channel: 'a', head: '', tail: '"n":1}' }
-  one.step({ type: 'publish', publisher, drafts: [draft], ack: 'all', minCopies: 1 })
+  const message = { database: 'main', channel: 'a', head: '', tail: '"n":1}' }
+  one.step({ type: 'publish', publisher, messages: [message], ack: 'all', minCopies: 1 })
   t.same(outcomes, [], 'the other one has not confirmed it yet')
   await one.close()
   t.match(outcomes, [{ type: 'published', outcome: { ok: true, copies: 2 } }])

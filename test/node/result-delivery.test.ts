@@ -14,9 +14,9 @@ test('answers for thousands of polls are spread over several turns of the event 
       },
     }))
   const answer = { messages: [], cursor: '' }
-  delivery.answer({ type: 'answer', readers: polls(1200, 0), answer })
-  delivery.answer({ type: 'answer', readers: polls(1200, 10_000), answer })
-  delivery.answer({ type: 'answer', readers: polls(1, 20_000), answer })
+  delivery.answer({ type: 'answer', subscribers: polls(1200, 0), answer })
+  delivery.answer({ type: 'answer', subscribers: polls(1200, 10_000), answer })
+  delivery.answer({ type: 'answer', subscribers: polls(1, 20_000), answer })
   t.ok(answered.length < 1500)
   t.ok(answered.includes(20_000), 'a single poll does not wait for others')
   while (answered.length < 2401) await new Promise(setImmediate)

@@ -9,13 +9,13 @@ import { publish, startNodes } from '../support/test-nodes.js'
 tap.setTimeout(600_000)
 
 test('a rolling restart of all nodes: clients lose nothing, get nothing twice, and see no error', async (t) => {
-  const fleet = await TestProcesses.launch(3, ['--retention-count', '100000'])
-  t.teardown(() => fleet.sink())
+  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
+  t.teardown(() => cluster.stop())
   const course = await roll({
-    fleet,
-    servers: fleet.urls.slice(0, 1),
+    cluster,
+    servers: cluster.urls.slice(0, 1),
     transports: ['poll', 'sse', 'ws'],
-    readers: 15,
+    subscribers: 15,
     // Short enough for clients to know all nodes before the first one stops.
     options: { lookMs: 1000 },
   })

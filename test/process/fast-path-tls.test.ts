@@ -40,8 +40,8 @@ const livez = 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'
 
 test('the fast path serves TLS, with the same answers as node:http', async (t) => {
   const stages = await pair(t)
-  for (const text of good) t.equal((await compare(stages, Buffer.from(text), [])).quick, 1)
-  t.equal((await compare(stages, Buffer.from(good.join('')), [])).quick, good.length)
+  for (const text of good) t.equal((await compare(stages, Buffer.from(text), [])).fastPath, 1)
+  t.equal((await compare(stages, Buffer.from(good.join('')), [])).fastPath, good.length)
   const both = Buffer.from(publishing + good[0])
   for (let at = 1; at < both.length; at += 40) await compare(stages, both, [at])
 })
@@ -49,8 +49,16 @@ test('the fast path serves TLS, with the same answers as node:http', async (t) =
 test('node:http takes over what the fast path does not know', async (t) => {
   const stages = await pair(t)
   for (const [name, text] of [['a view', livez] as const, ...smuggled]) {
-    t.equal((await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).quick, 1, `${name}, behind another`)
-    t.equal((await compare(stages, Buffer.from(text + publishing, 'latin1'), [])).quick, 0, `${name}, before another`)
+    t.equal(
+      (await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).fastPath,
+      1,
+      `${name}, behind another`,
+    )
+    t.equal(
+      (await compare(stages, Buffer.from(text + publishing, 'latin1'), [])).fastPath,
+      0,
+      `${name}, before another`,
+    )
   }
 })
 
@@ -77,13 +85,13 @@ test('a TLS connection counts before its handshake, and a client beyond the limi
 
 test('requests that wait for deferred work are served after the client has closed its side', async (t) => {
   const stages = await pair(t, { turnMs: 0 })
-  for (const [text, quick] of [
+  for (const [text, fastPath] of [
     [good.join(''), good.length],
     [livez, 0],
     [publishing.repeat(100), 100],
     [publishing + publishing + livez, 2],
   ] as const)
-    t.equal((await compare(stages, Buffer.from(text), [])).quick, quick)
+    t.equal((await compare(stages, Buffer.from(text), [])).fastPath, fastPath)
 })
 
 test('node:http gets pipelined requests in several turns, and answers all', async (t) => {

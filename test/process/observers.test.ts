@@ -28,26 +28,26 @@ const observerOf = async (name: string, sources: readonly TestProcess[]): Promis
   )
 }
 
-const publish = (ship: TestProcess, n: number): Promise<Reply> =>
-  ask(ship.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n }, key: `key ${n}` }, 20_000)
+const publish = (node: TestProcess, n: number): Promise<Reply> =>
+  ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n }, key: `key ${n}` }, 20_000)
 
 interface Batch {
   readonly messages: readonly { readonly message: { readonly n: number; readonly message_id: string } }[]
 }
 
-const keptAt = async (ship: TestProcess): Promise<readonly string[]> => {
+const keptAt = async (node: TestProcess): Promise<readonly string[]> => {
   const wish = { channels: ['a'], cursor: 'earliest', limit: 1000, timeout: 0 }
-  const batch: Batch = JSON.parse((await ask(ship.url, 'POST', '/main/bus/poll', wish)).text)
+  const batch: Batch = JSON.parse((await ask(node.url, 'POST', '/main/bus/poll', wish)).text)
   return batch.messages.map(({ message }) => `${message.n} ${message.message_id}`)
 }
 
 test('observers serve clients, and go on when the member that they follow is killed', async (t) => {
-  const fleet = await TestProcesses.launch(memberCount, [], Array<string>(memberCount).fill(program))
-  const near = await observerOf('near', fleet.ships)
+  const cluster = await TestProcesses.launch(memberCount, [], Array<string>(memberCount).fill(program))
+  const near = await observerOf('near', cluster.nodes)
   const far = await observerOf('far', [near])
   t.teardown(async () => {
     hangUp()
-    await Promise.all([fleet.sink(), near.kill(), far.kill()])
+    await Promise.all([cluster.stop(), near.kill(), far.kill()])
   })
   for (const observer of [near, far]) observer.start()
   for (const observer of [near, far])
@@ -61,30 +61,30 @@ test('observers serve clients, and go on when the member that they follow is kil
   t.match({ ...first, text: JSON.parse(first.text) }, { status: 200, text: { copies: memberCount } })
   t.equal((await keptAt(far)).length, 1, 'its publisher can read it there')
   for (let n = 1; n < countBefore; n++)
-    t.equal((await publish([near, far, ...fleet.ships][n % 5] ?? near, n)).status, 200)
+    t.equal((await publish([near, far, ...cluster.nodes][n % 5] ?? near, n)).status, 200)
 
   const followed = (await near.status())?.observer?.source
-  const source = fleet.ships.find(({ name }) => name === followed)
+  const source = cluster.nodes.find(({ name }) => name === followed)
   t.ok(source, `it follows ${followed}`)
   const publishing = Array.from({ length: countAfter }, (_, i) => publish(i % 2 ? near : far, countBefore + i))
   await source?.kill()
   for (const { status, text } of await Promise.all(publishing)) t.equal(status, 200, text)
 
-  const others = fleet.ships.filter((ship) => ship !== source)
-  const areTwo = async (): Promise<boolean> => (await Promise.all(others.map((ship) => ship.joined(2)))).every(Boolean)
+  const others = cluster.nodes.filter((node) => node !== source)
+  const areTwo = async (): Promise<boolean> => (await Promise.all(others.map((node) => node.joined(2)))).every(Boolean)
   await until('the members go on', areTwo, patienceMs)
   const next = (await near.status())?.observer?.source
   t.not(next, followed, 'it follows another member')
   const [expected = []] = await Promise.all(others.map(keptAt))
   t.equal(expected.length, countBefore + countAfter, 'every message came once')
-  for (const ship of [near, far])
+  for (const node of [near, far])
     t.same(
       await until('all of it', async () => {
-        const kept = await keptAt(ship)
+        const kept = await keptAt(node)
         return kept.length >= expected.length && kept
       }),
       expected,
-      `${ship.name} has the same order, with the same ids`,
+      `${node.name} has the same order, with the same ids`,
     )
   t.equal((await others[0]?.status())?.members.length, memberCount, 'observers are no members')
   const newSource = others.find(({ name }) => name === next)

@@ -13,20 +13,20 @@ const program = carillon
 /** Two nodes that never suspect each other. While one is paused, no publish of the other is acknowledged. */
 const pair = async (t: Test, drainTimeout: number): Promise<readonly [TestProcess, TestProcess]> => {
   const patient = ['--suspect-timeout', '300', '--publish-timeout', '300', '--drain-timeout', `${drainTimeout}`]
-  const fleet = await TestProcesses.launch(2, patient, [program, program])
+  const cluster = await TestProcesses.launch(2, patient, [program, program])
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  const [one, two] = fleet.ships
+  const [one, two] = cluster.nodes
   if (!one || !two) throw new Error('no nodes')
   return [one, two]
 }
 
-const publish = (ship: TestProcess) =>
-  ask(ship.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } }, 120_000).catch(() => undefined)
+const publish = (node: TestProcess) =>
+  ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } }, 120_000).catch(() => undefined)
 
-const isPublishing = async (ship: TestProcess): Promise<boolean> => (await ship.status())?.gauges.publishing === 1
+const isPublishing = async (node: TestProcess): Promise<boolean> => (await node.status())?.gauges.publishing === 1
 
 test('SIGTERM: a publish under way gets its answer, readers are told, the exit code is 0', async (t) => {
   const [one, two] = await pair(t, 300)
@@ -38,7 +38,7 @@ test('SIGTERM: a publish under way gets its answer, readers are told, the exit c
     socket.close()
   })
   await Promise.all([events.events.first(1), socket.opened])
-  await until('all three wait', async () => (await one.status())?.gauges.waiters === 3)
+  await until('all three wait', async () => (await one.status())?.gauges.subscribers === 3)
   two.pause()
   const publishing = publish(one)
   await until('it is under way', () => isPublishing(one))

@@ -97,10 +97,10 @@ test('peers with certificates of one CA need no secret; others are refused', {
   const one = await make('one', authority.issue('one'))
   const two = await make('two', authority.issue('two'), { join: [one.address] })
   await agreed([one, two])
-  const quick = { join: [one.address], bootstrapTimeout: 0.5 }
-  const forged = await make('forged', foreign.issue('forged'), { ...quick, peerCa: foreign.file })
-  const trusting = await make('trusting', foreign.issue('trusting'), quick)
-  const plain = await startNode(t, { name: 'plain', ...quick })
+  const fastPath = { join: [one.address], bootstrapTimeout: 0.5 }
+  const forged = await make('forged', foreign.issue('forged'), { ...fastPath, peerCa: foreign.file })
+  const trusting = await make('trusting', foreign.issue('trusting'), fastPath)
+  const plain = await startNode(t, { name: 'plain', ...fastPath })
   for (const node of [forged, trusting, plain]) {
     await until('it knows why', () => node.status().refusals?.length === 1, 20_000)
     t.match(node.status().refusals, [{ reason: node === plain ? /--tls-cert/ : /--peer-ca/ }])

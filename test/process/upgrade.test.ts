@@ -64,12 +64,12 @@ test('with the commit before: a protocol in common, and the same frames by it', 
 const flags = ['--retention-count', '100000']
 
 const launch = async (t: Test, programs: readonly string[]): Promise<TestProcesses> => {
-  const fleet = await TestProcesses.launch(3, flags, programs)
+  const cluster = await TestProcesses.launch(3, flags, programs)
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  return fleet
+  return cluster
 }
 
 const trace = '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01'
@@ -82,8 +82,8 @@ const textsAt = async (url: string): Promise<readonly unknown[]> => {
 }
 
 test('one node of the commit before and two of this one are a cluster', { skip }, async (t) => {
-  const fleet = await launch(t, [previous.program, now.program, now.program])
-  for (const [n, url] of fleet.urls.entries()) {
+  const cluster = await launch(t, [previous.program, now.program, now.program])
+  for (const [n, url] of cluster.urls.entries()) {
     const reply = await ask(url, 'POST', '/main/bus/publish', {
       channel: 'a',
       message: { n },
@@ -92,14 +92,14 @@ test('one node of the commit before and two of this one are a cluster', { skip }
     })
     t.match(JSON.parse(reply.text), { copies: 3 }, `published through node ${n + 1}`)
   }
-  const again = await ask(fleet.urls[1] ?? '', 'POST', '/main/bus/publish', {
+  const again = await ask(cluster.urls[1] ?? '', 'POST', '/main/bus/publish', {
     channel: 'a',
     message: { n: 0 },
     key: 'k0',
   })
   t.match(JSON.parse(again.text), { duplicate: true }, 'keys hold, too')
   const [first, ...others] = await Promise.all(
-    fleet.urls.map((url) =>
+    cluster.urls.map((url) =>
       until('all are shown', async () => {
         const texts = await textsAt(url)
         return texts.length === 3 ? texts : undefined
@@ -108,27 +108,27 @@ test('one node of the commit before and two of this one are a cluster', { skip }
   )
   for (const other of others) t.same(other, first, 'the same, in the one order')
   // A new node copies what it missed from nodes of either build.
-  const [old, , last] = fleet.ships
+  const [old, , last] = cluster.nodes
   if (!old || !last) return
   await last.stop()
   last.start()
-  await fleet.joined()
+  await cluster.joined()
   t.same(await textsAt(last.url), first, 'a new node that joins')
   await old.stop()
   old.start()
-  await fleet.joined()
+  await cluster.joined()
   t.same(await textsAt(old.url), first, 'an old node that joins')
 })
 
 test('upgraded one after the other under load: nothing lost, doubled or out of order, no error', {
   skip,
 }, async (t) => {
-  const fleet = await launch(t, [previous.program, previous.program, previous.program])
+  const cluster = await launch(t, [previous.program, previous.program, previous.program])
   const course = await roll({
-    fleet,
-    servers: fleet.urls.slice(0, 1),
+    cluster,
+    servers: cluster.urls.slice(0, 1),
     transports: ['poll', 'sse', 'ws'],
-    readers: 3,
+    subscribers: 3,
     options: { lookMs: 1000 },
     program: now.program,
   })
@@ -144,13 +144,13 @@ test('a node without a common protocol reports it and does not serve alone', asy
     if (changed === text) throw new Error('the range stands elsewhere: tell this test where')
     writeFileSync(file, changed)
   })
-  const fleet = await launch(t, [now.program, now.program, now.program])
-  const [one, two, three] = fleet.ships
+  const cluster = await launch(t, [now.program, now.program, now.program])
+  const [one, two, three] = cluster.nodes
   if (!one || !two || !three) return
   await three.stop()
   three.program = later.program
   three.start({ CARILLON_BOOTSTRAP_TIMEOUT: '0.05' })
-  for (const ship of [one, two]) await until('the others go on', () => ship.joined(2))
+  for (const node of [one, two]) await until('the others go on', () => node.joined(2))
   const seen = await until(
     'it has met both',
     async () => {
@@ -170,6 +170,6 @@ test('a node without a common protocol reports it and does not serve alone', asy
   await three.stop()
   three.program = now.program
   three.start()
-  await fleet.joined()
+  await cluster.joined()
   t.pass('the build of the others gets in')
 })

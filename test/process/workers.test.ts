@@ -75,13 +75,13 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     )
   node.start()
   const before = await workers()
-  const readers = Promise.all(Array.from({ length: 6 }, () => readAll(node.url)))
+  const subscribers = Promise.all(Array.from({ length: 6 }, () => readAll(node.url)))
   const numbers = Array.from({ length: messageCount }, (_, n) => n)
   for (const n of numbers) {
     if (n === messageCount / 2) process.kill(before[0]?.pid ?? 0, 'SIGKILL')
     await publish(node.url, n)
   }
-  for (const read of await readers) t.same(read, numbers, 'each message came once, in order')
+  for (const read of await subscribers) t.same(read, numbers, 'each message came once, in order')
   await until(
     'the dead worker is replaced',
     async () => (await workers()).every(({ pid }) => pid !== before[0]?.pid),

@@ -4,7 +4,7 @@ import { test } from 'tap'
 import { httpDefaults } from '../../src/api/limits.js'
 import { throttleAccept } from '../../src/runtime/node-internals/accept-queue.js'
 import { BufferedSocket } from '../../src/runtime/node-internals/read-socket.js'
-import { inletOf } from '../../src/runtime/node-internals/socket-reader.js'
+import { createBufferedSocket } from '../../src/runtime/node-internals/socket-reader.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
 import { until } from '../support/until.js'
 
@@ -29,7 +29,7 @@ const listening = async (t: Teardown, turns: WorkQueue, isQuick = true) => {
   const came: Socket[] = []
   const server: Server = createServer((socket) => came.push(socket)).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  throttleAccept(server, turns, isQuick ? (arrival) => inletOf(arrival, turns, httpDefaults) : undefined)
+  throttleAccept(server, turns, isQuick ? (arrival) => createBufferedSocket(arrival, turns, httpDefaults) : undefined)
   const { port } = server.address() as { port: number }
   const clients: Socket[] = []
   const join = async (): Promise<Socket> => {

@@ -20,9 +20,9 @@ test('a name stands for all its addresses, IPv4 first', async (t) => {
   t.same(await addressesOf('nowhere', () => Promise.reject(new Error('not found'))), ['nowhere'])
 })
 
-for (const quick of [true, false]) {
-  test(`clients are served at each address: ${quick ? 'fast path' : 'node:http'}`, async (t) => {
-    const server = new HttpServer({ bus: new FakeBus(), options: { ...httpDefaults, quick } })
+for (const fastPath of [true, false]) {
+  test(`clients are served at each address: ${fastPath ? 'fast path' : 'node:http'}`, async (t) => {
+    const server = new HttpServer({ bus: new FakeBus(), options: { ...httpDefaults, fastPath } })
     // An address that no machine has (RFC 5737) is left out.
     const { port } = await server.listen(['127.0.0.1', '192.0.2.1', '127.0.0.2'], 0)
     for (const host of ['127.0.0.1', '127.0.0.2']) {

@@ -177,14 +177,14 @@ test('many pipelined requests for node:http are deferred and keep their order', 
   setImmediate(count)
   stage.bus.onStep = (input) => {
     turns.push(turn)
-    if (input.type === 'publish') texts.push(...input.drafts.map((draft) => JSON.stringify(draft)))
+    if (input.type === 'publish') texts.push(...input.messages.map((message) => JSON.stringify(message)))
   }
   const wire = await stage.open()
   wire.write(Array.from({ length: 200 }, (_, n) => publishing(`number ${n}.`)).join(''))
   t.ok(await allGood(wire, 200))
   const most = Math.max(...turns.map((each) => turns.filter((other) => other === each).length))
   t.ok(most <= 16, `${most} at a stretch`)
-  t.equal(stage.server.counters().http_quick, 0)
+  t.equal(stage.server.counters().http_fast_path, 0)
   t.same(
     texts.map((text) => /number (\d+)\./.exec(text)?.[1]),
     Array.from({ length: 200 }, (_, n) => String(n)),
@@ -197,7 +197,7 @@ test('a body in many chunks is complete', async (t) => {
   const text = 'x'.repeat(900_000)
   let length = 0
   stage.bus.onStep = (input) => {
-    if (input.type === 'publish') length = Math.max(length, JSON.stringify(input.drafts).length)
+    if (input.type === 'publish') length = Math.max(length, JSON.stringify(input.messages).length)
   }
   wire.write(publishing(text) + publishing('small'))
   t.equal((await wire.reply()).status, 200)

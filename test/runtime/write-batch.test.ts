@@ -3,7 +3,7 @@ import { WriteBatch } from '../../src/runtime/write-batch.js'
 
 const shot = (fired: string[], name: string, length = 100) => ({
   reply: { length },
-  fire: () => void fired.push(name),
+  write: () => void fired.push(name),
 })
 
 test('a single write happens at once; many in a row are batched in order', async (t) => {
@@ -38,7 +38,7 @@ test('a failed write does not prevent the others', async (t) => {
   volley.add(
     {
       reply: { length: 100 },
-      fire: () => {
+      write: () => {
         throw new Error('it fails')
       },
     },
@@ -78,7 +78,7 @@ test('very many large ones are written a stretch at a time, and others have thei
 test('a batch can be flushed early, with writes that it causes', async (t) => {
   const fired: string[] = []
   const volley = new WriteBatch((error) => t.fail(String(error)))
-  const impatient = { reply: { length: 2 ** 20 }, fire: () => volley.flush() }
+  const impatient = { reply: { length: 2 ** 20 }, write: () => volley.flush() }
   volley.add(shot(fired, 'alone'), 10)
   volley.add(impatient, 10)
   for (const name of ['a', 'b']) volley.add(shot(fired, name, 2 ** 20), 10)

@@ -3,7 +3,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { test } from 'tap'
 import { httpDefaults } from '../../src/api/limits.js'
 import { throttleAccept } from '../../src/runtime/node-internals/accept-queue.js'
-import { inletOf, SocketReader } from '../../src/runtime/node-internals/socket-reader.js'
+import { createBufferedSocket, SocketReader } from '../../src/runtime/node-internals/socket-reader.js'
 import { DirectSocket, isClear, put } from '../../src/runtime/node-internals/write-socket.js'
 import { type Body, Rope } from '../../src/runtime/rope.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
@@ -17,7 +17,7 @@ const ends = async (t: Teardown): Promise<{ outlet: DirectSocket; client: Socket
   const turns = new WorkQueue(httpDefaults)
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
-  throttleAccept(server, turns, (arrival) => inletOf(arrival, turns, httpDefaults))
+  throttleAccept(server, turns, (arrival) => createBufferedSocket(arrival, turns, httpDefaults))
   const { port } = server.address() as { port: number }
   const client = connect(port, '127.0.0.1').pause()
   const [accepted] = (await once(server, 'connection')) as [Socket]

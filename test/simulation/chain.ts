@@ -137,14 +137,14 @@ export class Chain {
 
   /**
    * Behind a gap something is missing: a record that its cursor does not cover, and that the node has not kept. Where all
-   * that knew an origin are out of reach, or dead, nobody can tell whether the reader has had all of it.
+   * that knew an origin are out of reach, or dead, nobody can tell whether the subscriber has had all of it.
    */
   #gap(reason: string, atMs: number, kept: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
     this.#gapMs = atMs
     const { truth, mayLose, hasOldCursors, splitSince, isCrowdedOut } = this.#facts
     if (!this.#based || hasOldCursors()) return
-    // A borrowed cursor may owe its reader a gap from before.
+    // A borrowed cursor may owe its subscriber a gap from before.
     const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
     if (reason === 'unknown_origin' && mayLose(sinceMs)) return
     if (splitSince(this.#basedMs) && truth.stamped().some(isCrowdedOut)) return
@@ -180,7 +180,7 @@ export class Chain {
       this.#fail('C3', `is told that ${attempt} is late, without a split`)
   }
 
-  /** A reader without a cursor waits at the time of its observer. New members may have an earlier clock. */
+  /** A subscriber without a cursor waits at the time of its observer. New members may have an earlier clock. */
   get #beginsInOldOrder(): boolean {
     return this.cursor === undefined && this.#facts.hasOldCursors()
   }
@@ -233,7 +233,7 @@ export class Chain {
     return !last || nowMs() - last.sentMs > 4 * retentionMs * 0.999 || isCrowdedOut(last)
   }
 
-  /** After a gap, a cursor without space for all origins leaves out those that the reader has heard of. */
+  /** After a gap, a cursor without space for all origins leaves out those that the subscriber has heard of. */
   #mayLeaveOut(): boolean {
     return this.gaps > 0 && this.#facts.isCrowded() && this.#facts.splitSince(this.#basedMs)
   }
@@ -250,9 +250,9 @@ export class Chain {
     for (let seq = from + 1; seq <= to; seq++) {
       const attempt = this.#facts.truth.at(origin, seq)
       if (!attempt || !this.#channels.has(attempt.payload.channel) || fresh.has(attempt)) continue
-      // The id of a later message may name a forgotten origin, after the reader has heard of that gap.
+      // The id of a later message may name a forgotten origin, after the subscriber has heard of that gap.
       if (this.#gapMs > attempt.sentMs && this.#mayReturn(attempt, origin)) continue
-      // The origin was forgotten before the reader began. An observer that is behind still names it.
+      // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
       if (this.#excused(attempt)) this.#repeats.push(attempt)
       else this.#fail('C2', `has lost ${attempt} without a word`)
@@ -281,7 +281,7 @@ export class Chain {
     return true
   }
 
-  /** Has it been given all of these that are its business? All that a reader without cursors in empty answers can reach. */
+  /** Has it been given all of these that are its business? All that a subscriber without cursors in empty answers can reach. */
   has(kept: readonly Attempt[]): boolean {
     return this.misses(kept) === undefined
   }
@@ -319,7 +319,7 @@ export class Chain {
     }
   }
 
-  /** Both sides of a split may accept one key. A reader that got one message may skip the other. */
+  /** Both sides of a split may accept one key. A subscriber that got one message may skip the other. */
   #hasRepeat(attempt: Attempt): boolean {
     return this.#facts.splitSince(attempt.sentMs) && attempt.rivals.some((other) => this.seen.has(other))
   }

@@ -47,7 +47,7 @@ export const unsettled = (run: Run): string | undefined => {
     if (!ready || state !== 'ready') return `${life.host.name} is ${state}`
     if (!life.host.isObserver && views.of(life).members.length !== members.length)
       return `${life.host.name} is in a view of ${view.members}`
-    if (gauges['unstable_bytes'] || gauges['publishing']) return `${life.host.name} has publishes under way`
+    if (gauges['unacknowledged_bytes'] || gauges['publishing']) return `${life.host.name} has publishes under way`
   }
   const [first] = lives
   const apart = members.find((life) => first && views.of(life).text !== views.of(first).text)

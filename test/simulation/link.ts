@@ -169,7 +169,7 @@ export class Link {
     }
   }
 
-  /** This end gives it up, or is told that it is over; `tell` sends word to the other end. */
+  /** This end gives it up, or is told that it is over; `push` sends word to the other end. */
   close(life: Life, tell: boolean): void {
     const side = this.sideOf(life)
     const end = this.ends[side]

@@ -49,7 +49,7 @@ const unseenMs = 10_000
 
 /** One try to publish a payload. Its bytes are its own, so that whatever comes out tells which try it was. */
 export class Attempt {
-  readonly draft: OwnedMessage
+  readonly message: OwnedMessage
   /** Where it was stamped, when that is known. */
   origin: NodeId | undefined
   seq = 0
@@ -80,7 +80,7 @@ export class Attempt {
     const tail = `"p":${payload.index},"try":${payload.attempts.length},"pad":"${'x'.repeat(padding)}"}`
     const { channel, key } = payload
     const plain = { database: 'd', channel, head: '', tail }
-    this.draft = key === undefined ? plain : { ...plain, key: key.name, digest: `digest of ${key.name}` }
+    this.message = key === undefined ? plain : { ...plain, key: key.name, digest: `digest of ${key.name}` }
     payload.attempts.push(this)
     key?.attempts.push(this)
   }
@@ -101,7 +101,7 @@ export class Attempt {
   }
 
   get size(): number {
-    return sizeOf(this.draft)
+    return sizeOf(this.message)
   }
 
   claim(members: readonly NodeId[]): void {
@@ -131,7 +131,7 @@ export class Truth {
 
   constructor(readonly repeatMs: number) {}
 
-  /** When a cursor of this Lamport time was first given: it may have gone from reader to reader since then. */
+  /** When a cursor of this Lamport time was first given: it may have gone from subscriber to subscriber since then. */
   firstGiven(time: number, atMs: number): number {
     const firstMs = Math.min(atMs, this.#given.get(time) ?? atMs)
     this.#given.set(time, firstMs)
@@ -146,7 +146,7 @@ export class Truth {
 
   attempt(payload: Payload, by: NodeId, sentMs: number, padding: number): Attempt {
     const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs)
-    this.#byTail.set(attempt.draft.tail, attempt)
+    this.#byTail.set(attempt.message.tail, attempt)
     return attempt
   }
 

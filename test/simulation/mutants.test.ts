@@ -1,8 +1,8 @@
 import tap, { test } from 'tap'
 import type { Rules } from '../../src/core/rule-switches.js'
 import { killInBatch } from '../core/batch-scenarios.js'
-import * as keyStories from '../core/key-scenarios.js'
-import * as stories from '../core/scenarios.js'
+import * as keyScenarios from '../core/key-scenarios.js'
+import * as scenarios from '../core/scenarios.js'
 import { runAll, tasksFor } from './jobs.js'
 
 // For the file as a whole: the runner's own limit is shorter.
@@ -10,25 +10,25 @@ tap.setTimeout(600_000)
 
 /** Rules that need a story of their own: without the rule it must end badly. */
 const told = {
-  cleanReturn: stories.memberReturns,
-  joinWhole: stories.oldestNodeJoins,
-  waitForMembers: stories.outageMeetsViewChange,
-  refusedLater: stories.firstNodeIsRefused,
-  keepTarget: stories.memberDiesAtInstall,
-  earlyDetour: stories.cutCable,
-  forgetTogether: stories.silentNodeReturns,
-  forgetWhole: stories.splitOutlastsMessages,
-  forgetLast: stories.otherSideForgets,
-  boundedPast: stories.diesOften,
-  commonHistory: stories.readerHops,
-  oldIsRead: stories.machineSleeps,
-  aheadIsRead: stories.readerWaitsAhead,
-  gapAfterDrop: stories.observerOutlivesMembers,
-  keysExpire: keyStories.useKeyAgain,
-  keysAgreed: keyStories.useKeyAgain,
-  sharedClock: stories.wrongClock,
+  cleanReturn: scenarios.memberReturns,
+  joinWhole: scenarios.oldestNodeJoins,
+  waitForMembers: scenarios.outageMeetsViewChange,
+  refusedLater: scenarios.firstNodeIsRefused,
+  keepTarget: scenarios.memberDiesAtInstall,
+  earlyDetour: scenarios.cutCable,
+  forgetTogether: scenarios.silentNodeReturns,
+  forgetWhole: scenarios.splitOutlastsMessages,
+  forgetLast: scenarios.otherSideForgets,
+  boundedPast: scenarios.diesOften,
+  commonHistory: scenarios.subscriberHops,
+  oldIsRead: scenarios.machineSleeps,
+  aheadIsRead: scenarios.subscriberWaitsAhead,
+  gapAfterDrop: scenarios.observerOutlivesMembers,
+  keysExpire: keyScenarios.useKeyAgain,
+  keysAgreed: keyScenarios.useKeyAgain,
+  sharedClock: scenarios.wrongClock,
   wholeBatches: killInBatch,
-} satisfies { readonly [rule in keyof Rules]?: stories.Story }
+} satisfies { readonly [rule in keyof Rules]?: scenarios.Scenario }
 
 /** A rule for a rare case names the seed that has it. */
 type Budget = readonly [profile: string, seeds: number, firstSeed?: number]
@@ -58,8 +58,8 @@ const budgets = {
 } satisfies { readonly [rule in Exclude<keyof Rules, keyof typeof told>]: Budget }
 
 test('every rule with a story is needed', { timeout: 600_000 }, (t) => {
-  for (const [rule, story] of Object.entries(told)) {
-    const wrong = story({ [rule]: false })
+  for (const [rule, scenario] of Object.entries(told)) {
+    const wrong = scenario({ [rule]: false })
     t.ok(wrong, `without ${rule}: ${wrong ?? 'nothing'}`)
   }
   t.end()

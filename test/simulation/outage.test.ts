@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import { draft } from '../support/single-node.js'
+import { message } from '../support/single-node.js'
 import { scenarioOf } from './scenario.js'
 import { Trace } from './trace.js'
 import { World } from './world.js'
@@ -36,8 +36,8 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
       for (const life of world.lives) {
         const publisher = {}
         waiting.add(publisher)
-        const drafts = [draft('a', schedule.nowMs)]
-        world.input(life, { type: 'publish', publisher, drafts, ack: 'all', minCopies: 1 })
+        const messages = [message('a', schedule.nowMs)]
+        world.input(life, { type: 'publish', publisher, messages, ack: 'all', minCopies: 1 })
       }
   }
   const views = (): string => world.lives.map((life) => life.engine.status(life.now(schedule.nowMs)).view.id).join()

@@ -29,7 +29,7 @@ export interface Job {
  * tries again only if it has a key. It has the outcomes checked as they are told.
  */
 export class Publisher {
-  /** Ids that it was told: readers may start there. */
+  /** Ids that it was told: subscribers may start there. */
   readonly ids: Issued[] = []
   readonly #run: Run
   /** When the node sent each outcome. It may die before the outcome arrives. */
@@ -115,8 +115,8 @@ export class Publisher {
           return attempt
         })
         if (attempts.length > 1) truth.batches.push(attempts)
-        const drafts = asRead(attempts.map(({ draft }) => draft))
-        return { type: 'publish', publisher, drafts, ack: job.ack, minCopies: job.minCopies }
+        const messages = asRead(attempts.map(({ message }) => message))
+        return { type: 'publish', publisher, messages, ack: job.ack, minCopies: job.minCopies }
       },
       emitted: (life, settled) => {
         if (settled.type === 'published') this.#judge(job, attempts, life, settled.outcome)

@@ -7,13 +7,13 @@ import { Request, type Result, type Settled } from './request.js'
 import type { Run } from './run.js'
 import { Violation } from './violation.js'
 
-/** How it starts: the three words, an id that a publisher was told, or a cursor that another reader had. */
+/** How it starts: the three words, an id that a publisher was told, or a cursor that another subscriber had. */
 type Start = 'now' | 'earliest' | 'recent' | 'published' | 'borrowed'
 
 const recentMs = 5000
 
 /** One client that reads: hopping from node to node with its cursor, or staying. Its chain checks all it is given. */
-export class Reader {
+export class Subscriber {
   readonly chain: Chain
   readonly start: Start
   readonly #run: Run
@@ -70,17 +70,17 @@ export class Reader {
       patienceMs: this.#prng.chance(0.1) ? this.#prng.scaled(20, 1000) : waitMs + 2000,
       deadlineMs: waitMs,
       lost: this.#draining ? 0 : scenario.load.lostAnswers,
-      input: (reader, life) => this.#input(reader, life, waitMs),
+      input: (subscriber, life) => this.#input(subscriber, life, waitMs),
       emitted: (life, settled) => this.#vouch(life, settled),
       got: (result) => this.#got(result),
     })
   }
 
-  #input(reader: Request, life: Life, waitMs: number): Poll {
-    const from = reader.over ? 'now' : this.#from(life)
+  #input(subscriber: Request, life: Life, waitMs: number): Poll {
+    const from = subscriber.over ? 'now' : this.#from(life)
     const poll: Poll = {
       type: 'poll',
-      reader,
+      subscriber,
       database: 'd',
       channels: this.#channels,
       from,

@@ -27,7 +27,7 @@ interface Ask {
 /** One request of a client to one life of a node, over a connection of its own. */
 export class Request implements Pending {
   /** The engine keeps its own things here. */
-  waiter?: object | undefined
+  subscription?: object | undefined
   readonly #world: World
   readonly #ask: Ask
   #life: Life | undefined
@@ -71,7 +71,8 @@ export class Request implements Pending {
     if (this.#over) return
     this.#end('unknown')
     const life = this.#life
-    if (life && !this.#emitted) this.#world.when(life, () => this.#world.input(life, { type: 'cancel', reader: this }))
+    if (life && !this.#emitted)
+      this.#world.when(life, () => this.#world.input(life, { type: 'cancel', subscriber: this }))
   }
 
   /** The node's answer leaves the node. */

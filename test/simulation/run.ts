@@ -10,7 +10,7 @@ import { Inject } from './inject.js'
 import type { Life } from './life.js'
 import { type Attempt, Key, Truth, vectorOf } from './model.js'
 import { Publisher } from './publisher.js'
-import { Reader } from './reader.js'
+import { Subscriber } from './reader.js'
 import { Request } from './request.js'
 import type { Scenario } from './scenario.js'
 import { Subscription } from './subscription.js'
@@ -27,7 +27,7 @@ export interface Kept {
 
 /** Asks an engine directly, besides all clients, and leaves no trace. */
 class Probe {
-  waiter?: object | undefined
+  subscription?: object | undefined
   answer: Answer | undefined
 }
 
@@ -44,11 +44,11 @@ export class Run {
   /** Keys that all publishers use again and again; none: each message has its own. */
   readonly keys: readonly Key[]
   readonly publishers: readonly Publisher[]
-  readonly readers: readonly Reader[]
+  readonly subscribers: readonly Subscriber[]
   readonly followers: readonly Follower[]
   readonly inject: Inject
   readonly facts: RunFacts
-  /** Cursors that readers have received. */
+  /** Cursors that subscribers have received. */
   readonly cursors: Issued[] = []
   publishing = true
   /** Publishers that wait for an answer. */
@@ -112,7 +112,7 @@ export class Run {
         this.world.start(host),
       )
     this.publishers = Array.from({ length: scenario.load.publishers }, (_, i) => new Publisher(this, i))
-    this.readers = Array.from({ length: scenario.load.readers }, (_, i) => new Reader(this, i))
+    this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
     this.followers = Array.from({ length: this.prng.fork('followers').whole(1, 2) }, (_, i) => new Follower(this, i))
     this.inject = new Inject(this.world, scenario.faults)
   }
@@ -126,7 +126,7 @@ export class Run {
   /** A member takes what an observer passes on. */
   #forwarded(life: Life, message: Message): void {
     if (message.type !== 'forward' || life.host.isObserver) return
-    for (const draft of message.drafts) this.truth.of(draft).by = life.id
+    for (const newMessage of message.messages) this.truth.of(newMessage).by = life.id
   }
 
   /** What a member tells observers is held by all members of its view (promise 4). */
@@ -149,16 +149,16 @@ export class Run {
   /** Each time that observers send a publish to a member, its messages get bytes of their own. */
   #again(to: readonly NodeId[], message: Message & { readonly type: 'forward' }): Message {
     if (!this.world.members.some(({ id }) => to.includes(id))) return message
-    const name = message.drafts.map(({ tail }) => tail).join()
+    const name = message.messages.map(({ tail }) => tail).join()
     if (!this.#passed.has(name)) {
       this.#passed.add(name)
       return message
     }
-    const drafts = message.drafts.map((draft) => {
-      const { tail } = this.truth.again(draft, draft.key ?? '', this.world.nowMs).draft
-      return { ...draft, tail }
+    const messages = message.messages.map((newMessage) => {
+      const { tail } = this.truth.again(newMessage, newMessage.key ?? '', this.world.nowMs).message
+      return { ...newMessage, tail }
     })
-    return { ...message, drafts }
+    return { ...message, messages }
   }
 
   /** Its key can't have expired yet. */
@@ -181,17 +181,19 @@ export class Run {
   #done(life: Life, effect: Effect): void {
     switch (effect.type) {
       case 'answer':
-        for (const reader of effect.readers)
-          if (reader instanceof Request || reader instanceof Subscription) reader.emit(life, effect)
+        for (const subscriber of effect.subscribers)
+          if (subscriber instanceof Request || subscriber instanceof Subscription) subscriber.emit(life, effect)
         break
-      case 'tell':
-        for (const reader of effect.readers) if (reader instanceof Subscription) reader.emit(life, effect)
+      case 'push':
+        for (const subscriber of effect.subscribers)
+          if (subscriber instanceof Subscription) subscriber.emit(life, effect)
         break
-      case 'stays':
-        if (effect.reader instanceof Subscription) effect.reader.emit(life, effect)
+      case 'subscribed':
+        if (effect.subscriber instanceof Subscription) effect.subscriber.emit(life, effect)
         break
       case 'refuse':
-        if (effect.reader instanceof Request || effect.reader instanceof Subscription) effect.reader.emit(life, effect)
+        if (effect.subscriber instanceof Request || effect.subscriber instanceof Subscription)
+          effect.subscriber.emit(life, effect)
         break
       case 'published':
         if (effect.publisher instanceof Request) effect.publisher.emit(life, effect)
@@ -244,13 +246,13 @@ export class Run {
   }
 
   ask(life: Life, from: From, limit: number): Answer {
-    const reader = new Probe()
+    const subscriber = new Probe()
     const { channels, world } = this
-    const poll = { type: 'poll', reader, database: 'd', channels, from, limit, waitMs: 0 } as const
+    const poll = { type: 'poll', subscriber, database: 'd', channels, from, limit, waitMs: 0 } as const
     for (const effect of life.engine.step(poll, life.now(world.nowMs)))
-      if (effect.type === 'answer') reader.answer = effect.answer
-    if (!reader.answer) throw new Violation('C7', `${life.host.name} does not answer`)
-    return reader.answer
+      if (effect.type === 'answer') subscriber.answer = effect.answer
+    if (!subscriber.answer) throw new Violation('C7', `${life.host.name} does not answer`)
+    return subscriber.answer
   }
 }
 

@@ -19,7 +19,7 @@ export interface Conditions {
 export interface Load {
   readonly channels: number
   readonly publishers: number
-  readonly readers: number
+  readonly subscribers: number
   readonly publishEveryMs: number
   /** Share of responses that get lost between node and client. */
   readonly lostAnswers: number
@@ -91,7 +91,7 @@ const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.
 const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.scaled(300, 3000) })
 const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.5) ? { retentionBytes: prng.whole(2000, 20_000) } : {}),
-  ...(prng.chance(0.4) ? { unstableBytes: prng.whole(1500, 6000) } : {}),
+  ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.whole(1500, 6000) } : {}),
   ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
   ...(prng.chance(0.4) ? { answerBytes: prng.whole(100, 2000) } : {}),
   ...(prng.chance(0.3) ? { queueMax: prng.whole(1, 8) } : {}),
@@ -102,7 +102,7 @@ const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? prng.scaled(1, 60_
 
 const lightLoad = (prng: Prng): Partial<Load> => ({
   publishers: 2,
-  readers: 2,
+  subscribers: 2,
   publishEveryMs: prng.scaled(60, 400),
 })
 
@@ -128,7 +128,7 @@ const withObservers: Tuning = {
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
     ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
   }),
-  load: (prng) => ({ readers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
+  load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
 }
 
 /** Every profile draws its own mix for each seed; `swarm` may draw anything. */
@@ -296,7 +296,7 @@ const conditionsOf = (prng: Prng): Conditions => ({
 const loadOf = (prng: Prng): Load => ({
   channels: prng.whole(1, 4),
   publishers: prng.whole(1, 4),
-  readers: prng.whole(2, 7),
+  subscribers: prng.whole(2, 7),
   publishEveryMs: prng.scaled(15, 200),
   lostAnswers: prng.chance(0.4) ? prng.scaled(0.005, 0.1) : 0,
   keys: 0,

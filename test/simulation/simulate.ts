@@ -69,10 +69,10 @@ const unfold = (run: Run): void => {
   drain(run)
   const kept = keptByAll(run)
   const alive = new Set(run.world.lives.map(({ id }) => id))
-  for (const reader of [...run.readers, ...run.followers]) {
-    reader.chain.finish(kept, reader.start === 'earliest')
+  for (const subscriber of [...run.subscribers, ...run.followers]) {
+    subscriber.chain.finish(kept, subscriber.start === 'earliest')
     // Tryton's clients learn of a gap with the next message, and there may be none.
-    if (reader.start !== 'recent') reader.chain.finishAll(alive)
+    if (subscriber.start !== 'recent') subscriber.chain.finishAll(alive)
   }
 }
 
@@ -84,19 +84,19 @@ const settle = (run: Run, untilMs: number): void => {
   }
 }
 
-/** All readers get to the end. */
+/** All subscribers get to the end. */
 const drain = (run: Run): void => {
   const { schedule } = run.world
   const [life] = run.world.lives
   if (!life) return
-  const readers = [...run.readers, ...run.followers]
-  for (const reader of readers) reader.drain()
+  const subscribers = [...run.subscribers, ...run.followers]
+  for (const subscriber of subscribers) subscriber.drain()
   const untilMs = schedule.nowMs + drainMs
   for (;;) {
     // Dead origins may be forgotten meanwhile.
     const { vector } = vectorOf(run.tip(life))
     const kept = stillKept(run)
-    const behind = readers.find((reader) => !reader.hasReached(vector, kept))
+    const behind = subscribers.find((subscriber) => !subscriber.hasReached(vector, kept))
     if (!behind) return
     if (schedule.nowMs > untilMs)
       throw new Violation(
@@ -109,9 +109,9 @@ const drain = (run: Run): void => {
 
 const verdict = (run: Run, failure: Violation | undefined): Verdict => {
   const { trace, world, views, scenario } = run
-  const readers = [...run.readers, ...run.followers]
-  const sum = (of: (reader: (typeof readers)[number]) => number): number =>
-    readers.reduce((total, reader) => total + of(reader), 0)
+  const subscribers = [...run.subscribers, ...run.followers]
+  const sum = (of: (subscriber: (typeof subscribers)[number]) => number): number =>
+    subscribers.reduce((total, subscriber) => total + of(subscriber), 0)
   const plain = {
     seed: scenario.seed,
     profile: scenario.profile,

@@ -25,7 +25,7 @@ const waitMs = 5000
  * it has all, then stays; while its socket is full it takes nothing, and reads what it has missed when it has drained.
  */
 export class Subscription {
-  waiter?: object | undefined
+  subscription?: object | undefined
   readonly #world: World
   readonly #prng: Prng
   readonly #wanted: Wanted
@@ -57,10 +57,10 @@ export class Subscription {
   emit(life: Life, effect: Effect): void {
     if (this.#over) return
     switch (effect.type) {
-      case 'stays':
+      case 'subscribed':
         if (this.#cursor === undefined) this.#place(effect.cursor, life)
         break
-      case 'tell':
+      case 'push':
         if (this.#full) this.#missed = true
         else if (!this.#missed) this.#give(life, effect.answer)
         break
@@ -91,7 +91,7 @@ export class Subscription {
     }
     this.#life = life
     this.#poll()
-    this.#world.schedule.after(this.#prng.scaled(50, 3000), () => this.#beat())
+    this.#world.schedule.after(this.#prng.scaled(50, 3000), () => this.#refreshCursors())
   }
 
   #poll(): void {
@@ -104,7 +104,7 @@ export class Subscription {
       const { channels, limit } = this.#wanted
       this.#world.input(life, {
         type: 'poll',
-        reader: this,
+        subscriber: this,
         database: 'd',
         channels,
         from,
@@ -115,11 +115,11 @@ export class Subscription {
     })
   }
 
-  #beat(): void {
+  #refreshCursors(): void {
     const life = this.#life
     if (!life || this.#over) return
-    this.#world.when(life, () => this.#world.input(life, { type: 'beat', readers: [this] }))
-    this.#world.schedule.after(this.#prng.scaled(50, 1000), () => this.#beat())
+    this.#world.when(life, () => this.#world.input(life, { type: 'refreshCursors', subscribers: [this] }))
+    this.#world.schedule.after(this.#prng.scaled(50, 1000), () => this.#refreshCursors())
   }
 
   #place(cursor: string, life: Life): void {
@@ -150,7 +150,7 @@ export class Subscription {
     const life = this.#life
     if (this.#over) return
     this.#over = true
-    if (life) this.#world.when(life, () => this.#world.input(life, { type: 'cancel', reader: this }))
+    if (life) this.#world.when(life, () => this.#world.input(life, { type: 'cancel', subscriber: this }))
   }
 
   #end(why: string): void {

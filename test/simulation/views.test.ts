@@ -15,18 +15,18 @@ import {
   otherSideForgets,
   outageMeetsViewChange,
   read,
-  readerHops,
-  readerWaitsAhead,
   silentNodeDies,
   silentNodeReturns,
   splitOutlastsMessages,
+  subscriberHops,
+  subscriberWaitsAhead,
   tipOf,
   wrongClock,
 } from '../core/scenarios.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { draft } from '../support/single-node.js'
+import { message } from '../support/single-node.js'
 
-// For the file as a whole: some stories have hundreds of lives.
+// For the file as a whole: some scenarios have hundreds of lives.
 tap.setTimeout(180_000)
 
 test('one cut cable of three changes no view, whichever it is and however it is cut', (t) => {
@@ -75,7 +75,7 @@ test('an observer that has dropped the origins of dead members reports a gap', (
 })
 
 test('a reader that changes between the sides of a split hears of no false gap', (t) => {
-  t.equal(readerHops(), undefined)
+  t.equal(subscriberHops(), undefined)
   t.end()
 })
 
@@ -85,7 +85,7 @@ test('after a suspended machine wakes old messages are not given twice', (t) => 
 })
 
 test('a reader that waits at a new node hears of no gap when the node joins others', (t) => {
-  t.equal(readerWaitsAhead(), undefined)
+  t.equal(subscriberWaitsAhead(), undefined)
   t.end()
 })
 
@@ -132,7 +132,7 @@ test('nodes take the cursors that they give, however often nodes died on both si
 test('a new node commits what it copies before it joins, so members wait for it only briefly', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'])
-  const batch = Array.from({ length: 1000 }, (_, i) => draft(`${i % 40}`, i))
+  const batch = Array.from({ length: 1000 }, (_, i) => message(`${i % 40}`, i))
   for (let i = 0; i < 10; i++) {
     a?.publish(batch)
     b?.publish(batch)
@@ -162,7 +162,7 @@ test('a new node whose copies come slowly joins when it has them, and members do
   // Each frame has room for one record, and takes two milliseconds.
   const slow = { frameBytes: 1 }
   const [a] = net.start(['a'], slow)
-  a?.publish(Array.from({ length: 1900 }, (_, i) => draft('a', i)))
+  a?.publish(Array.from({ length: 1900 }, (_, i) => message('a', i)))
   net.pass(20)
   let frozenMs = 0
   const c = net.add('c', { founder: false, ...slow })
@@ -179,11 +179,11 @@ test('a new node whose copies come slowly joins when it has them, and members do
 test('a part of the messages does not outlive the nodes that had all of them', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  b.publish(draft('a', 'question'))
+  b.publish(message('a', 'question'))
   net.pass(20)
-  a.publish(draft('a', 'answer'))
+  a.publish(message('a', 'answer'))
   net.pass(20)
-  b.publish(draft('a', 'thanks'))
+  b.publish(message('a', 'thanks'))
   net.pass(20)
   net.kill(b)
   net.until(() => a.view === 'a')
@@ -195,7 +195,7 @@ test('a part of the messages does not outlive the nodes that had all of them', (
   net.kill(a)
   const d = net.add('d')
   net.until(() => d.engine.ready)
-  d.publish(draft('a', 'later'))
+  d.publish(message('a', 'later'))
   net.pass(20)
   net.link(c, d)
   net.until(() => c.view === 'cd' && d.view === 'cd')
@@ -210,9 +210,9 @@ test('copies of a node that is not in the view bring no position of another orde
   const cursor = tipOf(b)
   // Only one node knows both messages. It commits the second one after the first.
   net.lose = (from, to, message) => message.type === 'batch' && (from === a || to === b)
-  a.publish(draft('a', 'first'))
+  a.publish(message('a', 'first'))
   net.pass(5)
-  c.publish(draft('a', 'second'))
+  c.publish(message('a', 'second'))
   net.pass(5)
   const pairs = [
     [a, b],
@@ -247,7 +247,7 @@ test('a new node joins soon, at any rate of messages', (t) => {
       const node = net.add(name, { founder: false })
       net.link(a, node)
       net.until(() => {
-        if (net.ms % everyMs === 0) a.publish(draft('a', net.ms))
+        if (net.ms % everyMs === 0) a.publish(message('a', net.ms))
         return node.engine.ready
       })
       most = Math.max(most, net.ms - startMs)

@@ -283,5 +283,7 @@ export class World {
 const textOf = (value: object): string =>
   JSON.stringify(value, (name, each: unknown) => {
     if (each instanceof Uint8Array) return new TextDecoder().decode(each)
-    return name === 'waiter' || name === 'reader' || name === 'publisher' || name === 'digest' ? undefined : each
+    return name === 'subscription' || name === 'subscriber' || name === 'publisher' || name === 'digest'
+      ? undefined
+      : each
   })

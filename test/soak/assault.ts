@@ -117,7 +117,7 @@ const slowloris = ({ port }: Target, counts: Counts): readonly Assault[] =>
   )
 
 /** Asks for much data and never reads it. */
-const slowReaders = ({ port }: Target): readonly Assault[] => {
+const slowSubscribers = ({ port }: Target): readonly Assault[] => {
   const wanted = post('/main/bus/poll', '{"channels":["large"],"cursor":"earliest","limit":100}')
   const begin = [
     kept(wanted).repeat(100),
@@ -134,7 +134,7 @@ const slowReaders = ({ port }: Target): readonly Assault[] => {
 }
 
 /** Polls a thousand channels at a time. Each message on the shared one wakes all of these polls. */
-const greedyReaders = ({ port }: Target, counts: Counts): Assault =>
+const greedySubscribers = ({ port }: Target, counts: Counts): Assault =>
   new Crowd(port, '127.0.0.10', 5, (socket) => {
     let polls = 0
     const poll = (): void => {
@@ -264,7 +264,7 @@ const badInput = ({ port, peerPort }: Target, counts: Counts): Assault => {
 
 /** Few requests that each take much time or memory. */
 const costlyRequests = (target: Target, counts: Counts): readonly Assault[] => [
-  greedyReaders(target, counts),
+  greedySubscribers(target, counts),
   feeder(target, 'shared', '', 500),
   requestsBehindStreams(target, counts),
   commonDeadlines(target, counts),
@@ -277,7 +277,7 @@ export const assail = (target: Target, counts: Counts, isFloodOnly: boolean): As
     ...flood(target, counts),
     socketFlood(target, counts),
     ...slowloris(target, counts),
-    ...slowReaders(target),
+    ...slowSubscribers(target),
     feeder(target, 'large', 'x'.repeat(16_384), 10),
     ...(isFloodOnly ? [] : costlyRequests(target, counts)),
     badInput(target, counts),

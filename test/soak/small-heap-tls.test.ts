@@ -79,9 +79,9 @@ test('one subject leaves polls to others in its database', async (t) => {
     for (let i = 0; i < 50; i++) wire.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
   await eventually(
     'all are taken or refused',
-    async () => (await count('waiters')) + (await count('limit_waiters')) === 100,
+    async () => (await count('subscribers')) + (await count('limit_subscribers')) === 100,
   )
-  t.equal(await count('waiters'), 81)
+  t.equal(await count('subscribers'), 81)
   await serves(t)
   await leave(wires)
 })

@@ -64,7 +64,7 @@ test('subscriptions: readers on many channels are refused, and a message to all 
   for (const [i, wire] of wires.entries())
     for (const of of ['a', 'b', 'c', 'd', 'e'])
       wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, (i % 5) + of)]))
-  const taken = async (): Promise<number> => (await gauge('waiters')) + (await refusals('subscriptions'))
+  const taken = async (): Promise<number> => (await gauge('subscribers')) + (await refusals('subscriptions'))
   await eventually('all are taken or refused', async () => (await taken()) === 5 * wires.length)
   t.ok((await refusals('subscriptions')) > 0)
   t.ok((await gauge('subscriptions')) <= 100_000)
@@ -79,13 +79,13 @@ test('a batch for readers with different channels keeps nobody else waiting', as
   const all = names(1000)
   for (const [i, wire] of wires.entries())
     for (let j = 0; j < 10; j++) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== 10 * i + j)))
-  await eventually('all wait', async () => (await gauge('waiters')) === 90)
+  await eventually('all wait', async () => (await gauge('subscribers')) === 90)
   const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
   await serves(t)
   t.equal((await batch).status, 200)
   const replies = await Promise.all(wires.map((wire) => wire.reply()))
   for (const { body } of replies) t.equal(JSON.parse(body).messages.length, 100, 'as many as it asked for')
-  await eventually('none waits', async () => (await gauge('waiters')) === 0)
+  await eventually('none waits', async () => (await gauge('subscribers')) === 0)
 })
 
 test('polls that end in the same moment are taken up to a limit, and all are answered', async (t) => {
@@ -100,7 +100,7 @@ test('polls that end in the same moment are taken up to a limit, and all are ans
       for (let i = 0; i < 250; i++) wire.send('POST', '/crowd/bus/poll', poll)
     }
     await serves(t)
-    await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('waiters')) === 0)
+    await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('subscribers')) === 0)
     for (const wire of wires) for (let i = 0; i < 250; i++) await wire.reply()
   }
   await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)

@@ -34,8 +34,8 @@ test('attackers do not disturb other clients, and leave nothing in memory', asyn
     for (const what of attempted) t.ok(Number(counts[what]) > 0, what)
   }
   for (const name of counted) t.ok(Number(status.counters[name]) > 0, name)
-  const { waiters, streams, publishing, unstable_bytes: unstable } = status.gauges
-  t.same({ waiters, streams, publishing, unstable }, { waiters: 0, streams: 0, publishing: 0, unstable: 0 })
+  const { subscribers, streams, publishing, unacknowledged_bytes: unstable } = status.gauges
+  t.same({ subscribers, streams, publishing, unstable }, { subscribers: 0, streams: 0, publishing: 0, unstable: 0 })
   t.equal(status.counters.http_connections, 0)
   const [before, after] = stretches.map(({ memory }) => bytesInUse(memory))
   t.ok(Number(after) <= 1.1 * Number(before), `${after} bytes are in use, ${before} were after the same before`)

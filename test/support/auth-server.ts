@@ -46,13 +46,16 @@ interface Given {
   readonly tokens?: readonly string[]
 }
 
-export interface Door {
+export interface AuthServer {
   readonly stage: TestServer
   readonly reports: Report[]
 }
 
 /** A server whose authenticator demands tokens. */
-export const door = async (t: Parameters<typeof TestServer.set>[0], given: Given = {}): Promise<Door> => {
+export const startAuthServer = async (
+  t: Parameters<typeof TestServer.set>[0],
+  given: Given = {},
+): Promise<AuthServer> => {
   const reports: Report[] = []
   const { keys: jwt = secretKeys([secret]), tokens = [] } = given
   const options = { ...defaults, auth: 'jwt', jwtLeeway: 0, ...given.options }

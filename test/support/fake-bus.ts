@@ -3,15 +3,15 @@ import type { Code } from '../../src/core/errors.js'
 import { Histogram } from '../../src/core/log/histogram.js'
 import type {
   Answer,
+  ChannelQuery,
   Effect,
   Input,
   Outcome,
   Poll,
   Publish,
-  Reader,
   Report,
   Status,
-  SurveyWish,
+  Subscriber,
 } from '../../src/core/protocol.js'
 import { keepable } from '../../src/node/in-flight-publishes.js'
 
@@ -23,7 +23,7 @@ const status: Status = {
   view: { id: '1', members: ['one'] },
   members: [],
   counters: { published: 7 },
-  gauges: { waiters: 0 },
+  gauges: { subscribers: 0 },
   log: { kind: 'mesh' },
   times: { publish: new Histogram().spread(), delivery: new Histogram().spread() },
 }
@@ -39,21 +39,21 @@ export class FakeBus implements Bus {
   readonly inputs: Input[] = []
   readonly reports: Report[] = []
   /** The number of channels of each search. */
-  readonly surveys: SurveyWish[] = []
+  readonly queries: ChannelQuery[] = []
   channels = 1
   members: Status['members'] = []
-  readonly waiting = new Set<Reader>()
+  readonly waiting = new Set<Subscriber>()
 
   get serves(): boolean {
     return this.ready
   }
 
   /** Decides the result of a publish; undefined leaves it waiting. */
-  outcome: (publish: Publish) => Outcome | undefined = ({ drafts }) => ({
+  outcome: (publish: Publish) => Outcome | undefined = ({ messages }) => ({
     ok: true,
-    ids: drafts.map((_, i) => `id-${i}`),
+    ids: messages.map((_, i) => `id-${i}`),
     copies: 3,
-    duplicates: drafts.map(() => false),
+    duplicates: messages.map(() => false),
   })
   onStep: (input: Input) => void = () => {}
 
@@ -61,22 +61,22 @@ export class FakeBus implements Bus {
     const input = keepable(given)
     this.inputs.push(input)
     if (input.type === 'poll') {
-      this.waiting.add(input.reader)
+      this.waiting.add(input.subscriber)
       if (input.waitMs === 0) this.answer(empty)
-    } else if (input.type === 'cancel') this.waiting.delete(input.reader)
+    } else if (input.type === 'cancel') this.waiting.delete(input.subscriber)
     else if (input.type === 'publish') this.#publish(input)
     this.onStep(input)
   }
 
   /** Answers all waiting polls. */
   answer(answer: Answer): void {
-    const readers = [...this.waiting]
+    const subscribers = [...this.waiting]
     this.waiting.clear()
-    for (const reader of readers) settle(reader, { type: 'answer', readers, answer })
+    for (const subscriber of subscribers) settle(subscriber, { type: 'answer', subscribers, answer })
   }
 
   refuse(code: Code): void {
-    for (const reader of this.waiting) settle(reader, { type: 'refuse', reader, code, reason: 'refused' })
+    for (const subscriber of this.waiting) settle(subscriber, { type: 'refuse', subscriber, code, reason: 'refused' })
     this.waiting.clear()
   }
 
@@ -92,10 +92,10 @@ export class FakeBus implements Bus {
     return { ...status, members: this.members }
   }
 
-  survey(wish: SurveyWish): ChannelScan {
-    this.surveys.push(wish)
+  listChannels(query: ChannelQuery): ChannelScan {
+    this.queries.push(query)
     let left = this.channels
-    const listed = [{ database: 'main', channel: 'a', depth: 3, rate: 0.5, readers: 1, quietMs: 7 }]
+    const listed = [{ database: 'main', channel: 'a', depth: 3, rate: 0.5, subscribers: 1, quietMs: 7 }]
     const walk = (count: number): boolean => {
       left -= count
       return left > 0

@@ -3,9 +3,9 @@ import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Service } from '../interop/tryton/service.js'
-import { Leash } from './kill-on-exit.js'
+import { KillOnExit } from './kill-on-exit.js'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-leash-'))
 const { pid } = new Service({ name: 'sleep', file: 'sleep', args: ['1000'] })
-new Leash(folder).hold(pid)
+new KillOnExit(folder).hold(pid)
 console.log(JSON.stringify({ pid, folder }))

@@ -10,7 +10,7 @@ rm -rf "$1"
 `
 
 /** Processes of a test must end even if the test is killed and its teardown never runs. */
-export class Leash {
+export class KillOnExit {
   readonly #watcher: ChildProcess
 
   /** Has a group of its own, so Ctrl-C ends the test but not this process. */

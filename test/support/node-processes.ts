@@ -86,7 +86,7 @@ export class TestProcess {
 }
 
 export class TestProcesses {
-  private constructor(readonly ships: readonly TestProcess[]) {}
+  private constructor(readonly nodes: readonly TestProcess[]) {}
 
   /** `programs` are builds to run, one for each node, instead of this source. */
   static async launch(
@@ -97,7 +97,7 @@ export class TestProcesses {
     const ports = await Promise.all(Array.from({ length: 3 * count }, freePort))
     const peers = ports.slice(count, 2 * count).map((port) => `${host}:${port}`)
     const env = { CARILLON_SECRET: 'a secret that only the tests know' }
-    const ships = peers.map((peer, i) => {
+    const nodes = peers.map((peer, i) => {
       const name = `node-${i + 1}`
       const join = peers.filter((other) => other !== peer).join(',')
       const [port = 0, peerPort = 0, adminPort = 0] = [ports[i], ports[count + i], ports[2 * count + i]]
@@ -107,33 +107,33 @@ export class TestProcesses {
       const all = [...own, ...flags, '--admin-listen', `${host}:${adminPort}`]
       return new TestProcess(name, port, peerPort, all, env, programs[i], adminPort)
     })
-    const fleet = new TestProcesses(ships)
-    for (const ship of ships) ship.start()
+    const cluster = new TestProcesses(nodes)
+    for (const node of nodes) node.start()
     try {
-      await fleet.joined()
-      return fleet
+      await cluster.joined()
+      return cluster
     } catch (error) {
-      await fleet.sink()
+      await cluster.stop()
       throw error
     }
   }
 
   get urls(): readonly string[] {
-    return this.ships.map(({ url }) => url)
+    return this.nodes.map(({ url }) => url)
   }
 
   /** Waits until all nodes are ready and in one view. */
   async joined(): Promise<void> {
-    const all = (): Promise<boolean[]> => Promise.all(this.ships.map((ship) => ship.joined(this.ships.length)))
+    const all = (): Promise<boolean[]> => Promise.all(this.nodes.map((node) => node.joined(this.nodes.length)))
     try {
       await until('one view of all nodes', async () => (await all()).every(Boolean), 120_000)
     } catch (error) {
-      throw new Error(this.ships.map(({ name, said }) => `${name}: ${said}`).join('\n'), { cause: error })
+      throw new Error(this.nodes.map(({ name, said }) => `${name}: ${said}`).join('\n'), { cause: error })
     }
   }
 
-  async sink(): Promise<void> {
-    for (const ship of this.ships) if (ship.paused) ship.resume()
-    await Promise.all(this.ships.map((ship) => ship.kill()))
+  async stop(): Promise<void> {
+    for (const node of this.nodes) if (node.paused) node.resume()
+    await Promise.all(this.nodes.map((node) => node.kill()))
   }
 }

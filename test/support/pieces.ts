@@ -7,13 +7,13 @@ const wire = Buffer.alloc(2 ** 20)
  * The same messages as they come from a connection. The content of every other one is a slice of the read buffer, which
  * the next read overwrites.
  */
-export const asRead = (drafts: readonly OwnedMessage[]): NewMessage[] => {
+export const asRead = (messages: readonly OwnedMessage[]): NewMessage[] => {
   let end = 0
-  return drafts.map((draft) => {
-    const { tail } = draft
-    if (tail.length % 2 === 1 || end + tail.length > wire.length) return draft
+  return messages.map((message) => {
+    const { tail } = message
+    if (tail.length % 2 === 1 || end + tail.length > wire.length) return message
     const from = end
     end += wire.write(tail, from, 'latin1')
-    return { ...draft, tail: new ByteSlice(wire, from, end) }
+    return { ...message, tail: new ByteSlice(wire, from, end) }
   })
 }

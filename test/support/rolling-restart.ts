@@ -5,18 +5,18 @@ import type { TestProcesses } from './node-processes.js'
 import { until } from './until.js'
 
 export interface Plan {
-  readonly fleet: TestProcesses
+  readonly cluster: TestProcesses
   /** The addresses for clients: nodes, or proxies before them. */
   readonly servers: readonly string[]
   readonly transports: readonly TransportName[]
   /** Subscribers of each transport. */
-  readonly readers: number
+  readonly subscribers: number
   readonly options?: Partial<ConnectOptions>
   /** The build that nodes run after their restart, if not the same. */
   readonly program?: string
 }
 
-export interface Reader {
+export interface Subscriber {
   readonly transport: TransportName
   readonly seen: string[]
   readonly statuses: Status[]
@@ -27,7 +27,7 @@ export interface Reader {
 
 export interface Course {
   readonly published: readonly string[]
-  readonly readers: readonly Reader[]
+  readonly subscribers: readonly Subscriber[]
   /** The number of publishers. */
   readonly errors: readonly unknown[]
 }
@@ -73,25 +73,25 @@ class Source {
   }
 }
 
-const take = (reader: Reader, event: Event): void => {
-  if (event.type === 'gap') reader.gaps++
-  else reader.seen.push(String(event.message['n']))
+const take = (subscriber: Subscriber, event: Event): void => {
+  if (event.type === 'gap') subscriber.gaps++
+  else subscriber.seen.push(String(event.message['n']))
 }
 
-const start = async (client: Client, transport: TransportName): Promise<Reader> => {
-  const reader: Reader = { transport, seen: [], statuses: [], gaps: 0, error: undefined }
-  const onStatus = (status: Status): void => void reader.statuses.push(status)
-  const subscription = client.subscribe(channels, (event) => take(reader, event), { onStatus })
+const start = async (client: Client, transport: TransportName): Promise<Subscriber> => {
+  const subscriber: Subscriber = { transport, seen: [], statuses: [], gaps: 0, error: undefined }
+  const onStatus = (status: Status): void => void subscriber.statuses.push(status)
+  const subscription = client.subscribe(channels, (event) => take(subscriber, event), { onStatus })
   subscription.done.catch((error) => {
-    reader.error = error
+    subscriber.error = error
   })
   await subscription.ready
-  return reader
+  return subscriber
 }
 
 /** Restarts every node in turn while clients publish and read. Ends when all clients have read everything. */
 export const roll = async (plan: Plan): Promise<Course> => {
-  const { fleet, servers, transports, readers: count, options = {} } = plan
+  const { cluster, servers, transports, subscribers: count, options = {} } = plan
   const clients: Client[] = []
   const client = (transport: TransportName): Client => {
     const made = connect({ servers, transport, ...options })
@@ -100,13 +100,13 @@ export const roll = async (plan: Plan): Promise<Course> => {
   }
   try {
     const kinds = transports.flatMap((transport) => Array.from({ length: count }, () => transport))
-    const readers = await Promise.all(kinds.map((transport) => start(client(transport), transport)))
+    const subscribers = await Promise.all(kinds.map((transport) => start(client(transport), transport)))
     const sources = Array.from({ length: publishers }, (_, i) => new Source(client('poll'), `p${i}`))
-    for (const ship of fleet.ships) {
-      await ship.stop()
-      ship.program = plan.program ?? ship.program
-      ship.start()
-      await fleet.joined()
+    for (const node of cluster.nodes) {
+      await node.stop()
+      node.program = plan.program ?? node.program
+      node.start()
+      await cluster.joined()
       const before = sources.map(({ published }) => published.length)
       const isFlowing = (source: Source, i: number): boolean =>
         source.errors.length > 0 || source.published.length >= (before[i] ?? 0) + 2 * handful
@@ -114,11 +114,11 @@ export const roll = async (plan: Plan): Promise<Course> => {
     }
     await Promise.all(sources.map((source) => source.end()))
     const last = sources.map(({ name }) => `${name}-last`)
-    const isDone = ({ seen, error }: Reader): boolean => error !== undefined || last.every((n) => seen.includes(n))
-    await until('all have all', () => readers.every(isDone), 60_000)
+    const isDone = ({ seen, error }: Subscriber): boolean => error !== undefined || last.every((n) => seen.includes(n))
+    await until('all have all', () => subscribers.every(isDone), 60_000)
     return {
       published: sources.flatMap(({ published }) => published),
-      readers,
+      subscribers,
       errors: sources.flatMap(({ errors }) => errors),
     }
   } finally {
@@ -126,21 +126,21 @@ export const roll = async (plan: Plan): Promise<Course> => {
   }
 }
 
-/** Checks that nothing is lost or doubled, that all readers saw one order, and that no error occurred. */
-export const check = (t: Test, { published, readers, errors }: Course): void => {
+/** Checks that nothing is lost or doubled, that all subscribers saw one order, and that no error occurred. */
+export const check = (t: Test, { published, subscribers, errors }: Course): void => {
   t.same(errors, [], 'no error reaches a publisher')
-  const [first] = readers
-  for (const { transport, seen, gaps, error } of readers) {
+  const [first] = subscribers
+  for (const { transport, seen, gaps, error } of subscribers) {
     t.same({ gaps, error }, { gaps: 0, error: undefined }, `${transport}: no error, no gap`)
     t.equal(new Set(seen).size, seen.length, `${transport}: nothing twice`)
     t.same(seen, first?.seen, `${transport}: the one order`)
   }
   t.same([...(first?.seen ?? [])].sort(), [...published].sort(), 'nothing lost')
-  const waits = readers.flatMap(({ statuses }) => statuses.filter((status) => status.type === 'waiting'))
+  const waits = subscribers.flatMap(({ statuses }) => statuses.filter((status) => status.type === 'waiting'))
   t.ok(waits.length > 0, 'they had to go elsewhere')
   const ms = waits.map((status) => status.ms).sort((a, b) => a - b)
   const at = (share: number): string => `${Math.round(ms[Math.floor((ms.length - 1) * share)] ?? 0)}`
   t.comment(
-    `${published.length} published, ${readers.length} readers, ${waits.length} hops after ${at(0)}, ${at(0.5)}, ${at(1)} ms (least, median, most)`,
+    `${published.length} published, ${subscribers.length} readers, ${waits.length} hops after ${at(0)}, ${at(0.5)}, ${at(1)} ms (least, median, most)`,
   )
 }

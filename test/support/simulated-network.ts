@@ -14,9 +14,9 @@ import type {
   Outcome,
   Poll,
   Publish,
-  Reader,
   Report,
   Status,
+  Subscriber,
 } from '../../src/core/protocol.js'
 import { allRules, type Rules } from '../../src/core/rule-switches.js'
 import { textsOf } from './single-node.js'
@@ -83,18 +83,18 @@ export class SimulatedNode {
     return this.status.state
   }
 
-  publish(drafts: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
+  publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
-    const list = Array.isArray(drafts) ? drafts : [drafts]
-    this.net.step(this, { type: 'publish', publisher, drafts: list, ack: 'all', minCopies: 1, ...more })
+    const list = Array.isArray(messages) ? messages : [messages]
+    this.net.step(this, { type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
     return publisher
   }
 
-  poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Reader {
-    const reader: Reader = {}
-    const asked = { reader, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
+  poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Subscriber {
+    const subscriber: Subscriber = {}
+    const asked = { subscriber, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
     this.net.step(this, { type: 'poll', ...asked })
-    return reader
+    return subscriber
   }
 
   /** The kept messages of a channel, in order. */
@@ -225,8 +225,9 @@ export class SimulatedNetwork {
     if (effect.type === 'send') for (const to of effect.to) this.#post(box, to, effect.message)
     else if (effect.type === 'dial') this.#dial(box, effect.peer)
     else if (effect.type === 'published') box.outcomes.set(effect.publisher, effect.outcome)
-    else if (effect.type === 'answer') for (const reader of effect.readers) box.answers.set(reader, effect.answer)
-    else if (effect.type === 'refuse') box.refusals.set(effect.reader, effect.code)
+    else if (effect.type === 'answer')
+      for (const subscriber of effect.subscribers) box.answers.set(subscriber, effect.answer)
+    else if (effect.type === 'refuse') box.refusals.set(effect.subscriber, effect.code)
     else if (effect.type === 'report') box.reports.push(effect.report)
     else if (effect.type === 'hangup') box.hangups.push(effect)
   }

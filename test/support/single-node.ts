@@ -7,7 +7,17 @@ import { type Entry, entryOf } from '../../src/core/log/store/entry.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import type { Message } from '../../src/core/mesh/message.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
-import type { Answer, Effect, From, Now, Outcome, Poll, Publish, Reader, Shown } from '../../src/core/protocol.js'
+import type {
+  Answer,
+  DeliveredMessage,
+  Effect,
+  From,
+  Now,
+  Outcome,
+  Poll,
+  Publish,
+  Subscriber,
+} from '../../src/core/protocol.js'
 import { bodyOf } from '../../src/json/latin1.js'
 
 export const wallMs = Date.UTC(2026, 0, 1)
@@ -15,7 +25,7 @@ export const wallMs = Date.UTC(2026, 0, 1)
 export const nodeId = (number: number): NodeId => makeNodeId(wallMs + number, () => 0)
 
 /** For ASCII texts. */
-export const draft = (channel: string, text: unknown, more: Partial<OwnedMessage> = {}): OwnedMessage => ({
+export const message = (channel: string, text: unknown, more: Partial<OwnedMessage> = {}): OwnedMessage => ({
   database: 'main',
   channel,
   head: '',
@@ -29,15 +39,16 @@ export const entry = (
   time: number,
   channel = 'a',
   more: Partial<OwnedMessage> = {},
-): Entry => entryOf(origin, seq, time, draft(channel, seq, more), time)
+): Entry => entryOf(origin, seq, time, message(channel, seq, more), time)
 
-/** The message as readers get it, one character for each byte. */
-export const messageText = (shown: Shown): string => {
-  const { length } = bodyOf(`"channel":${JSON.stringify(shown.channel)},"message":`)
-  return `${headText(shown).slice(length)}${shown.tail}`
+/** The message as subscribers get it, one character for each byte. */
+export const messageText = (message: DeliveredMessage): string => {
+  const { length } = bodyOf(`"channel":${JSON.stringify(message.channel)},"message":`)
+  return `${headText(message).slice(length)}${message.tail}`
 }
 
-export const textsOf = ({ messages }: Answer): unknown[] => messages.map((shown) => JSON.parse(messageText(shown)).text)
+export const textsOf = ({ messages }: Answer): unknown[] =>
+  messages.map((message) => JSON.parse(messageText(message)).text)
 
 let made = 0
 
@@ -79,10 +90,10 @@ export class SingleNode {
     this.ms = end
   }
 
-  publish(drafts: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): Outcome | undefined {
+  publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): Outcome | undefined {
     const publisher = {}
-    const list = Array.isArray(drafts) ? drafts : [drafts]
-    this.step({ type: 'publish', publisher, drafts: list, ack: 'all', minCopies: 1, ...more })
+    const list = Array.isArray(messages) ? messages : [messages]
+    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
     return this.outcomeOf(publisher)
   }
 
@@ -92,9 +103,9 @@ export class SingleNode {
   }
 
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): PollResult {
-    const reader: Reader = {}
-    this.step({ type: 'poll', reader, database: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
-    return new PollResult(this, reader)
+    const subscriber: Subscriber = {}
+    this.step({ type: 'poll', subscriber, database: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
+    return new PollResult(this, subscriber)
   }
 
   received(from: NodeId, message: Message): readonly Effect[] {
@@ -110,16 +121,18 @@ export class SingleNode {
 export class PollResult {
   constructor(
     readonly lone: SingleNode,
-    readonly reader: Reader,
+    readonly subscriber: Subscriber,
   ) {}
 
   get answer(): Answer | undefined {
-    const effect = this.lone.effects.find((each) => each.type === 'answer' && each.readers.includes(this.reader))
+    const effect = this.lone.effects.find(
+      (each) => each.type === 'answer' && each.subscribers.includes(this.subscriber),
+    )
     return effect?.type === 'answer' ? effect.answer : undefined
   }
 
   get refusal(): string | undefined {
-    const effect = this.lone.effects.find((each) => each.type === 'refuse' && each.reader === this.reader)
+    const effect = this.lone.effects.find((each) => each.type === 'refuse' && each.subscriber === this.subscriber)
     return effect?.type === 'refuse' ? effect.code : undefined
   }
 

@@ -8,8 +8,8 @@ import { Prng } from '../../src/verify/prng.js'
 import { corruptions, randomStory } from './random-story.js'
 import { foundIn, nodes, Story } from './story.js'
 
-/** Two readers of one channel, and a cluster in one view. */
-const two = (): Story => new Story().whole().reader('r', 'a').reader('s', 'a')
+/** Two subscribers of one channel, and a cluster in one view. */
+const two = (): Story => new Story().whole().subscriber('r', 'a').subscriber('s', 'a')
 
 test('a correct history has no findings', (t) => {
   const story = two()
@@ -44,7 +44,7 @@ test('lost: acknowledged and never delivered', (t) => {
 
 test('lost: messages without a promise do not count', (t) => {
   t.same(two().publish('m', { outcome: 'unknown' }).publish('n', { outcome: 'refused' }).end('r', 's').found, {})
-  const before = new Story().whole().publish('m').reader('r', 'a').end('r')
+  const before = new Story().whole().publish('m').subscriber('r', 'a').end('r')
   t.same(before.found, {}, 'who comes later has not missed it')
   t.same(two().publish('m', { channel: 'b' }).end('r', 's').found, {}, 'who does not read the channel neither')
   const broken = two().publish('m').add({ type: 'end', complete: false })
@@ -120,10 +120,11 @@ test('doubled', (t) => {
   const split = (): Story => two().fault('cut', 'node-1', 'begin').publish('m', { outcome: 'unknown' })
   const other = { id: 'other', node: 'node-2', copies: 2, try: 1 } as const
   const twice = split().publish('m', other).fault('cut', 'node-1', 'end').whole()
-  for (const reader of ['r', 's']) twice.give(reader, 'm', { id: 'other' }).give(reader, 'm', { late: true })
+  for (const subscriber of ['r', 's'])
+    twice.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm', { late: true })
   t.same(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a split')
   const united = two().publish('m', { outcome: 'unknown' }).publish('m', other)
-  for (const reader of ['r', 's']) united.give(reader, 'm', { id: 'other' }).give(reader, 'm')
+  for (const subscriber of ['r', 's']) united.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm')
   t.match(united.end('r', 's').found, { doubled: 2, 'another id': 1 }, 'but not without one')
   t.end()
 })
@@ -138,7 +139,7 @@ test('out of order: two saw two orders', (t) => {
 
 test('out of order: three readers with a circular order', (t) => {
   const story = new Story().whole()
-  for (const name of ['r', 's', 'u']) story.reader(name, 'a')
+  for (const name of ['r', 's', 'u']) story.subscriber(name, 'a')
   for (const name of ['k', 'm', 'n']) story.publish(name, { publisher: name, outcome: 'unknown' })
   story.give('r', 'k').give('r', 'm').give('s', 'm').give('s', 'n').give('u', 'n').give('u', 'k')
   t.match(story.found, { 'out of order': 1 })
@@ -149,7 +150,7 @@ test('not out of order: equal times on two sides of a split', (t) => {
   const idAt = (time: number, by: number): string =>
     formatPosition({ time, origins: [makeNodeId(by, () => 0)], seqs: [time] })
   const course = (time: number, isSplit: boolean): Story => {
-    const story = new Story().whole().reader('r', 'a').reader('s', 'a')
+    const story = new Story().whole().subscriber('r', 'a').subscriber('s', 'a')
     if (isSplit) story.fault('cut', 'node-1', 'begin')
     const [m, n] = [{ id: idAt(7, 1) }, { id: idAt(time, 2) }]
     story.publish('m', { publisher: 'p', node: 'node-1', ...m }).publish('n', { publisher: 'q', node: 'node-2', ...n })
@@ -167,7 +168,7 @@ test('not out of order: three equal times, of which one was sent just after a sp
     id: formatPosition({ time: 7, origins: [makeNodeId(node, () => 0)], seqs: [1] }),
     publisher: `p${node}`,
   })
-  const story = new Story().whole().reader('r', 'a').fault('pause', 'node-1', 'begin')
+  const story = new Story().whole().subscriber('r', 'a').fault('pause', 'node-1', 'begin')
   story.publish('first', by(1)).publish('third', by(3)).fault('pause', 'node-1', 'end').publish('second', by(2))
   story.give('r', 'first', by(1)).give('r', 'second', by(2)).give('r', 'third', by(3))
   t.same(story.end('r').found, {})
@@ -175,7 +176,7 @@ test('not out of order: three equal times, of which one was sent just after a sp
 })
 
 test('out of order: messages that one publisher sent in turn', (t) => {
-  const story = (): Story => new Story().whole().reader('r', 'a')
+  const story = (): Story => new Story().whole().subscriber('r', 'a')
   t.same(story().publish('m').publish('n').give('r', 'n').give('r', 'm').end('r').found, { 'out of order': 1 })
   const split = (node: 'node-1' | 'node-2'): Story =>
     story().fault('cut', 'node-1', 'begin').publish('m').publish('n', { node }).fault('cut', 'node-1', 'end')
@@ -211,7 +212,7 @@ test('altered, and under another id', (t) => {
   t.same(one({ sum: 'other' }).found, { altered: 1 })
   t.same(one({ id: 'other' }).found, { 'another id': 1 })
   const shared = two().publish('m').publish('n', { id: 'id of m' })
-  for (const reader of ['r', 's']) shared.give(reader, 'm').give(reader, 'n', { id: 'id of m' })
+  for (const subscriber of ['r', 's']) shared.give(subscriber, 'm').give(subscriber, 'n', { id: 'id of m' })
   t.match(shared.end('r', 's').found, { 'another id': 1 })
   t.end()
 })
@@ -244,7 +245,7 @@ test('stuck, and failed', (t) => {
 })
 
 test('other users of a shared cluster are no finding', (t) => {
-  const story = new Story(false).reader('r', 'a').reader('s', 'a').publish('l').give('r', 'l').give('s', 'l')
+  const story = new Story(false).subscriber('r', 'a').subscriber('s', 'a').publish('l').give('r', 'l').give('s', 'l')
   story.publish('m').give('r', 'm').publish('n').give('r', 'n').gap('s').give('s', 'n').end('r', 's')
   t.same(story.found, {}, 'what is evicted is told')
   t.end()

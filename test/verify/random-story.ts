@@ -22,34 +22,34 @@ const publish = (story: Story, name: string, prng: Prng): Course => {
   return { name, channel, isShown: originStatus !== 'refused' && (originStatus !== 'lost' || prng.chance(0.5)) }
 }
 
-/** A correct history: every reader gets all messages of its channel, in one order. */
+/** A correct history: every subscriber gets all messages of its channel, in one order. */
 export const randomStory = (prng: Prng): readonly HistoryRecord[] => {
   const story = new Story(true, channels).whole()
-  const readers = Array.from({ length: prng.whole(2, 6) }, (_, i) => ({
+  const subscribers = Array.from({ length: prng.whole(2, 6) }, (_, i) => ({
     name: `r${i}`,
-    // At least two readers get everything. Messages with one reader can't be compared.
+    // At least two subscribers get everything. Messages with one subscriber can't be compared.
     channels: i < 2 ? channels : prng.some(channels, 1, channels.length),
     next: 0,
   }))
-  for (const { name, channels: own } of readers) story.reader(name, ...own)
+  for (const { name, channels: own } of subscribers) story.subscriber(name, ...own)
   const shown: Course[] = []
-  const give = (reader: (typeof readers)[number], count: number): void => {
-    for (const course of shown.slice(reader.next, reader.next + count)) {
+  const give = (subscriber: (typeof subscribers)[number], count: number): void => {
+    for (const course of shown.slice(subscriber.next, subscriber.next + count)) {
       const { name, channel } = course
       const at = { channel, node: prng.pick(nodes), transport: prng.pick(['poll', 'sse', 'ws']) }
-      if (reader.channels.some((each) => each === channel)) story.give(reader.name, name, at)
+      if (subscriber.channels.some((each) => each === channel)) story.give(subscriber.name, name, at)
     }
-    reader.next = Math.min(shown.length, reader.next + count)
+    subscriber.next = Math.min(shown.length, subscriber.next + count)
   }
   const count = prng.whole(5, 40)
   for (let i = 0; i < count; i++) {
     const course = publish(story, `p${prng.below(3)}-${i}`, prng)
     if (course.isShown) shown.push(course)
     if (prng.chance(0.1)) story.fault('kill', prng.pick(nodes), prng.pick(['begin', 'end']))
-    give(prng.pick(readers), prng.below(6))
+    give(prng.pick(subscribers), prng.below(6))
   }
-  for (const reader of readers) give(reader, shown.length)
-  return story.end(...readers.map(({ name }) => name)).lines
+  for (const subscriber of subscribers) give(subscriber, shown.length)
+  return story.end(...subscribers.map(({ name }) => name)).lines
 }
 
 /** Faults of a delivery. Each returns undefined if it does not apply. */

@@ -51,7 +51,7 @@ export class Story {
     return this.view(`all-${this.at}`, ...nodes)
   }
 
-  reader(subscriber: string, ...channels: readonly string[]): this {
+  subscriber(subscriber: string, ...channels: readonly string[]): this {
     this.add({ type: 'subscribe', subscriber, channels, from: 'now' })
     const at = { subscriber, node: 'node-1', transport: 'poll' }
     this.add({ type: 'read', ...at, cursor: 'now' })
@@ -91,9 +91,9 @@ export class Story {
     return this.add({ type: 'fault', fault, node, phase })
   }
 
-  /** Ends the history after all readers have read everything. */
-  end(...readers: readonly string[]): this {
-    for (const subscriber of readers) this.add({ type: 'done', subscriber, complete: true })
+  /** Ends the history after all subscribers have read everything. */
+  end(...subscribers: readonly string[]): this {
+    for (const subscriber of subscribers) this.add({ type: 'done', subscriber, complete: true })
     return this.add({ type: 'end', complete: true })
   }
 

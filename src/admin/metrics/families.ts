@@ -1,5 +1,5 @@
 import type { SecretUse } from '../../api/authenticator.js'
-import type { Spread } from '../../core/log/histogram.js'
+import type { HistogramData } from '../../core/log/histogram.js'
 import type { Status } from '../../core/protocol.js'
 
 /** Counters of the client port. */
@@ -40,7 +40,7 @@ interface Times {
   readonly name: string
   readonly help: string
   /** In milliseconds. The metric has seconds. */
-  spread(snapshot: Snapshot): Spread
+  spread(snapshot: Snapshot): HistogramData
 }
 
 export type Family = Numbers | Times
@@ -72,7 +72,7 @@ const delivered = ({ status, traffic }: Snapshot): readonly Sample[] => {
 }
 
 const subscribers = ({ status, traffic }: Snapshot): readonly Sample[] =>
-  byLabel('transport', [['poll', status.gauges.waiters ?? 0], ...Object.entries(traffic.streams)])
+  byLabel('transport', [['poll', status.gauges.subscribers ?? 0], ...Object.entries(traffic.streams)])
 
 const gaps = ({ status }: Snapshot): readonly Sample[] => {
   const { gaps: all = 0, gaps_unknown_origin: strange = 0, gaps_other_log: foreign = 0 } = status.counters
@@ -129,21 +129,21 @@ const secretUses = ({ traffic, status }: Snapshot): readonly Sample[] => [
 // biome-ignore format: a table with two lines per metric
 export const families: readonly Family[] = [
   counted('carillon_messages_published_total', 'published', 'Messages accepted by this node.'),
-  counted('carillon_messages_committed_total', 'shown', 'Messages of all nodes that this node has committed.'),
+  counted('carillon_messages_committed_total', 'committed', 'Messages of all nodes that this node has committed.'),
   { type: 'counter', name: 'carillon_messages_delivered_total', labels: ['transport'], samples: delivered,
     help: 'Deliveries to subscribers of this node.' },
   { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], samples: subscribers,
     help: 'Waiting polls and open streams at this node.' },
-  measured('carillon_poll_waiters', 'waiters', 'Waiting polls.'),
+  measured('carillon_waiting_polls', 'subscribers', 'Waiting polls.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
-  measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages, keys and readers; see --max-memory.'),
+  measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages, keys and subscribers; see --max-memory.'),
   { type: 'histogram', name: 'carillon_publish_duration_seconds', spread: ({ status }) => status.times.publish,
     help: 'Time from a publish until all members of the view hold the message.' },
   { type: 'histogram', name: 'carillon_delivery_lag_seconds', spread: ({ status }) => status.times.delivery,
     help: 'Time from the acceptance of a message on any node until this node commits it, by the clocks of both nodes.' },
   measured('carillon_log_messages', 'retained_messages', 'Retained messages.'),
   measured('carillon_retained_bytes', 'retained_bytes', 'Bytes of retained messages.'),
-  measured('carillon_unacknowledged_bytes', 'unstable_bytes', 'Bytes of messages that some member has not confirmed yet.'),
+  measured('carillon_unacknowledged_bytes', 'unacknowledged_bytes', 'Bytes of messages that some member has not confirmed yet.'),
   measured('carillon_publishes_waiting', 'publishing', 'Publishes without a response.'),
   measured('carillon_observers', 'observers', 'Observers that follow this node, directly or through others.'),
   measured('carillon_channels', 'channels', 'Channels with messages.'),
@@ -152,7 +152,7 @@ export const families: readonly Family[] = [
   { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], samples: gaps,
     help: 'Responses that reported missing messages.' },
   counted('carillon_duplicates_dropped_total', 'duplicates', 'Publishes that repeated an idempotency key.'),
-  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', samples: ({ traffic }) => one(traffic.cuts.get('slow_reader')),
+  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', samples: ({ traffic }) => one(traffic.cuts.get('slow_subscriber')),
     help: 'Connections closed because the client read too slowly.' },
   { type: 'gauge', name: 'carillon_replication_lag_messages', labels: ['peer'], samples: lag,
     help: 'Messages of this node that a member has not confirmed yet.' },

@@ -1,5 +1,5 @@
 import { AggregatorRegistry, Counter, collectDefaultMetrics, Gauge, type Histogram, Registry } from 'prom-client'
-import type { Spread } from '../../core/log/histogram.js'
+import type { HistogramData } from '../../core/log/histogram.js'
 import { type Family, families, type Snapshot } from './families.js'
 
 interface Line {
@@ -9,7 +9,7 @@ interface Line {
 }
 
 /** Returns the buckets of a histogram for Prometheus. Each one counts all values below its bound, in seconds. */
-const linesOf = (name: string, { bounds, counts, sum }: Spread): readonly Line[] => {
+const linesOf = (name: string, { bounds, counts, sum }: HistogramData): readonly Line[] => {
   let total = 0
   const buckets = counts.map((count, i): Line => {
     total += count
@@ -44,7 +44,7 @@ export class Metrics {
     return this.#registry.contentType
   }
 
-  /** Throws EngineError while the node is starting. */
+  /** Throws BusError while the node is starting. */
   async text(): Promise<string> {
     const isFirst = this.#seen === undefined
     this.#seen = this.look()

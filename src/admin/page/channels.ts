@@ -9,7 +9,7 @@ interface ChannelList {
   readonly channels: readonly ListedChannel[]
 }
 
-type Order = 'name' | 'depth' | 'rate' | 'readers' | 'quiet'
+type Order = 'name' | 'depth' | 'rate' | 'subscribers' | 'quiet'
 
 interface ChannelTableDependencies {
   /** Sends a request to the current node. Resolves to undefined without a response. Throws the reason of a refusal. */
@@ -23,7 +23,7 @@ const sorters: { readonly [O in Order]: (a: ListedChannel, b: ListedChannel) => 
   name: (a, b) => a.channel.localeCompare(b.channel, 'en', { numeric: true }),
   depth: (a, b) => b.depth - a.depth,
   rate: (a, b) => b.rate - a.rate,
-  readers: (a, b) => b.readers - a.readers,
+  subscribers: (a, b) => b.subscribers - a.subscribers,
   quiet: (a, b) => (a.quietMs ?? Number.POSITIVE_INFINITY) - (b.quietMs ?? Number.POSITIVE_INFINITY),
 }
 
@@ -102,8 +102,8 @@ export class ChannelTable {
 
   #showRows(channels: readonly ListedChannel[]): void {
     const keyOf = ({ database, channel }: ListedChannel): string => JSON.stringify([database, channel])
-    this.#rows.show(channels, keyOf, (row, { depth, rate, readers, quietMs }) =>
-      setCells(row, [whole(depth), perSecond(rate), whole(readers), duration(quietMs)]),
+    this.#rows.show(channels, keyOf, (row, { depth, rate, subscribers, quietMs }) =>
+      setCells(row, [whole(depth), perSecond(rate), whole(subscribers), duration(quietMs)]),
     )
   }
 

@@ -1,10 +1,10 @@
-import type { Spread } from '../../core/log/histogram.js'
+import type { HistogramData } from '../../core/log/histogram.js'
 import type { Status } from '../../core/protocol.js'
 
 /** Measured values: rates per second and times in milliseconds. */
 export const measures = [
   'published',
-  'shown',
+  'committed',
   'delivered',
   'publish50',
   'publish99',
@@ -34,13 +34,13 @@ interface Track {
   readonly points: Point[]
 }
 
-const counted = ['published', 'shown', 'delivered'] as const
+const counted = ['published', 'committed', 'delivered'] as const
 
 /**
  * Returns the quantile of the values counted between `before` and `now`, interpolated within its bucket.
  * Undefined if nothing was counted. Values above the last bound count as that bound.
  */
-export const quantile = (share: number, now: Spread, before: Spread): number | undefined => {
+export const quantile = (share: number, now: HistogramData, before: HistogramData): number | undefined => {
   const counts = now.counts.map((count, i) => count - (before.counts[i] ?? 0))
   const total = counts.reduce((sum, count) => sum + count, 0)
   if (total <= 0 || counts.some((count) => count < 0)) return undefined

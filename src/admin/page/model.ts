@@ -17,7 +17,7 @@ export interface NodeModel {
   readonly colour: number
   /** Records of the current node that this node has not confirmed. */
   readonly lag: number
-  readonly waiters: number
+  readonly subscribers: number
   readonly heardMs: number
   readonly point: Point | undefined
   /** Why this page gets no response, although the node is alive. */
@@ -84,13 +84,21 @@ export const modelOf = (poller: Poller, history: History, colours: Colours, nowM
   const all = [...members, ...observers]
   const labels = labelsOf(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
-    const { name, url, self, state, ready, lag, waiters, heardMs, inView } = node
+    const { name, url, self, state, ready, lag, subscribers, heardMs, inView } = node
     const isObserver = i >= members.length
     const own = poller.own(name)?.status
     const source = poller.sources.find((each) => each.url === url)
     const standing = standingOf({ state, ready, inView: inView || isObserver }, own?.state)
     return {
-      ...{ name, label: labels[i] ?? name, url, inView, lag, waiters: own?.gauges['waiters'] ?? waiters ?? 0, heardMs },
+      ...{
+        name,
+        label: labels[i] ?? name,
+        url,
+        inView,
+        lag,
+        subscribers: own?.gauges['subscribers'] ?? subscribers ?? 0,
+        heardMs,
+      },
       standing,
       isObserver,
       isHeard: self,
@@ -104,7 +112,7 @@ export const modelOf = (poller: Poller, history: History, colours: Colours, nowM
     const from = members.findIndex(({ name }) => name === follows)
     return from < 0
       ? []
-      : [{ from, to: members.length + i, state: 'up', forth: nodes[from]?.point?.shown ?? 0, back: 0 }]
+      : [{ from, to: members.length + i, state: 'up', forth: nodes[from]?.point?.committed ?? 0, back: 0 }]
   })
   // Nodes on JetStream have no links.
   return { nodes, links: status?.log.kind === 'mesh' ? [...linksOf(members, rates), ...followed] : [] }

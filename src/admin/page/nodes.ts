@@ -11,13 +11,13 @@ const stateOf = ({ standing, silence, heardMs, isObserver }: NodeModel): string 
 }
 
 const cells = (node: NodeModel): readonly string[] => {
-  const { standing, lag, waiters, isHeard, isObserver, point } = node
+  const { standing, lag, subscribers, isHeard, isObserver, point } = node
   const isDown = standing === 'down'
   return [
     stateOf(node),
     perSecond(point?.published),
     perSecond(point?.delivered),
-    isDown ? '–' : whole(waiters),
+    isDown ? '–' : whole(subscribers),
     duration(point?.publish99),
     duration(point?.delivery99),
     isHeard || isDown || isObserver ? '–' : whole(lag),

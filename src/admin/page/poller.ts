@@ -8,9 +8,9 @@ interface Directory {
     readonly state: Status['members'][number]['state']
     readonly ready: boolean
     readonly inView: boolean
-    readonly waiters: number
+    readonly subscribers: number
   }[]
-  readonly observers?: readonly Pick<Observer, 'url' | 'ready' | 'waiters'>[]
+  readonly observers?: readonly Pick<Observer, 'url' | 'ready' | 'subscribers'>[]
 }
 
 /** `follows`: the name of the member that reports it. */
@@ -62,7 +62,7 @@ const othersMax = 15
 
 const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
 
-const emptySpread = { bounds: [], counts: [], sum: 0 }
+const emptyHistogram = { bounds: [], counts: [], sum: 0 }
 
 /** Converts the limited response. Nodes are named by their hosts. */
 const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string): Status => {
@@ -79,7 +79,7 @@ const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string)
   }))
   const inView = named.filter((member) => member.inView).map(({ name }) => name)
   const state = ready ? 'ready' : 'joining'
-  const times = { publish: emptySpread, delivery: emptySpread }
+  const times = { publish: emptyHistogram, delivery: emptyHistogram }
   return {
     ...{ id: url as Status['id'], name: host, ready, state, members: named },
     ...{ view: { id: '', members: inView }, counters: {}, gauges: {}, times },

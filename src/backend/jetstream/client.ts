@@ -120,7 +120,7 @@ export class JetStreamClient {
       case 'fetch':
         void this.#fetch(request)
         break
-      case 'tell':
+      case 'announce':
         if (this.#isConnected) this.#connection?.publish(presenceOf(this.#prefix), encodePresence(request.presence))
         break
       default:

@@ -1,13 +1,13 @@
-import { type Batch, draftsMax, type Presence } from '../../core/jetstream/port.js'
+import { type Batch, messagesMax, type Presence } from '../../core/jetstream/port.js'
 import { badFrame, Refusal } from '../mesh/close-codes.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, nodeId, struct, text } from '../wire/fields.js'
-import { draftList } from '../wire/records.js'
+import { messageList } from '../wire/records.js'
 
 /** Version of all messages. They are MessagePack lists that begin with this number. */
 const version = 1
 
-const batch = struct<Batch>({ token: text(64, 1), seen: count, drafts: draftList(draftsMax) })
+const batch = struct<Batch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
 
 const presence = struct<Presence>({
   id: nodeId,
@@ -15,7 +15,7 @@ const presence = struct<Presence>({
   url: text(2048),
   ready: flag,
   leaving: flag,
-  waiters: count,
+  subscribers: count,
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])
@@ -34,7 +34,7 @@ export const encodeBatch = (value: Batch): Uint8Array => pack(batch, value)
 
 export const decodeBatch = (bytes: Uint8Array, database: string): Batch | undefined => {
   const read = parse(batch, bytes)
-  return read?.drafts.every((draft) => draft.database === database) ? read : undefined
+  return read?.messages.every((message) => message.database === database) ? read : undefined
 }
 
 export const encodePresence = (value: Presence): Uint8Array => pack(presence, value)

@@ -1,6 +1,6 @@
 import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 
 /** The NATS packages. They are optional and loaded only with `--jetstream`. */
 export interface Nats {
@@ -27,7 +27,7 @@ export const loadNats = async (load = (name: string): Promise<unknown> => import
     const [transport, jetstream] = await Promise.all(packages.map(load))
     return { transport, jetstream } as Nats
   } catch (error) {
-    throw new EngineError(
+    throw new BusError(
       'bad_option',
       `--jetstream needs packages that are not installed: npm install ${packages.join(' ')}`,
       { cause: error },

@@ -24,7 +24,7 @@ export interface LinkAcceptorDependencies
   readonly links: ReadonlyMap<NodeId, Link>
   readonly signal: AbortSignal
   /** Returns how long this peer is still blocked. */
-  awayMs(peer: NodeId): number
+  blockedMs(peer: NodeId): number
   /** Called when both sides are authenticated and keep this link. Its connection began at `sinceMs`. */
   met(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void
   refused(from: string, reason: string, code: number | string): void
@@ -130,7 +130,7 @@ export class LinkAcceptor {
   #reasonToRefuse(peer: NodeId): Refusal | undefined {
     const { self, links, options } = this.#dependencies
     if (peer === self.id) return new Refusal(closeCodes.itself, 'itself')
-    if (this.#dependencies.awayMs(peer) > 0) return new Refusal(closeCodes.tryLater, 'kept away')
+    if (this.#dependencies.blockedMs(peer) > 0) return new Refusal(closeCodes.tryLater, 'kept away')
     if (links.size >= options.linksMax && !links.has(peer)) return new Refusal(closeCodes.tryLater, 'too many links')
     return undefined
   }

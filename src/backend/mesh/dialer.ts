@@ -40,7 +40,7 @@ interface DialerDependencies extends Pick<LinksOptions, 'options' | 'random' | '
   /** True if this node is a member, and the peer a linked observer. */
   cannotJoin?(peer: NodeId): boolean
   /** Returns how long this peer is still blocked. */
-  awayMs(peer: NodeId): number
+  blockedMs(peer: NodeId): number
   connect(address: string, ip?: string): Promise<Outcome>
   readonly resolve: Resolve
 }
@@ -211,9 +211,9 @@ export class Dialer {
   async #dial(target: Target): Promise<void> {
     const { peer } = target
     if (peer !== undefined && this.#dependencies.linked(peer)) return
-    const awayMs = peer === undefined ? 0 : this.#dependencies.awayMs(peer)
-    if (awayMs > 0) {
-      this.#schedule(target, awayMs)
+    const blockedMs = peer === undefined ? 0 : this.#dependencies.blockedMs(peer)
+    if (blockedMs > 0) {
+      this.#schedule(target, blockedMs)
       return
     }
     target.dialling = true

@@ -8,7 +8,7 @@ export const peerDefaults = {
   /** Time limit for the whole handshake. 4408 */
   preauthMs: 5000,
   /** Maximum unauthenticated peers. Then the oldest of the address with the most connections is closed. 503, 1013 */
-  strangersMax: 64,
+  unauthenticatedMax: 64,
   /** Maximum bytes of one frame. 1009 */
   frameBytes: 4 * 2 ** 20,
   /** Maximum WebSocket fragments of one frame. 1008 */
@@ -38,7 +38,7 @@ export const peerDefaults = {
   /** Time limit for a member to prove itself on a new link, after a reload has removed a secret or a CA. 1013 */
   proveAgainMs: 3000,
   /** How long a peer that broke the protocol is blocked. */
-  awayMs: 10_000,
+  blockedMs: 10_000,
   /** Time limit for closing a link. After it, the socket is destroyed. */
   closeMs: 1000,
   /** The same refusal of one address is logged at most once per interval. */

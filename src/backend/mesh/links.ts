@@ -70,7 +70,7 @@ export class Links {
       ...dependencies,
       protocols,
       links: this.#links,
-      awayMs: (peer) => this.#blockedMs(peer),
+      blockedMs: (peer) => this.#blockedMs(peer),
       signal: this.#abort.signal,
       met: (hello, socket, how, sinceMs) => this.#addLink(hello, socket, how, sinceMs),
       refused,
@@ -85,7 +85,7 @@ export class Links {
       resolve,
       linked: (peer) => this.#links.has(peer),
       cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.partner.observes === true,
-      awayMs: (peer) => this.#blockedMs(peer),
+      blockedMs: (peer) => this.#blockedMs(peer),
       connect: (address, ip) => acceptor.dial(address, ip),
     })
     this.#events = {
@@ -174,7 +174,7 @@ export class Links {
   hangup(peer: NodeId, code: number, reason: string): void {
     const now = performance.now()
     for (const [id, until] of this.#blockedUntil) if (until <= now) this.#blockedUntil.delete(id)
-    this.#blockedUntil.set(peer, now + this.#dependencies.options.awayMs)
+    this.#blockedUntil.set(peer, now + this.#dependencies.options.blockedMs)
     const link = this.#links.get(peer)
     if (!link) return
     this.#refusals.add(link.partner.address, reason, code)
@@ -186,7 +186,7 @@ export class Links {
     return {
       links: [...this.#links.values()].map(({ partner, queued }) => ({ ...partner, queued })),
       addresses: this.#dialer.all,
-      strangers: this.#listener.unauthenticated,
+      unauthenticated: this.#listener.unauthenticated,
       refused: this.#refusals.count,
     }
   }

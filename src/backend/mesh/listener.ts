@@ -142,7 +142,7 @@ export class PeerListener {
 
   /** These connections have the same limit as unauthenticated peers. */
   #awaitTls(raw: Socket): void {
-    const oldest = this.#beforeTls.size >= this.#options.strangersMax && oldestOfBusiest(this.#beforeTls.values())
+    const oldest = this.#beforeTls.size >= this.#options.unauthenticatedMax && oldestOfBusiest(this.#beforeTls.values())
     if (oldest) {
       this.#beforeTls.delete(oldest.ends)
       oldest.raw.destroy()
@@ -156,7 +156,7 @@ export class PeerListener {
     const sinceMs = this.#beforeTls.get(endsOf(raw))?.sinceMs ?? performance.now()
     this.#beforeTls.delete(endsOf(raw))
     raw.setNoDelay(true)
-    if (this.#unauthenticated.size >= this.#options.strangersMax) this.#makeRoom()
+    if (this.#unauthenticated.size >= this.#options.unauthenticatedMax) this.#makeRoom()
     const timer = setTimeout(() => this.#unauthenticated.get(raw)?.refuse(tooSlow), this.#options.preauthMs)
     const from = raw.remoteAddress ?? ''
     this.#unauthenticated.set(raw, {

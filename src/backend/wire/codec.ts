@@ -65,7 +65,7 @@ const claim = extended<MemberState, 'clocks'>(
     members: ids,
     hears: ids,
     have: logEnds,
-    waiters: count,
+    subscribers: count,
   },
   { clocks },
 )
@@ -133,7 +133,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
           id: viewId,
           view: viewId,
           have: logEnds,
-          shown: list(count, originsMax),
+          committed: list(count, originsMax),
           time: count,
           ready: flag,
           expired: logEnds,
@@ -142,7 +142,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         { forgotten: logEnds },
       ),
       'a number shown for each origin',
-      ({ have, shown }) => have.length === shown.length,
+      ({ have, committed }) => have.length === committed.length,
     ),
   ],
   sync: [

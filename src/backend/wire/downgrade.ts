@@ -49,7 +49,7 @@ const olderForm = (message: Direct, protocol: number): Direct => {
 /** Returns the message in the form that peers with this protocol understand. */
 export const downgrade = (message: Message, protocol: number): Message => {
   if (message.type === 'forward' && protocol < forwardIdsSince)
-    return { ...message, drafts: message.drafts.map(({ forwardId: _, ...draft }) => draft) }
+    return { ...message, messages: message.messages.map(({ forwardId: _, ...newMessage }) => newMessage) }
   if (protocol >= protocols.max || isOfObserver(message)) return message
   return message.type === 'relay'
     ? { ...message, message: olderForm(message.message, protocol) }

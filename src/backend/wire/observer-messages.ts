@@ -31,12 +31,12 @@ import {
   where,
   wholeMs,
 } from './fields.js'
-import { draftList, packRecords, parseRecords } from './records.js'
+import { messageList, packRecords, parseRecords } from './records.js'
 
 /** Limits of the lists in messages between observers and their sources. Since protocol 7. */
 const membersMax = 4096
 const runsMax = 65_536
-const draftsMax = 65_536
+const messagesMax = 65_536
 const idBytes = 6144
 
 export type Body<M> = Omit<M, 'type'>
@@ -46,7 +46,13 @@ const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, late
 export const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }), originsMax)
 const member = struct<KnownMember>({ id: nodeId, name: text(512), address: text(512), url: text(2048) })
 
-const observer = struct<ObserverState>({ id: nodeId, name: text(512), url: text(2048), ready: flag, waiters: count })
+const observer = struct<ObserverState>({
+  id: nodeId,
+  name: text(512),
+  url: text(2048),
+  ready: flag,
+  subscribers: count,
+})
 
 const run: Field<CommittedRun> = {
   pack: ({ origin, first, records }) => [origin, first, packRecords(records)],
@@ -63,14 +69,14 @@ type Accepted = Extract<Outcome, { ok: true }>
 type Refused = Extract<Outcome, { ok: false }>
 
 const accepted = struct<Omit<Accepted, 'ok'>>({
-  ids: list(text(idBytes), draftsMax),
+  ids: list(text(idBytes), messagesMax),
   copies: count,
-  duplicates: list(flag, draftsMax),
+  duplicates: list(flag, messagesMax),
 })
 const code: Field<Refused['code']> = oneOf(
   ...(['not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'] as const),
 )
-const limits: readonly Refused['limit'][] = [undefined, 'channels', 'publish_queue', 'unstable_bytes', 'memory']
+const limits: readonly Refused['limit'][] = [undefined, 'channels', 'publish_queue', 'unacknowledged_bytes', 'memory']
 /** Any other limit is sent without its name. */
 const limit: Field<Refused['limit']> = { ...oneOf(...limits), pack: (name) => Math.max(0, limits.indexOf(name)) }
 const refused = struct<Omit<Required<Refused>, 'ok'>>({ code, reason: text(1024), unknown: flag, limit })
@@ -115,7 +121,7 @@ export const observerShapes = {
       ageMs: wholeMs,
       ack,
       minCopies: count,
-      drafts: draftList(draftsMax),
+      messages: messageList(messagesMax),
       more: flag,
     }),
   ],

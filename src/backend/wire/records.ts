@@ -105,9 +105,9 @@ export const parseRecords = (raw: unknown, first: number): Record[] => {
 }
 
 /** Messages that have no place in a log yet. They are encoded like records, with their index as number and time. */
-export const draftList = (max: number): Field<readonly OwnedMessage[]> => ({
-  pack: (all) => packRecords(all.map((draft, i): Record => ({ ...draft, seq: i + 1, time: i + 1 }))),
-  parse: (raw) => parseRecords(array(raw, 1, max), 1).map(({ seq: _seq, time: _time, ...draft }) => draft),
+export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
+  pack: (all) => packRecords(all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 }))),
+  parse: (raw) => parseRecords(array(raw, 1, max), 1).map(({ seq: _seq, time: _time, ...message }) => message),
 })
 
 const origins = list(nodeId, originsMax)

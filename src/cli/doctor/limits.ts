@@ -5,7 +5,7 @@ const options: { readonly [limit: string]: string } = {
   connections: '--max-connections',
   connections_per_address: '--max-connections-per-address',
   pipeline: '--max-pipelined-requests',
-  waiters: '--max-waiters',
+  subscribers: '--max-waiters',
   streams: '--max-streams',
   channels: '--max-channels',
   subscriptions: '--max-subscriptions',
@@ -16,7 +16,7 @@ const options: { readonly [limit: string]: string } = {
   publish_rate: '--publish-rate',
   auth_connections: '--max-session-checks',
   publish_queue: '--max-queued-publishes',
-  unstable_bytes: '--max-unacknowledged-bytes',
+  unacknowledged_bytes: '--max-unacknowledged-bytes',
   inbound_bytes: '--max-inbound-bytes',
   outbound_total_bytes: '--max-outbound-total-bytes',
 }

@@ -1,7 +1,7 @@
 import type { Entry, Event } from './event.js'
 
 /**
- * Events that were received but not read, and the position of the reader.
+ * Events that were received but not read, and the position of the subscriber.
  * 1. `cursor` only passes events that were processed. An event counts as processed when the next one is requested.
  * After a crash, reading from `cursor` repeats at most one event and misses none.
  * 2. `end` is the position from which a new stream continues.

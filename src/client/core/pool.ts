@@ -5,7 +5,7 @@ export interface Member {
   readonly state?: string
   readonly ready?: boolean
   /** Number of waiting subscribers, which is the load. */
-  readonly waiters?: number
+  readonly subscribers?: number
   /** True if it only follows the members. Subscribers go there, so that members have time for publishes. */
   readonly observes?: boolean
 }
@@ -131,7 +131,7 @@ export class Pool {
       const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
       if (!node) continue
       node.available = member.ready !== false && member.state !== 'down' && member.state !== 'suspect'
-      node.load = node.available ? member.waiters : undefined
+      node.load = node.available ? member.subscribers : undefined
       node.observes = member.observes === true
     }
     for (const node of this.#nodes.values()) {

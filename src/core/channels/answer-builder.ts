@@ -2,16 +2,16 @@ import { type Cursor, idOf, parseCursor } from '../log/cursor.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/store/entry.js'
-import type { Answer, GapReason, Poll, Shown } from '../protocol.js'
+import type { Answer, DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { Channel } from './channel.js'
 import type { StoreParts } from './message-store.js'
-import { endsAt, gapOf, oldest, recent, shownOf, unread } from './read-messages.js'
+import { endsAt, gapOf, oldest, recent, toDelivered, unread } from './read-messages.js'
 import { ReadPosition } from './read-position.js'
 import type { Subscription } from './subscription.js'
 
-/** Finds the position of a reader, looks for what it has not had, and makes answers of it. */
+/** Finds the position of a subscriber, looks for what it has not had, and makes answers of it. */
 export class AnswerBuilder {
-  /** The last parsed cursor. Many readers return with the same one. */
+  /** The last parsed cursor. Many subscribers return with the same one. */
   #parsed: { readonly text: string; readonly cursor: Cursor } | undefined
 
   constructor(readonly parts: StoreParts) {}
@@ -57,8 +57,8 @@ export class AnswerBuilder {
     return at
   }
 
-  /** Returns the position of a waiting reader, now or at `before`. It may be ahead of this node. */
-  ofWaiter({ ahead }: Subscription, before?: Position): ReadPosition {
+  /** Returns the position of a waiting subscriber, now or at `before`. It may be ahead of this node. */
+  ofSubscription({ ahead }: Subscription, before?: Position): ReadPosition {
     if (!ahead) return before ? this.#at(before) : this.tip
     const reading = before ? this.#at(this.#without(before, ahead)) : this.tip
     const further = this.#at(ahead)
@@ -71,7 +71,7 @@ export class AnswerBuilder {
     return reading
   }
 
-  /** Leaves out forgotten origins that this node had yet to fetch. A reader that was ahead has not missed them. */
+  /** Leaves out forgotten origins that this node had yet to fetch. A subscriber that was ahead has not missed them. */
   #without(before: Position, ahead: Cursor): Position {
     const { orderedLog, rules } = this.parts
     if (!rules.aheadIsRead) return before
@@ -102,7 +102,7 @@ export class AnswerBuilder {
   /** What this poll gets now, if anything. All that it has not read yet is in the channels that have changed. */
   offer(poll: Subscription, channels: readonly Channel[], before: Position): Answer | undefined {
     const { options } = this.parts
-    const reading = this.ofWaiter(poll, before)
+    const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, poll.limit, options.answerBytes)
     const gap = poll.gap ?? gapOf(channels, reading)
     if (found.length === 0 && (gap === undefined || gap === poll.gap)) return undefined
@@ -114,14 +114,14 @@ export class AnswerBuilder {
     const { options } = this.parts
     const at = this.#at(before)
     for (let isFirst = true; ; isFirst = false) {
-      const found = unread(channels, at, options.stayLimit, options.answerBytes)
+      const found = unread(channels, at, options.streamBatchMax, options.answerBytes)
       const gap = gapOf(channels, at)
       if (found.length === 0 && !(isFirst && gap)) return
       yield this.make(channels, at, found, gap)
     }
   }
 
-  /** Moves the reader behind the messages found. If nothing else is left to read, it is then at the end of the order. */
+  /** Moves the subscriber behind the messages found. If nothing else is left to read, it is then at the end of the order. */
   make(
     channels: readonly Channel[],
     reading: ReadPosition,
@@ -130,16 +130,16 @@ export class AnswerBuilder {
   ): Answer {
     const { orderedLog, results } = this.parts
     if (gap === 'unknown_origin') reading.markGapReported()
-    // The reader hears of deleted messages once.
+    // The subscriber hears of deleted messages once.
     reading.missed = undefined
     let last = ''
-    // `map` creates another kind of array than a loop, and V8 would then compile all readers of the array twice.
-    const messages = new Array<Shown>(entries.length)
+    // `map` creates another kind of array than a loop, and V8 would then compile all subscribers of the array twice.
+    const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
     for (const entry of entries) {
       const late = entry.time < reading.time
       last = reading.take(entry)
-      messages[i++] = shownOf(entry, last, late)
+      messages[i++] = toDelivered(entry, last, late)
     }
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())

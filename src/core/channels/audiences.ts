@@ -5,15 +5,15 @@ import type { Subscription } from './subscription.js'
 /** Subscribers to which the same has happened: in these of their channels, and in no others. */
 export interface Audience {
   readonly channels: readonly Channel[]
-  readonly subscribers: readonly Subscription[]
+  readonly subscriptions: readonly Subscription[]
 }
 
-/** Up to this many changed channels are listed for a reader. Longer lists would take memory for each subscription. */
+/** Up to this many changed channels are listed for a subscriber. Longer lists would take memory for each subscription. */
 const listedMax = 16
 
 /** Subscribers of the same changed channels. */
 export class AudienceGroup implements Audience {
-  readonly subscribers: Subscription[] = []
+  readonly subscriptions: Subscription[] = []
   size = 0
   /** Takes over the subscribers that also have this channel. */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
@@ -25,7 +25,7 @@ export class AudienceGroup implements Audience {
   ) {}
 
   get channels(): readonly Channel[] {
-    return this.listed ?? this.subscribers[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
+    return this.listed ?? this.subscriptions[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
   }
 
   /** Returns the group of a subscriber of this one that also has `channel`. */
@@ -52,26 +52,26 @@ export class AudienceGroup implements Audience {
  */
 export const audiencesOf = (changed: readonly Channel[]): readonly Audience[] => {
   const [only] = changed
-  if (only && changed.length === 1) return [{ channels: changed, subscribers: only.subscribers.slice() }]
+  if (only && changed.length === 1) return [{ channels: changed, subscriptions: only.subscribers.slice() }]
   const start = new AudienceGroup(new Set(changed), [])
   const found: Subscription[] = []
   for (const channel of changed)
-    for (const subscriber of channel.subscribers) {
-      if (!subscriber.group) found.push(subscriber)
-      subscriber.group = (subscriber.group ?? start).with(channel)
+    for (const subscription of channel.subscribers) {
+      if (!subscription.group) found.push(subscription)
+      subscription.group = (subscription.group ?? start).with(channel)
     }
   const groups = new Set<AudienceGroup>()
-  for (const subscriber of found) {
-    const { group } = subscriber
-    subscriber.group = undefined
-    group?.subscribers.push(subscriber)
+  for (const subscription of found) {
+    const { group } = subscription
+    subscription.group = undefined
+    group?.subscriptions.push(subscription)
     if (group) groups.add(group)
   }
   return [...groups]
 }
 
 /**
- * Work that one step does for readers with answers of their own, in units of about 0.1 µs. Other requests are served
+ * Work that one step does for subscribers with answers of their own, in units of about 0.1 µs. Other requests are served
  * before the next step.
  */
 const workMax = 50_000
@@ -82,10 +82,10 @@ const leaveWork = 4
 const freeChannels = 16
 
 /**
- * Readers that the next steps will answer, because thousands of them may need different answers to one publish. Each is
+ * Subscribers that the next steps will answer, because thousands of them may need different answers to one publish. Each is
  * at the position up to which it has been offered all messages. The values are the channels that may have changed since.
  */
-export class PostponedReaders extends Map<Subscription, readonly Channel[]> {
+export class PostponedSubscriptions extends Map<Subscription, readonly Channel[]> {
   work = 0
 
   get isOver(): boolean {
@@ -96,14 +96,14 @@ export class PostponedReaders extends Map<Subscription, readonly Channel[]> {
     this.work += channels.length + messages * messageWork + (messages + 1) * origins * originWork
   }
 
-  /** A reader that is postponed again keeps its position and its turn. */
-  postpone(subscriber: Subscription, since: Position, changed: readonly Channel[]): void {
-    const all = subscriber.channels
-    const earlier = this.get(subscriber) ?? []
+  /** A subscriber that is postponed again keeps its position and its turn. */
+  postpone(subscription: Subscription, since: Position, changed: readonly Channel[]): void {
+    const all = subscription.channels
+    const earlier = this.get(subscription) ?? []
     if (earlier === all) return
     const isListed = all.length > listedMax && earlier.length + changed.length <= listedMax
-    subscriber.since ??= since
-    this.set(subscriber, isListed ? [...earlier, ...changed.filter((channel) => !earlier.includes(channel))] : all)
+    subscription.since ??= since
+    this.set(subscription, isListed ? [...earlier, ...changed.filter((channel) => !earlier.includes(channel))] : all)
   }
 
   /** The stream has other channels now, so all of them must be read. */
@@ -111,16 +111,16 @@ export class PostponedReaders extends Map<Subscription, readonly Channel[]> {
     if (stream.since) this.set(stream, stream.channels)
   }
 
-  /** Returns the position from which this reader goes on. */
-  resume(subscriber: Subscription): Position | undefined {
-    const { since } = subscriber
-    if (since) this.delete(subscriber)
-    subscriber.since = undefined
+  /** Returns the position from which this subscriber goes on. */
+  resume(subscription: Subscription): Position | undefined {
+    const { since } = subscription
+    if (since) this.delete(subscription)
+    subscription.since = undefined
     return since
   }
 
-  end(subscriber: Subscription): void {
-    this.resume(subscriber)
-    this.work += Math.max(0, subscriber.channels.length - freeChannels) * leaveWork
+  end(subscription: Subscription): void {
+    this.resume(subscription)
+    this.work += Math.max(0, subscription.channels.length - freeChannels) * leaveWork
   }
 }

@@ -1,4 +1,4 @@
-import type { ListedChannel, SurveyWish } from '../protocol.js'
+import type { ChannelQuery, ListedChannel } from '../protocol.js'
 import type { Channel } from './channel.js'
 import type { Channels } from './channels.js'
 
@@ -29,11 +29,11 @@ export class ChannelScanner {
 
   constructor(
     stores: readonly Pick<Channels, 'all'>[],
-    readonly wish: SurveyWish,
+    readonly query: ChannelQuery,
     readonly nowMs: number,
     readonly retentionCount: number,
   ) {
-    this.#match = wish.match.toLowerCase()
+    this.#match = query.match.toLowerCase()
     this.#left = allOf(stores)
   }
 
@@ -54,8 +54,8 @@ export class ChannelScanner {
   #consider(channel: Channel): void {
     this.matched++
     const top = this.#top
-    const value = this.wish.by === 'depth' ? channel.ring.length : this.#rate(channel)
-    const isFull = top.length >= this.wish.count
+    const value = this.query.by === 'depth' ? channel.ring.length : this.#rate(channel)
+    const isFull = top.length >= this.query.count
     if (isFull && value <= (top.at(-1)?.value ?? 0)) return
     if (isFull) top.pop()
     const at = top.findIndex((other) => other.value < value)
@@ -70,7 +70,7 @@ export class ChannelScanner {
       channel: name,
       depth: ring.length,
       rate: this.#rate(channel),
-      readers: subscribers.length,
+      subscribers: subscribers.length,
     }
     if (last === undefined) return listed
     return { ...listed, quietMs: Math.max(0, Math.round(this.nowMs - last.bornMs)) }

@@ -88,7 +88,7 @@ export class Channels extends ChannelMap {
     return channel
   }
 
-  /** Opens the channels of a reader. Removes released ones first, because those that it opens have no reader yet. */
+  /** Opens the channels of a subscriber. Removes released ones first, because those that it opens have no subscriber yet. */
   openAll({ database, channels }: Pick<Poll, 'database' | 'channels'>): Channel[] {
     this.#removeReleased(2 * channels.length)
     return channels.map((name) => this.open(database, name))
@@ -109,7 +109,7 @@ export class Channels extends ChannelMap {
     this.#released.push(channel)
   }
 
-  /** Removes channels faster than new ones can arrive: two for each one that a reader opens, and some in each sweep. */
+  /** Removes channels faster than new ones can arrive: two for each one that a subscriber opens, and some in each sweep. */
   #removeReleased(count: number): void {
     for (let i = 0; i < count; i++) {
       const channel = this.#released.pop()

@@ -1,4 +1,4 @@
-import { auditChannels, auditMemory, auditShown } from '../invariants.js'
+import { auditChannels, auditCommitted, auditMemory } from '../invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { OriginLog } from '../log/origin-log.js'
 import type { Entry } from '../log/store/entry.js'
@@ -38,20 +38,20 @@ export interface StoreParts extends MessageStoreOptions {
 export class MessageStore {
   readonly orderedLog = new OrderedLog()
   readonly channels: Channels
-  readonly readers: Subscribers
+  readonly subscribers: Subscribers
   listener: CommitListener | undefined
 
   constructor(readonly parts: MessageStoreOptions) {
     const { orderedLog } = this
     this.channels = new Channels(orderedLog, parts.options, parts.rules, parts.usage, parts.results.counters)
-    this.readers = new Subscribers({ ...parts, orderedLog, channels: this.channels })
+    this.subscribers = new Subscribers({ ...parts, orderedLog, channels: this.channels })
   }
 
   commit(entry: Entry): Entry | undefined {
     const { results, options, ageMs } = this.parts
     const age = Math.max(0, ageMs(entry))
     if (age < options.retentionMs) results.deliveryTimes.add(age)
-    results.counters.shown++
+    results.counters.committed++
     this.listener?.commit(entry, results.nowMs)
     const first = this.channels.keep(entry, results.nowMs)
     if (first) this.listener?.repeats()
@@ -75,12 +75,12 @@ export class MessageStore {
   sweep(nowMs: number): void {
     this.channels.expire(nowMs)
     this.channels.tidy(nowMs)
-    this.readers.wake(this.orderedLog.position())
+    this.subscribers.wake(this.orderedLog.position())
   }
 
   audit(): readonly string[] {
     return [
-      ...auditShown(this.orderedLog),
+      ...auditCommitted(this.orderedLog),
       ...auditChannels(this.channels),
       ...auditMemory(this.orderedLog, this.channels.keys),
     ]

@@ -3,7 +3,7 @@ import { byOrder } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/store/entry.js'
 import type { Ring } from '../log/store/ring.js'
-import type { GapReason, Shown } from '../protocol.js'
+import type { DeliveredMessage, GapReason } from '../protocol.js'
 import type { Channel } from './channel.js'
 import type { ReadPosition } from './read-position.js'
 
@@ -12,18 +12,18 @@ const lookahead = 32
 /** Rings up to this size are read from the start. It is small, because records lie in many places in memory. */
 const smallRing = 4
 
-/** Each id repeats the unknown origins of the reader's cursor. One answer may name this many of them. */
+/** Each id repeats the unknown origins of the subscriber's cursor. One answer may name this many of them. */
 const namedOriginsMax = 16_000
 
 const nothing: readonly Entry[] = []
 
-/** True if the reader has all messages of this node. */
+/** True if the subscriber has all messages of this node. */
 const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
   for (let slot = 0; slot < committed.length; slot++) if ((seqs[slot] ?? 0) < (committed[slot] ?? 0)) return false
   return true
 }
 
-/** True if the reader misses nothing older than its time, so a ring can be read from that time on. */
+/** True if the subscriber misses nothing older than its time, so a ring can be read from that time on. */
 const settled = ({ orderedLog, seqs, time }: ReadPosition): boolean => {
   for (const origin of orderedLog.origins) {
     const seq = seqs[origin.slot] ?? 0
@@ -151,7 +151,7 @@ const sink = (heap: Head[], from: number): void => {
 }
 
 /**
- * Yields the unread messages of several channels in their order. A reader may have a thousand channels with a thousand
+ * Yields the unread messages of several channels in their order. A subscriber may have a thousand channels with a thousand
  * messages each, and takes only the first ones.
  */
 function* merged(heads: Head[], reading: ReadPosition): Generator<Entry> {
@@ -165,7 +165,7 @@ function* merged(heads: Head[], reading: ReadPosition): Generator<Entry> {
   }
 }
 
-/** Returns why the reader has missed messages on these channels, if it has. */
+/** Returns why the subscriber has missed messages on these channels, if it has. */
 export const gapOf = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
   if (reading.isFresh) return undefined
@@ -196,7 +196,7 @@ export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: str
 }
 
 // Two literals save the field `traceparent` in most messages.
-export const shownOf = ({ channel, head, tail, extra }: Entry, id: string, late: boolean): Shown => {
+export const toDelivered = ({ channel, head, tail, extra }: Entry, id: string, late: boolean): DeliveredMessage => {
   const { traceparent } = extra
   return traceparent === undefined ? { channel, head, tail, id, late } : { channel, head, tail, id, late, traceparent }
 }

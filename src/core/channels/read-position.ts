@@ -14,15 +14,15 @@ interface UnknownOrigin {
 }
 
 /**
- * The position of a reader: a number for each known origin, by slot, and the numbers of origins that this node does not
+ * The position of a subscriber: a number for each known origin, by slot, and the numbers of origins that this node does not
  * know. The latter stay in the cursor, or messages would be delivered twice (R7).
  */
 export class ReadPosition {
   /** Origins of the cursor that this node does not know. */
   readonly unknownOrigins: UnknownOrigin[] = []
-  /** Why messages are missing that can never be delivered. The reader hears of it once. */
+  /** Why messages are missing that can never be delivered. The subscriber hears of it once. */
   missed: GapReason | undefined
-  /** True if the reader has no cursor, so it cannot have missed anything. */
+  /** True if the subscriber has no cursor, so it cannot have missed anything. */
   isFresh = false
   /** Only messages that are at most this old are read. */
   recentMs: number | undefined
@@ -55,7 +55,7 @@ export class ReadPosition {
       } else reading.#meet(id, seq, 'marks' in cursor ? (cursor.marks[i] ?? 0) : 0, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
-    // If the next cursor has no space for all origins, it leaves out those that the reader has heard of. So report them.
+    // If the next cursor has no space for all origins, it leaves out those that the subscriber has heard of. So report them.
     const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
     for (const origin of reading.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false
@@ -87,7 +87,7 @@ export class ReadPosition {
     return (this.seqs[entry.origin.slot] ?? 0) >= entry.seq
   }
 
-  /** True if the reader is ahead of this node in some way. */
+  /** True if the subscriber is ahead of this node in some way. */
   get isAhead(): boolean {
     const { lastTime, committed } = this.orderedLog
     return (
@@ -97,7 +97,7 @@ export class ReadPosition {
     )
   }
 
-  /** True if the cursor comes from nodes that are unknown here, and the reader has not heard of the gap. */
+  /** True if the cursor comes from nodes that are unknown here, and the subscriber has not heard of the gap. */
   get hasNewGap(): boolean {
     return this.unknownOrigins.some(({ mark, inGracePeriod }) => mark === 2 && !inGracePeriod)
   }
@@ -106,7 +106,7 @@ export class ReadPosition {
     for (const origin of this.unknownOrigins) if (!origin.inGracePeriod) origin.mark = 1
   }
 
-  /** Moves the reader up to a position. Returns true if the reader was not ahead of it in any way. */
+  /** Moves the subscriber up to a position. Returns true if the subscriber was not ahead of it in any way. */
   merge(position: Position): boolean {
     const exact = position.origins === this.orderedLog.ids ? this.#mergeSlots(position.seqs) : this.#mergeIds(position)
     const same = exact && this.unknownOrigins.length === 0 && this.time <= position.time
@@ -134,7 +134,7 @@ export class ReadPosition {
     return this.#mergeSlots(seqs)
   }
 
-  /** Moves the reader behind a message. Returns the id that this reader gets for it. */
+  /** Moves the subscriber behind a message. Returns the id that this subscriber gets for it. */
   take(entry: Entry): string {
     const { position } = entry
     return position && this.merge(position) ? idOf(entry) : this.text()
@@ -178,7 +178,7 @@ const skewMs = 5000
 const seenMax = 1024
 
 /**
- * What a cursor's number says about an origin. `known`: the reader has all its messages. `missed`: it lacks some.
+ * What a cursor's number says about an origin. `known`: the subscriber has all its messages. `missed`: it lacks some.
  * `beyond`: this node knows less than the cursor. `other_log` and `replaced`: the origin will not return, so the next
  * cursor does not name it.
  */
@@ -196,13 +196,13 @@ interface UnknownOriginsOptions {
   readonly originsMax: number
   /** See `Rules`. */
   readonly commonHistory?: boolean
-  /** True if a reader at these numbers has read all messages of this dead origin. */
+  /** True if a subscriber at these numbers has read all messages of this dead origin. */
   readonly isOver?: (id: NodeId, reached: (member: NodeId) => number) => boolean
 }
 
 /**
  * Decides about origins in a cursor that this node does not know. Most belong to a former cluster or another one, and
- * the reader hears of the gap. A slow node may also get a cursor from a node that is ahead. So an origin that is
+ * the subscriber hears of the gap. A slow node may also get a cursor from a node that is ahead. So an origin that is
  * younger than the view may still become known, and gets some time.
  */
 export class UnknownOrigins {

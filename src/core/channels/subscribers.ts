@@ -1,10 +1,10 @@
 import { type Limit, overQuota } from '../errors.js'
 import { type Cursor, formatCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
-import type { Answer, GapReason, Poll, Reader, Resubscribe } from '../protocol.js'
+import type { Answer, GapReason, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import type { Results } from '../results.js'
 import { AnswerBuilder } from './answer-builder.js'
-import { type Audience, audiencesOf, PostponedReaders } from './audiences.js'
+import { type Audience, audiencesOf, PostponedSubscriptions } from './audiences.js'
 import type { Channel } from './channel.js'
 import type { StoreParts } from './message-store.js'
 import { gapOf } from './read-messages.js'
@@ -21,7 +21,7 @@ interface LastPoll {
   readonly channels?: Channel[]
 }
 
-/** True if both polls wait and differ only in their reader. Texts that repeat are the same objects. */
+/** True if both polls wait and differ only in their subscriber. Texts that repeat are the same objects. */
 const isSame = (a: Poll, b: Poll): boolean =>
   a.channels === b.channels &&
   a.from === b.from &&
@@ -30,23 +30,23 @@ const isSame = (a: Poll, b: Poll): boolean =>
   a.lenientMs === b.lenientMs &&
   b.waitMs > 0 &&
   !b.isStream &&
-  b.reader.waiter === undefined
+  b.subscriber.subscription === undefined
 
-/** Readers that get the same answer. */
+/** Subscribers that get the same answer. */
 interface Group {
   readonly answer: Answer | undefined
-  readonly readers: Reader[]
+  readonly subscribers: Subscriber[]
 }
 
 /**
  * Answers polls and streams. Reading and starting to wait happen in the same step, so no message can be missed between
- * them. A waiting reader is at the end of the order, and is offered every later message.
+ * them. A waiting subscriber is at the end of the order, and is offered every later message.
  */
 export class Subscribers {
   readonly builder: AnswerBuilder
   readonly #results: Results
   readonly #waiting: WaitingList
-  readonly #postponed = new PostponedReaders()
+  readonly #postponed = new PostponedSubscriptions()
   #last: LastPoll | undefined
 
   constructor(readonly parts: StoreParts) {
@@ -71,7 +71,7 @@ export class Subscribers {
   poll(poll: Poll): void {
     const last = this.#last && isSame(this.#last.poll, poll) ? this.#last : undefined
     if (last?.answer) {
-      this.#results.answer([poll.reader], last.answer)
+      this.#results.answer([poll.subscriber], last.answer)
       return
     }
     if (last?.channels) {
@@ -80,14 +80,14 @@ export class Subscribers {
     }
     const start = this.builder.startOf(poll)
     if (!start) {
-      this.cancel(poll.reader)
+      this.cancel(poll.subscriber)
       this.#results.refuse(poll, { code: 'bad_cursor', reason: 'the cursor is not one that this bus issues' })
     } else if (poll.isStream) this.#follow(poll, start)
     else this.#read(poll, start)
   }
 
   #read(poll: Poll, start: ReadPosition): void {
-    this.cancel(poll.reader)
+    this.cancel(poll.subscriber)
     const channels = this.parts.channels.those(poll)
     const found = this.builder.find(poll, start, channels)
     const gap = gapOf(channels, start)
@@ -95,7 +95,7 @@ export class Subscribers {
       const answer = this.builder.make(channels, start, found, gap)
       // Gaps are counted for each poll, and the age of messages depends on the time, so such answers are not reused.
       if (found.length > 0 && !gap && start.recentMs === undefined) this.#last = { poll, answer }
-      this.#results.answer([poll.reader], answer)
+      this.#results.answer([poll.subscriber], answer)
       return
     }
     if (!this.#admits(poll)) return
@@ -105,9 +105,9 @@ export class Subscribers {
     if (!ahead && !gap) this.#last = { poll, channels: all }
   }
 
-  /** A stream keeps its subscriptions while it reads what it has missed. So no other reader can take its place. */
+  /** A stream keeps its subscriptions while it reads what it has missed. So no other subscriber can take its place. */
   #follow(poll: Poll, start: ReadPosition): void {
-    const { reader } = poll
+    const { subscriber } = poll
     const stream = this.#streamOf(poll)
     if (!stream) return
     this.#postponed.resume(stream)
@@ -116,63 +116,73 @@ export class Subscribers {
     const channels = stream.channels.map(({ name }) => name)
     if (found.length > 0 || gap) {
       stream.isBehind = true
-      this.#results.emit({ type: 'behind', reader, channels })
-      this.#results.answer([reader], this.builder.make(stream.channels, start, found, gap), true)
+      this.#results.emit({ type: 'catching_up', subscriber, channels })
+      this.#results.answer([subscriber], this.builder.make(stream.channels, start, found, gap), true)
       return
     }
     const ahead = this.#aheadOf(start, gap)
     stream.isBehind = false
-    this.#results.emit({ type: 'stays', reader, cursor: (ahead ?? this.builder.tip).text(), channels })
+    this.#results.emit({ type: 'subscribed', subscriber, cursor: (ahead ?? this.builder.tip).text(), channels })
     if (!ahead) return
-    // The reader is ahead of this node, so it waits alone, for one answer.
-    this.cancel(reader)
+    // The subscriber is ahead of this node, so it waits alone, for one answer.
+    this.cancel(subscriber)
     this.#wait(poll, this.parts.channels.openAll(poll), ahead.cursor())
   }
 
   /** Returns the subscription of this stream, a new one if it has other channels now, or none if it is refused. */
   #streamOf(poll: Poll): Subscription | undefined {
-    const { reader, channels } = poll
-    const known = reader.waiter
+    const { subscriber, channels } = poll
+    const known = subscriber.subscription
     const isSame = ({ name }: Channel, index: number): boolean => name === channels[index]
     if (known instanceof Subscription && known.isStream && known.channels.length === channels.length)
       if (known.channels.every(isSame)) return known
-    this.cancel(reader)
+    this.cancel(subscriber)
     if (!this.#admits(poll)) return undefined
-    const stream = new Subscription(reader, this.parts.channels.openAll(poll), poll.limit, 0, false, undefined, true)
+    const stream = new Subscription(
+      subscriber,
+      this.parts.channels.openAll(poll),
+      poll.limit,
+      0,
+      false,
+      undefined,
+      true,
+    )
     this.#waiting.add(stream)
     return stream
   }
 
   /** A stream that has all messages goes on with other channels. The new ones begin where it is. */
   resubscribe(change: Resubscribe): void {
-    const { reader } = change
-    const stream = reader.waiter
+    const { subscriber } = change
+    const stream = subscriber.subscription
     if (!(stream instanceof Subscription)) return
     const added = this.#waiting.change(stream, change)
     this.#postponed.resubscribed(stream)
-    if (typeof added === 'string') this.#refuse(reader, added)
+    if (typeof added === 'string') this.#refuse(subscriber, added)
     else if (change.add.length > 0) {
-      const cursor = stream.ahead ? formatCursor(stream.ahead) : this.builder.ofWaiter(stream, stream.since).text()
-      this.#results.emit({ type: 'resubscribed', reader, cursor, added: added.map(({ name }) => name) })
+      const cursor = stream.ahead
+        ? formatCursor(stream.ahead)
+        : this.builder.ofSubscription(stream, stream.since).text()
+      this.#results.emit({ type: 'resubscribed', subscriber, cursor, added: added.map(({ name }) => name) })
     }
   }
 
-  /** Returns the position of the reader if it is ahead of this node. */
+  /** Returns the position of the subscriber if it is ahead of this node. */
   #aheadOf(start: ReadPosition, gap: GapReason | undefined): ReadPosition | undefined {
     if (start.isFresh) return undefined
     if (gap === 'unknown_origin') start.markGapReported()
     return start.isAhead ? start : undefined
   }
 
-  /** Returns whether this reader may wait. If not, refuses it. */
-  #admits({ reader, database, channels }: Poll): boolean {
-    const limit = this.parts.usage.limitFor(reader, database, channels.length)
-    if (limit) this.#refuse(reader, limit)
+  /** Returns whether this subscriber may wait. If not, refuses it. */
+  #admits({ subscriber, database, channels }: Poll): boolean {
+    const limit = this.parts.usage.limitFor(subscriber, database, channels.length)
+    if (limit) this.#refuse(subscriber, limit)
     return limit === undefined
   }
 
-  #refuse(reader: Reader, limit: Limit): void {
-    this.#results.emit({ type: 'refuse', reader, ...overQuota(limit, 'too many polls and streams wait') })
+  #refuse(subscriber: Subscriber, limit: Limit): void {
+    this.#results.emit({ type: 'refuse', subscriber, ...overQuota(limit, 'too many polls and streams wait') })
   }
 
   /** The node has changed, so the next poll may get another result. */
@@ -180,8 +190,8 @@ export class Subscribers {
     this.#last = undefined
   }
 
-  cancel({ waiter }: Reader): void {
-    if (waiter instanceof Subscription) this.#end(waiter)
+  cancel({ subscription }: Subscriber): void {
+    if (subscription instanceof Subscription) this.#end(subscription)
   }
 
   /** Offers the messages since `before` to the subscribers of the changed channels. */
@@ -192,30 +202,30 @@ export class Subscribers {
     for (const audience of audiencesOf(changed)) this.#wakeAudience(audience, before)
   }
 
-  /** Answers readers that earlier steps have postponed. */
+  /** Answers subscribers that earlier steps have postponed. */
   catchUp(): void {
     this.#postponed.work = 0
-    for (const [subscriber, channels] of this.#postponed) {
+    for (const [subscription, channels] of this.#postponed) {
       if (this.#postponed.isOver) return
-      const since = this.#postponed.resume(subscriber)
-      if (since) this.#wakeAudience({ channels, subscribers: [subscriber] }, since)
+      const since = this.#postponed.resume(subscription)
+      if (since) this.#wakeAudience({ channels, subscriptions: [subscription] }, since)
     }
   }
 
-  #wakeAudience({ channels, subscribers }: Audience, before: Position): void {
-    const streams: Reader[] = []
+  #wakeAudience({ channels, subscriptions }: Audience, before: Position): void {
+    const streams: Subscriber[] = []
     const groups = new Map<number, Group>()
-    for (const subscriber of subscribers) {
-      if (subscriber.isBehind) continue
-      if (subscriber.since || this.#postponed.isOver) this.#postponed.postpone(subscriber, before, channels)
-      else if (subscriber.isStream) streams.push(subscriber.reader)
-      else if (subscriber.ahead || subscriber.gap || subscribers.length === 1) {
-        const answer = this.#offer(subscriber, channels, before)
-        if (answer && this.#takes(subscriber, answer)) this.#results.answer([subscriber.reader], answer)
-      } else this.#group(subscriber, groups, channels, before)
+    for (const subscription of subscriptions) {
+      if (subscription.isBehind) continue
+      if (subscription.since || this.#postponed.isOver) this.#postponed.postpone(subscription, before, channels)
+      else if (subscription.isStream) streams.push(subscription.subscriber)
+      else if (subscription.ahead || subscription.gap || subscriptions.length === 1) {
+        const answer = this.#offer(subscription, channels, before)
+        if (answer && this.#takes(subscription, answer)) this.#results.answer([subscription.subscriber], answer)
+      } else this.#group(subscription, groups, channels, before)
     }
-    for (const { answer, readers } of groups.values())
-      if (answer && readers.length > 0) this.#results.answer(readers, answer)
+    for (const { answer, subscribers } of groups.values())
+      if (answer && subscribers.length > 0) this.#results.answer(subscribers, answer)
     if (streams.length === 0) return
     for (const answer of this.builder.pages(channels, before)) {
       this.#postponed.answered(channels, answer.messages.length)
@@ -231,14 +241,16 @@ export class Subscribers {
 
   /** Polls with the same limit get the same answer. */
   #group(poll: Subscription, groups: Map<number, Group>, channels: readonly Channel[], before: Position): void {
-    const group = groups.get(poll.limit) ?? { answer: this.#offer(poll, channels, before), readers: [] }
+    const group = groups.get(poll.limit) ?? { answer: this.#offer(poll, channels, before), subscribers: [] }
     groups.set(poll.limit, group)
-    if (group.answer && this.#takes(poll, group.answer)) group.readers.push(poll.reader)
+    if (group.answer && this.#takes(poll, group.answer)) group.subscribers.push(poll.subscriber)
   }
 
   /** Sends streams that have all messages their current cursor. */
-  beat(readers: readonly Reader[]): void {
-    const current = readers.filter(({ waiter }) => waiter instanceof Subscription && waiter.isCurrent)
+  refreshCursors(subscribers: readonly Subscriber[]): void {
+    const current = subscribers.filter(
+      ({ subscription }) => subscription instanceof Subscription && subscription.isCurrent,
+    )
     if (current.length > 0) this.#results.push(current, this.builder.empty())
   }
 
@@ -252,28 +264,28 @@ export class Subscribers {
     const some = (all: readonly Subscription[]): Subscription[] => all.slice(0, Math.ceil(all.length * share))
     this.#endPolls(some(this.#waiting.allPolls()))
     const streams = some(this.#waiting.allStreams())
-    const current = streams.filter(({ isCurrent }) => isCurrent).map(({ reader }) => reader)
+    const current = streams.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
     for (const stream of streams) this.#end(stream)
     if (current.length > 0) this.#results.answer(current, this.builder.empty())
   }
 
   #endPolls(polls: readonly Subscription[]): void {
-    const plain: Reader[] = []
+    const plain: Subscriber[] = []
     for (const poll of polls) {
-      const { since, ahead, gap, reader, channels } = poll
+      const { since, ahead, gap, subscriber, channels } = poll
       this.#end(poll)
-      if (!since && !ahead && !gap) plain.push(reader)
+      if (!since && !ahead && !gap) plain.push(subscriber)
       else {
-        // A postponed reader returns with the position from which it has messages to read.
-        const at = this.builder.ofWaiter(poll, since)
+        // A postponed subscriber returns with the position from which it has messages to read.
+        const at = this.builder.ofSubscription(poll, since)
         at.hasMore = since !== undefined
-        this.#results.answer([reader], this.builder.make(channels, at, [], gap))
+        this.#results.answer([subscriber], this.builder.make(channels, at, [], gap))
       }
     }
     if (plain.length > 0) this.#results.answer(plain, this.builder.empty())
   }
 
-  /** Returns whether the reader takes this answer. Tryton's clients hear of a gap only with the next message. */
+  /** Returns whether the subscriber takes this answer. Tryton's clients hear of a gap only with the next message. */
   #takes(poll: Subscription, { messages, gap }: Answer): boolean {
     if (poll.lenient && messages.length === 0) {
       poll.gap = gap?.reason
@@ -283,10 +295,10 @@ export class Subscribers {
     return true
   }
 
-  #wait({ reader, limit, waitMs, lenientMs }: Poll, channels: Channel[], ahead?: Cursor, gap?: GapReason): void {
+  #wait({ subscriber, limit, waitMs, lenientMs }: Poll, channels: Channel[], ahead?: Cursor, gap?: GapReason): void {
     // A whole number needs no object of its own.
     const untilMs = Math.ceil(this.#results.nowMs + waitMs)
-    const poll = new Subscription(reader, channels, limit, untilMs, lenientMs !== undefined, ahead)
+    const poll = new Subscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     this.#waiting.add(poll)
   }

@@ -1,7 +1,7 @@
 import type { Limit } from '../errors.js'
 import type { Cursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
-import type { GapReason, Reader, Resubscribe } from '../protocol.js'
+import type { GapReason, Resubscribe, Subscriber } from '../protocol.js'
 import type { AudienceGroup } from './audiences.js'
 import type { Channel } from './channel.js'
 import type { Channels } from './channels.js'
@@ -10,14 +10,14 @@ const bucketMs = 20
 /** Polls that end in one step. Thousands may have begun at the same time, and other requests are served in between. */
 const dueMax = 200
 
-/** A place in a list of readers with nearly the same timeout. A waiting poll is one itself, which saves an object. */
+/** A place in a list of subscribers with nearly the same timeout. A waiting poll is one itself, which saves an object. */
 class TimeoutNode {
   next: TimeoutNode = this
   last: TimeoutNode = this
 }
 
 /**
- * A reader that waits for messages: a poll until it is answered, or a stream. It stands at the end of the order as this
+ * A subscriber that waits for messages: a poll until it is answered, or a stream. It stands at the end of the order as this
  * node shows it, so it needs no position of its own. A poll from a node that is further has one: `ahead`.
  */
 export class Subscription extends TimeoutNode {
@@ -34,7 +34,7 @@ export class Subscription extends TimeoutNode {
   #places: number[] | undefined
 
   constructor(
-    readonly reader: Reader,
+    readonly subscriber: Subscriber,
     /** Polls with the same channels share one list. A stream has its own. */
     readonly channels: Channel[],
     readonly limit: number,
@@ -57,13 +57,13 @@ export class Subscription extends TimeoutNode {
     const [only] = channels
     if (only && channels.length === 1) this.#place = only.join(this, 0)
     else this.#places = channels.map((channel, index) => channel.join(this, index))
-    this.reader.waiter = this
+    this.subscriber.subscription = this
   }
 
   leave(): void {
     const { channels } = this
     for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#placeIn(index))
-    this.reader.waiter = undefined
+    this.subscriber.subscription = undefined
   }
 
   add(channel: Channel): void {
@@ -123,12 +123,12 @@ export class Timeouts {
     return this.#soonest * bucketMs
   }
 
-  add(waiter: Subscription): void {
-    const bucket = waiter.isStream ? this.#streams : this.#bucketOf(waiter)
-    link(bucket.last, waiter)
-    link(waiter, bucket)
+  add(subscription: Subscription): void {
+    const bucket = subscription.isStream ? this.#streams : this.#bucketOf(subscription)
+    link(bucket.last, subscription)
+    link(subscription, bucket)
     this.size++
-    if (waiter.isStream) this.streams++
+    if (subscription.isStream) this.streams++
     else if (bucket.number < this.#soonest) this.#soonest = bucket.number
   }
 
@@ -143,31 +143,31 @@ export class Timeouts {
     return bucket
   }
 
-  remove(waiter: Subscription): void {
-    const { last, next } = waiter
-    if (next === waiter) return
+  remove(subscription: Subscription): void {
+    const { last, next } = subscription
+    if (next === subscription) return
     link(last, next)
-    link(waiter, waiter)
+    link(subscription, subscription)
     this.size--
-    if (waiter.isStream) this.streams--
+    if (subscription.isStream) this.streams--
     if (next === last && next instanceof Bucket && next !== this.#recent) this.#buckets.delete(next.number)
   }
 
   /** Returns some of the polls that have timed out. They must be removed before the next call. */
   due(nowMs: number): Subscription[] {
     if (nowMs < this.nextMs) return []
-    const waiters: Subscription[] = []
+    const subscribers: Subscription[] = []
     let soonest = Number.POSITIVE_INFINITY
     for (const [number, bucket] of this.#buckets) {
       if (number * bucketMs > nowMs) soonest = Math.min(soonest, number)
       else
-        for (const waiter of members(bucket)) {
-          if (waiters.length === dueMax) return waiters
-          waiters.push(waiter)
+        for (const subscription of members(bucket)) {
+          if (subscribers.length === dueMax) return subscribers
+          subscribers.push(subscription)
         }
     }
     this.#soonest = soonest
-    return waiters
+    return subscribers
   }
 
   allPolls(): Subscription[] {
@@ -193,18 +193,18 @@ export class WaitingList extends Timeouts {
   override add(subscription: Subscription): void {
     subscription.join()
     super.add(subscription)
-    this.channels.usage.countReader(subscription, 1)
+    this.channels.usage.countSubscriber(subscription, 1)
   }
 
   override remove(subscription: Subscription): void {
-    this.channels.usage.countReader(subscription, -1)
+    this.channels.usage.countSubscriber(subscription, -1)
     subscription.leave()
     super.remove(subscription)
     for (const channel of subscription.channels) this.channels.release(channel)
   }
 
   /** Changes the channels of a stream. Returns the new ones, or the limit that they would exceed. */
-  change(stream: Subscription, { reader, add, remove }: Resubscribe): readonly Channel[] | Limit {
+  change(stream: Subscription, { subscriber, add, remove }: Resubscribe): readonly Channel[] | Limit {
     const { usage } = this.channels
     const database = stream.channels[0]?.database ?? ''
     const isNew = (name: string): boolean => {
@@ -212,11 +212,11 @@ export class WaitingList extends Timeouts {
       return channel === undefined || !stream.channels.includes(channel)
     }
     const names = add.filter(isNew)
-    const limit = names.length > 0 ? usage.limitFor(reader, database, names.length) : undefined
+    const limit = names.length > 0 ? usage.limitFor(subscriber, database, names.length) : undefined
     if (limit) return limit
     const added = this.channels.openAll({ database, channels: names })
     for (const channel of added) stream.add(channel)
-    usage.countSubscriptions(reader, database, added.length)
+    usage.countSubscriptions(subscriber, database, added.length)
     for (const name of remove) this.#leave(stream, this.channels.find(database, name))
     return added
   }
@@ -225,7 +225,7 @@ export class WaitingList extends Timeouts {
     const index = channel ? stream.channels.indexOf(channel) : -1
     if (!channel || index < 0) return
     stream.remove(index)
-    this.channels.usage.countSubscriptions(stream.reader, channel.database, -1)
+    this.channels.usage.countSubscriptions(stream.subscriber, channel.database, -1)
     this.channels.release(channel)
   }
 }

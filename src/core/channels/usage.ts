@@ -1,11 +1,11 @@
 import type { Limit } from '../errors.js'
 import type { CoreOptions } from '../options.js'
-import type { Reader } from '../protocol.js'
+import type { Subscriber } from '../protocol.js'
 import type { Subscription } from './subscription.js'
 
 /**
  * Heap that each of these takes, in bytes, as `bench/memory.ts` measures it. The texts of names and keys are added. A
- * reader includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates: in a cluster,
+ * subscriber includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates: in a cluster,
  * a message may need a position of its own.
  */
 export const costs = {
@@ -13,20 +13,20 @@ export const costs = {
   message: 200,
   trace: 200,
   key: 850,
-  reader: 3000,
+  subscriber: 3000,
   subscription: 45,
   origin: 110,
 } as const
 
 /**
  * The part of `memoryBytes` for kept messages. Beyond it, the oldest are evicted. It is fixed, so messages never take the
- * room of readers, and readers never push out messages.
+ * room of subscribers, and subscribers never push out messages.
  */
 const messageShare = 0.25
 
-/** Heap of a reader without its subscriptions. Its cursor counts if it names other origins than this node knows. */
-const bytesOf = ({ reader, ahead }: Subscription): number =>
-  costs.reader + (reader.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
+/** Heap of a subscriber without its subscriptions. Its cursor counts if it names other origins than this node knows. */
+const bytesOf = ({ subscriber, ahead }: Subscription): number =>
+  costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
 /**
  * A limit that several tenants share. Each may use a part of what the others leave. So there is always some room for the
@@ -96,12 +96,12 @@ export class Quota {
 export class Usage {
   readonly channels: SharedLimit
   readonly subscriptions: SharedLimit
-  /** Heap of channels, keys and readers, in bytes. Beyond this limit nothing is added. */
+  /** Heap of channels, keys and subscribers, in bytes. Beyond this limit nothing is added. */
   readonly memory: SharedLimit
   /** Heap of kept messages, in bytes, and its limit. */
   messageHeap = 0
   readonly messageHeapMax: number
-  readonly #waiters: Quota
+  readonly #subscribers: Quota
   readonly #subscriptions: Quota
   readonly #memory: Quota
   readonly #perConnection: number
@@ -109,7 +109,7 @@ export class Usage {
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
     this.messageHeapMax = memoryBytes * messageShare
-    this.#waiters = new Quota(options.waitersMax, options)
+    this.#subscribers = new Quota(options.subscribersMax, options)
     this.#subscriptions = new Quota(options.subscriptionsMax, options)
     this.#memory = new Quota(memoryBytes * (1 - messageShare), options)
     this.#perConnection = options.subscriptionsPerConnectionMax
@@ -118,28 +118,34 @@ export class Usage {
     this.memory = this.#memory.byDatabase
   }
 
-  /** Returns the limit that a reader would exceed with this many more channels. */
-  limitFor({ account, identity, waiter }: Reader, database: string, channels: number): Limit | undefined {
+  /** Returns the limit that a subscriber would exceed with this many more channels. */
+  limitFor({ account, identity, subscription }: Subscriber, database: string, channels: number): Limit | undefined {
     const subject = identity?.subject
     if (this.#memory.roomFor(database, subject) < 1) return 'memory'
-    if (waiter === undefined && this.#waiters.roomFor(database, subject) < 1) return 'waiters'
+    if (subscription === undefined && this.#subscribers.roomFor(database, subject) < 1) return 'subscribers'
     if (this.#subscriptions.roomFor(database, subject) < channels) return 'subscriptions'
     const onConnection = (account?.subscriptions ?? 0) + channels
     return onConnection > this.#perConnection ? 'subscriptions_per_connection' : undefined
   }
 
-  /** `count` is 1 for a reader that begins to wait, and -1 for one that ends. */
-  countReader(subscription: Subscription, count: 1 | -1): void {
-    const { reader, channels } = subscription
+  /** `count` is 1 for a subscriber that begins to wait, and -1 for one that ends. */
+  countSubscriber(subscription: Subscription, count: 1 | -1): void {
+    const { subscriber, channels } = subscription
     const bytes = count * bytesOf(subscription)
-    this.countSubscriptions(reader, channels[0]?.database ?? '', count * channels.length, count, bytes)
+    this.countSubscriptions(subscriber, channels[0]?.database ?? '', count * channels.length, count, bytes)
   }
 
-  countSubscriptions({ account, identity }: Reader, database: string, count: number, readers = 0, bytes = 0): void {
+  countSubscriptions(
+    { account, identity }: Subscriber,
+    database: string,
+    count: number,
+    subscribers = 0,
+    bytes = 0,
+  ): void {
     const subject = identity?.subject
     const heap = bytes + count * costs.subscription
     if (account) account.subscriptions += count
-    this.#waiters.add(database, subject, readers)
+    this.#subscribers.add(database, subject, subscribers)
     this.#subscriptions.add(database, subject, count)
     // The channels of a subject may exist only because it waits for them.
     this.#memory.add(database, subject, heap, heap + count * costs.channel)

@@ -1,6 +1,6 @@
 import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Poll, Reader, StreamStatus } from '../protocol.js'
+import type { Poll, StreamStatus, Subscriber } from '../protocol.js'
 import { Publishing, stopping } from '../publishing.js'
 import type { LogOptions } from '../replicated-log.js'
 import { History, unreadable } from './history.js'
@@ -44,7 +44,7 @@ export class Database {
   /** Polls without an answer. */
   get waiting(): number {
     const { queue } = this.publishing
-    return this.order.store.readers.waiting + this.history.waiting + queue.size - queue.publishes
+    return this.order.store.subscribers.waiting + this.history.waiting + queue.size - queue.publishes
   }
 
   /** Size of the messages that wait to be stored. */
@@ -74,8 +74,8 @@ export class Database {
 
   poll(poll: Poll): void {
     const { results } = this.parts
-    const { readers } = this.order.store
-    this.cancel(poll.reader)
+    const { subscribers } = this.order.store
+    this.cancel(poll.subscriber)
     const { isLoaded, state, reason, lookedMs, stream } = this.follow
     if (!isLoaded) {
       if (state === 'lost') results.refuse(poll, unreadable(reason))
@@ -86,15 +86,15 @@ export class Database {
     if (this.order.takeNewer() && results.nowMs - lookedMs > freshMs) {
       this.follow.open()
       results.refuse(poll, { code: 'not_ready', reason: 'the cursor names a newer stream; this node looks for it now' })
-    } else if (!start) readers.poll(poll)
+    } else if (!start) subscribers.poll(poll)
     else if (state === 'lost') results.refuse(poll, unreadable(reason))
     else this.history.read(poll, start)
   }
 
-  cancel(reader: Reader): void {
-    this.publishing.queue.remove(reader)
-    this.history.cancel(reader)
-    this.order.store.readers.cancel(reader)
+  cancel(subscriber: Subscriber): void {
+    this.publishing.queue.remove(subscriber)
+    this.history.cancel(subscriber)
+    this.order.store.subscribers.cancel(subscriber)
   }
 
   heard(event: DatabaseEvent): void {
@@ -103,7 +103,7 @@ export class Database {
     this.follow.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
-    if (order === this.order) order.store.readers.wake(before)
+    if (order === this.order) order.store.subscribers.wake(before)
   }
 
   lose(reason: string): void {
@@ -133,7 +133,7 @@ export class Database {
 
   /** Another stream replaces this one. Subscribers get their last cursor, and hear of the gap when they return with it. */
   begin(stream: NodeId): void {
-    this.order.store.readers.end()
+    this.order.store.subscribers.end()
     this.order.store.channels.close(this.name)
     this.history.endAll({ code: 'not_ready', reason: 'the stream was deleted and created again' })
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
@@ -154,8 +154,8 @@ export class Database {
   status(): StreamStatus {
     const { stream, state, next, restarts, holes } = this.follow
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
-    const shown = Math.max(0, next - 1)
-    const seen = { shown, lag: Math.max(0, last - shown), fetches: this.history.fetches, restarts, holes }
+    const committed = Math.max(0, next - 1)
+    const seen = { committed, lag: Math.max(0, last - committed), fetches: this.history.fetches, restarts, holes }
     return { database: this.name, stream: name, state, first, last, messages, bytes, replicas, ...seen }
   }
 }

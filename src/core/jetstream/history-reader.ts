@@ -1,6 +1,6 @@
 import type { ReadPosition } from '../channels/read-position.js'
 import type { OwnedMessage } from '../log/record.js'
-import type { GapReason, Poll, Shown } from '../protocol.js'
+import type { DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { LogOptions } from '../replicated-log.js'
 import type { StreamMessage } from './port.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
@@ -9,11 +9,11 @@ import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 const backMax = 1000
 
 /**
- * Collects the answer for one reader from pages of old messages. Keys count as in the order: a message is a repetition if
+ * Collects the answer for one subscriber from pages of old messages. Keys count as in the order: a message is a repetition if
  * its key was used after the last message that its sender had read.
  */
 export class HistoryReader {
-  readonly found: Shown[] = []
+  readonly found: DeliveredMessage[] = []
   place: number
   gap: GapReason | undefined
   /** True if the answer is full, or nothing more can be added. */
@@ -46,12 +46,12 @@ export class HistoryReader {
     this.#loadedFrom = this.from
   }
 
-  /** The first message of the stream that the reader needs. */
+  /** The first message of the stream that the subscriber needs. */
   get from(): number {
     return Math.max(1, seqAfter(this.place))
   }
 
-  /** The cursor for the reader's next poll. */
+  /** The cursor for the subscriber's next poll. */
   get cursor(): string {
     return this.order.idAt(this.place)
   }
@@ -102,7 +102,7 @@ export class HistoryReader {
   #goesBack({ batch }: StreamMessage): boolean {
     const from = (batch?.seen ?? 0) + 1
     if (this.#isBack || from >= this.#loadedFrom || this.from - from > backMax) return false
-    if (batch?.drafts.every(({ key }) => key === undefined)) return false
+    if (batch?.messages.every(({ key }) => key === undefined)) return false
     if (this.found.length > 0) this.done = true
     else {
       this.#isBack = true
@@ -113,18 +113,18 @@ export class HistoryReader {
   }
 
   #learn({ seq, batch }: StreamMessage): void {
-    batch?.drafts.forEach((draft, i) => {
-      this.#repeats(draft, placeOf(seq, i, batch.drafts.length), endOf(batch.seen))
+    batch?.messages.forEach((message, i) => {
+      this.#repeats(message, placeOf(seq, i, batch.messages.length), endOf(batch.seen))
     })
   }
 
   #take({ seq, batch }: StreamMessage): void {
-    const drafts = batch?.drafts ?? []
-    for (const [i, draft] of drafts.entries()) {
-      const place = placeOf(seq, i, drafts.length)
-      const repeats = this.#repeats(draft, place, endOf(batch?.seen ?? 0))
+    const messages = batch?.messages ?? []
+    for (const [i, message] of messages.entries()) {
+      const place = placeOf(seq, i, messages.length)
+      const repeats = this.#repeats(message, place, endOf(batch?.seen ?? 0))
       if (place <= this.place) continue
-      if (!repeats && this.#channels.has(draft.channel) && !this.#give(draft, place)) return
+      if (!repeats && this.#channels.has(message.channel) && !this.#give(message, place)) return
       this.place = place
     }
     this.place = endOf(seq)
@@ -147,8 +147,8 @@ export class HistoryReader {
       return false
     }
     this.#bytes += bytes
-    const shown = { channel, head, tail, id: this.order.idAt(place), late: false }
-    this.found.push(traceparent === undefined ? shown : { ...shown, traceparent })
+    const message = { channel, head, tail, id: this.order.idAt(place), late: false }
+    this.found.push(traceparent === undefined ? message : { ...message, traceparent })
     if (this.found.length < this.poll.limit) return true
     this.place = place
     this.done = true

@@ -1,21 +1,21 @@
 import type { ReadPosition } from '../channels/read-position.js'
 import { overloaded, type Refusal } from '../errors.js'
-import type { Poll, Reader } from '../protocol.js'
+import type { Poll, Subscriber } from '../protocol.js'
 import type { Database } from './database.js'
 import { HistoryReader } from './history-reader.js'
 import type { DatabaseEvent, StreamMessage } from './port.js'
 
 /** Time limit for one page. */
 const pageMs = 5000
-/** For each database: pages that are fetched at the same time, and readers that wait for a page. */
+/** For each database: pages that are fetched at the same time, and subscribers that wait for a page. */
 const pagesMax = 4
-const readersMax = 1000
+const subscribersMax = 1000
 
-/** A part of the stream that is fetched once for all readers that need it. */
+/** A part of the stream that is fetched once for all subscribers that need it. */
 interface Page {
   readonly number: number
   readonly from: number
-  readonly readers: HistoryReader[]
+  readonly subscribers: HistoryReader[]
   /** Infinite until the page is requested. */
   untilMs: number
 }
@@ -26,19 +26,19 @@ export const unreadable = (reason: string): Refusal => ({
 })
 
 /**
- * Reads old messages from the stream, for readers that want more than this node keeps. It fetches page after page until it
+ * Reads old messages from the stream, for subscribers that want more than this node keeps. It fetches page after page until it
  * finds messages, or reaches those that this node keeps.
  */
 export class History {
   fetches = 0
   readonly #pages = new Map<number, Page>()
-  readonly #readers = new Map<Reader, HistoryReader>()
+  readonly #subscribers = new Map<Subscriber, HistoryReader>()
   #number = 0
 
   constructor(readonly database: Database) {}
 
   get waiting(): number {
-    return this.#readers.size
+    return this.#subscribers.size
   }
 
   get nextMs(): number {
@@ -49,28 +49,28 @@ export class History {
 
   read(poll: Poll, start: ReadPosition): void {
     const { order, parts } = this.database
-    if (this.#readers.size >= readersMax) {
+    if (this.#subscribers.size >= subscribersMax) {
       parts.results.refuse(poll, overloaded('history', 'too many clients read old messages from JetStream'))
       return
     }
-    const reader = new HistoryReader(poll, start, order, parts)
-    this.#readers.set(poll.reader, reader)
-    this.#want(reader)
+    const subscriber = new HistoryReader(poll, start, order, parts)
+    this.#subscribers.set(poll.subscriber, subscriber)
+    this.#want(subscriber)
   }
 
-  cancel(reader: Reader): void {
-    this.#readers.delete(reader)
+  cancel(subscriber: Subscriber): void {
+    this.#subscribers.delete(subscriber)
   }
 
-  #want(reader: HistoryReader): void {
-    const from = reader.loadFrom
+  #want(subscriber: HistoryReader): void {
+    const from = subscriber.loadFrom
     for (const page of this.#pages.values())
       if (page.from === from) {
-        page.readers.push(reader)
+        page.subscribers.push(subscriber)
         return
       }
     const number = ++this.#number
-    this.#pages.set(number, { number, from, readers: [reader], untilMs: Number.POSITIVE_INFINITY })
+    this.#pages.set(number, { number, from, subscribers: [subscriber], untilMs: Number.POSITIVE_INFINITY })
     this.#fetch()
   }
 
@@ -95,34 +95,34 @@ export class History {
     this.#pages.delete(page.number)
     if (event.is === 'unfetched') this.#fail(page, event.reason)
     else if (event.stream !== this.database.order.origin.id) this.#fail(page, 'the stream was created again')
-    else for (const reader of page.readers) this.#read(reader, event.packets, event.ends)
+    else for (const subscriber of page.subscribers) this.#read(subscriber, event.packets, event.ends)
     this.#fetch()
   }
 
-  #fail({ readers }: Page, reason: string): void {
-    for (const { poll } of readers)
-      if (this.#readers.delete(poll.reader)) this.database.parts.results.refuse(poll, unreadable(reason))
+  #fail({ subscribers }: Page, reason: string): void {
+    for (const { poll } of subscribers)
+      if (this.#subscribers.delete(poll.subscriber)) this.database.parts.results.refuse(poll, unreadable(reason))
   }
 
-  #read(reader: HistoryReader, packets: readonly StreamMessage[], ends: boolean): void {
-    const { poll, found } = reader
+  #read(subscriber: HistoryReader, packets: readonly StreamMessage[], ends: boolean): void {
+    const { poll, found } = subscriber
     const { results } = this.database.parts
-    if (this.#readers.get(poll.reader) !== reader) return
-    reader.read(packets, ends)
-    const { gap, cursor } = reader
-    if (found.length === 0 && !gap && !reader.isThrough) {
-      this.#want(reader)
+    if (this.#subscribers.get(poll.subscriber) !== subscriber) return
+    subscriber.read(packets, ends)
+    const { gap, cursor } = subscriber
+    if (found.length === 0 && !gap && !subscriber.isThrough) {
+      this.#want(subscriber)
       return
     }
-    this.#readers.delete(poll.reader)
+    this.#subscribers.delete(poll.subscriber)
     if (found.length > 0) {
-      results.answer([poll.reader], results.makeAnswer(found, cursor, gap, found[0]?.id), poll.isStream)
+      results.answer([poll.subscriber], results.makeAnswer(found, cursor, gap, found[0]?.id), poll.isStream)
       return
     }
-    const waitMs = Math.max(0, reader.untilMs - results.nowMs)
+    const waitMs = Math.max(0, subscriber.untilMs - results.nowMs)
     // The subscribers report the gap together with the messages that are kept.
     const from = gap ? poll.from : { cursor }
-    this.database.order.store.readers.poll({ ...poll, from, waitMs })
+    this.database.order.store.subscribers.poll({ ...poll, from, waitMs })
   }
 
   tick(): void {
@@ -134,10 +134,10 @@ export class History {
     }
   }
 
-  /** Refuses all readers that wait for a page. */
+  /** Refuses all subscribers that wait for a page. */
   endAll(refusal: Refusal): void {
-    for (const { poll } of this.#readers.values()) this.database.parts.results.refuse(poll, refusal)
-    this.#readers.clear()
+    for (const { poll } of this.#subscribers.values()) this.database.parts.results.refuse(poll, refusal)
+    this.#subscribers.clear()
     this.#pages.clear()
   }
 }

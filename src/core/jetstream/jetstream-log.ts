@@ -1,6 +1,6 @@
 import type { MessageStore } from '../channels/message-store.js'
 import { overloaded, type Refusal } from '../errors.js'
-import type { Now, Poll, Publish, Reader, Resubscribe } from '../protocol.js'
+import type { Now, Poll, Publish, Resubscribe, Subscriber } from '../protocol.js'
 import type { LogInput, LogOptions, LogState, ReplicatedLog } from '../replicated-log.js'
 import { Database } from './database.js'
 import type { LogEvent, LogRequest, Presence } from './port.js'
@@ -12,8 +12,8 @@ const tooManyDatabases = overloaded('databases', 'there are too many databases')
 export class JetStreamLog implements ReplicatedLog {
   draining = false
   readonly #databases = new Map<string, Database>()
-  /** The database that each reader asked last. */
-  readonly #asked = new WeakMap<Reader, Database>()
+  /** The database that each subscriber asked last. */
+  readonly #asked = new WeakMap<Subscriber, Database>()
   readonly #presences = new Presences(this)
   now: Now
   #leaving = false
@@ -70,7 +70,7 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   publish(publish: Publish): void {
-    const database = this.#open(publish.drafts[0]?.database ?? '')
+    const database = this.#open(publish.messages[0]?.database ?? '')
     if (database) database.publishing.publish(publish)
     else this.#refuse(publish)
   }
@@ -81,7 +81,7 @@ export class JetStreamLog implements ReplicatedLog {
       this.#refuse(poll)
       return
     }
-    this.#asked.set(poll.reader, database)
+    this.#asked.set(poll.subscriber, database)
     database.poll(poll)
   }
 
@@ -89,17 +89,19 @@ export class JetStreamLog implements ReplicatedLog {
     this.parts.results.refuse(request, this.away ?? tooManyDatabases)
   }
 
-  cancel(reader: Reader): void {
-    this.#asked.get(reader)?.cancel(reader)
+  cancel(subscriber: Subscriber): void {
+    this.#asked.get(subscriber)?.cancel(subscriber)
   }
 
   resubscribe(change: Resubscribe): void {
-    this.#asked.get(change.reader)?.order.store.readers.resubscribe(change)
+    this.#asked.get(change.subscriber)?.order.store.subscribers.resubscribe(change)
   }
 
-  beat(readers: readonly Reader[]): void {
+  refreshCursors(subscribers: readonly Subscriber[]): void {
     for (const database of this.#databases.values())
-      database.order.store.readers.beat(readers.filter((reader) => this.#asked.get(reader) === database))
+      database.order.store.subscribers.refreshCursors(
+        subscribers.filter((subscriber) => this.#asked.get(subscriber) === database),
+      )
   }
 
   /** Opens the database at its first use. Undefined if JetStream is away or there are too many databases. */
@@ -187,9 +189,9 @@ export class JetStreamLog implements ReplicatedLog {
   /** What this node tells the others. */
   get presence(): Presence {
     const { self, options } = this.parts
-    const waiters = this.#sum(({ waiting }) => waiting)
+    const subscribers = this.#sum(({ waiting }) => waiting)
     const ready = this.unready === undefined
-    return { id: self, name: options.name, url: options.url, ready, leaving: this.#leaving, waiters }
+    return { id: self, name: options.name, url: options.url, ready, leaving: this.#leaving, subscribers }
   }
 
   status(now: Now): LogState {
@@ -214,9 +216,9 @@ export class JetStreamLog implements ReplicatedLog {
         stream_holes: this.#sum(({ follow }) => follow.holes),
       },
       gauges: {
-        waiters: this.#sum(({ waiting }) => waiting),
+        subscribers: this.#sum(({ waiting }) => waiting),
         publishing: this.#sum(({ publishing }) => publishing.size),
-        unstable_bytes: this.unconfirmedBytes,
+        unacknowledged_bytes: this.unconfirmedBytes,
         queued_bytes: 0,
         staged_bytes: 0,
         stream_lag: streams.reduce((sum, { lag }) => sum + lag, 0),

@@ -3,7 +3,7 @@ import type { NodeId } from '../log/node-id.js'
 import type { OwnedMessage } from '../log/record.js'
 
 /** Maximum number of messages in a `Batch`. */
-export const draftsMax = 1000
+export const messagesMax = 1000
 
 /** The messages of one publish. They are stored as one message of the stream, so all are stored or none. */
 export interface Batch {
@@ -11,7 +11,7 @@ export interface Batch {
   readonly token: string
   /** The last message of the stream that the sender had read. It knew all keys up to there. */
   readonly seen: number
-  readonly drafts: readonly OwnedMessage[]
+  readonly messages: readonly OwnedMessage[]
 }
 
 /** A message of the stream. */
@@ -48,10 +48,10 @@ export interface Presence {
   readonly url: string
   readonly ready: boolean
   readonly leaving: boolean
-  readonly waiters: number
+  readonly subscribers: number
 }
 
-/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `tell` has no answer. */
+/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `push` has no answer. */
 export type LogRequest =
   /** Lists the databases that have a stream. `listed` */
   | { readonly is: 'list' }
@@ -76,7 +76,7 @@ export type LogRequest =
     }
   /** Fetches one page, from this message on. `fetched`, `unfetched` */
   | { readonly is: 'fetch'; readonly database: string; readonly fetch: number; readonly from: number }
-  | { readonly is: 'tell'; readonly presence: Presence }
+  | { readonly is: 'announce'; readonly presence: Presence }
 
 /** Events from JetStream. */
 export type LogEvent =

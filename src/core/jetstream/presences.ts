@@ -25,7 +25,7 @@ export class Presences {
 
   tell(nowMs: number): void {
     this.#tellMs = nowMs
-    this.log.ask({ is: 'tell', presence: this.log.presence })
+    this.log.ask({ is: 'announce', presence: this.log.presence })
   }
 
   tick(nowMs: number): void {

@@ -50,12 +50,12 @@ export class StoreRequests implements PublishLog {
 
   append(publish: PendingPublish, messages: readonly NewMessage[]): void {
     const { name, parts, follow } = this.database
-    const drafts = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
+    const fresh = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
     const number = ++this.#number
     const token = `${parts.self}${number}`
-    const batch = { token, seen: follow.next - 1, drafts }
+    const batch = { token, seen: follow.next - 1, messages: fresh }
     const request = { is: 'store', database: name, ticket: number, id: token, batch } as const
-    const bytes = sizeOfAll(drafts)
+    const bytes = sizeOfAll(messages)
     publish.firstSeq = number
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
     this.pending.add(publish)

@@ -10,18 +10,18 @@ import type { StreamMessage } from './port.js'
 import { StreamOrigin } from './stream-origin.js'
 
 /**
- * A place in the order of a stream: the number of a message of the stream, and of one of its drafts. The last draft always
- * has the last place of the message. So a reader at that place has the whole message, and the next message follows.
+ * A place in the order of a stream: the number of a message of the stream, and of one of its messages. The last message always
+ * has the last place of the message. So a subscriber at that place has the whole message, and the next message follows.
  */
 const placesEach = 1024
 
-/** Returns the place of draft number `index` of `count`. */
+/** Returns the place of message number `index` of `count`. */
 export const placeOf = (seq: number, index: number, count: number): number =>
   index === count - 1 ? endOf(seq) : seq * placesEach + index
 
 export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
 
-/** Returns the first message that a reader at this place does not have completely. */
+/** Returns the first message that a subscriber at this place does not have completely. */
 export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)
 
 /** A message in the order, and the message whose key it repeats. */
@@ -77,11 +77,11 @@ export class StreamLog {
 
   /** `ageMs`: time since the message was stored. Only the metric of the lag compares clocks of different machines. */
   take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
-    const drafts = batch?.drafts ?? []
+    const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
-    const taken = drafts.map((draft, i): CommittedMessage => {
-      const place = placeOf(seq, i, drafts.length)
-      const terms = draft.key === undefined ? draft : { ...draft, seen: endOf(batch?.seen ?? 0) }
+    const taken = messages.map((message, i): CommittedMessage => {
+      const place = placeOf(seq, i, messages.length)
+      const terms = message.key === undefined ? message : { ...message, seen: endOf(batch?.seen ?? 0) }
       const entry = entryOf(this.origin, place, place, terms, now.ms - ageMs)
       return { entry, first: this.#commit(entry) }
     })
@@ -105,7 +105,7 @@ export class StreamLog {
    * A cursor of a Tryton client that names nothing known here is ignored.
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
-    const start = this.store.readers.builder.startOf(poll)
+    const start = this.store.subscribers.builder.startOf(poll)
     if (!start || start.recentMs !== undefined || poll.from === 'now') return undefined
     if (start.missed && poll.lenientMs !== undefined) return undefined
     const place = Math.max(this.reached(start), endOf(first - 1))

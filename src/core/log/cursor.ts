@@ -5,15 +5,15 @@ import { type Entry, PositionRun } from './store/entry.js'
 /**
  * A cursor is a position as text: `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
  * checksum. Numbers are in base 64. Without the checksum, a truncated cursor would name an earlier position. `~` marks
- * before an origin say what the reader knows of it, see `OriginMark`. A cursor contains no secret (R7).
+ * before an origin say what the subscriber knows of it, see `OriginMark`. A cursor contains no secret (R7).
  */
 export interface Cursor extends Position {
   readonly marks: readonly OriginMark[]
 }
 
 /**
- * The number of `~` before an origin. 1: the reader has heard that no node knows it. 2: the origin shares no history with
- * the nodes that the cursor was used at. If it stays unknown, the reader must hear of a gap.
+ * The number of `~` before an origin. 1: the subscriber has heard that no node knows it. 2: the origin shares no history with
+ * the nodes that the cursor was used at. If it stays unknown, the subscriber must hear of a gap.
  */
 export type OriginMark = 0 | 1 | 2
 

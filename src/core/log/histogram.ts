@@ -2,7 +2,7 @@
  * A distribution. Each count is for values above the previous bound and up to its own. The last count has no upper
  * bound.
  */
-export interface Spread {
+export interface HistogramData {
   readonly bounds: readonly number[]
   readonly counts: readonly number[]
   readonly sum: number
@@ -22,7 +22,7 @@ export class Histogram {
     this.#sum += ms
   }
 
-  spread(): Spread {
+  spread(): HistogramData {
     return { bounds: boundsMs, counts: [...this.#counts], sum: this.#sum }
   }
 }

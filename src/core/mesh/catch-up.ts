@@ -50,7 +50,7 @@ export class CatchUp {
   }
 
   /** Nodes outside the view can leave only the start of a batch behind, and no node has the rest. */
-  dropUnshown(members: readonly NodeId[]): void {
+  dropUncommitted(members: readonly NodeId[]): void {
     const { orderedLog, staging } = this.#mesh
     for (const origin of orderedLog.origins) {
       if (members.includes(origin.id) || origin.received === origin.committed) continue

@@ -8,7 +8,7 @@ import type { Entry } from '../log/store/entry.js'
 import { Followers } from '../observer/followers.js'
 import type { Forward, KnownMember, ObserverState, Pulse, SourceClocks } from '../observer/message.js'
 import type { CoreOptions } from '../options.js'
-import type { Now, Poll, Reader, Resubscribe } from '../protocol.js'
+import type { Now, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import { stopping } from '../publishing.js'
 import type { LogOptions } from '../replicated-log.js'
 import type { Results } from '../results.js'
@@ -102,19 +102,19 @@ export abstract class ClusterLog {
   poll(poll: Poll): void {
     const { refusal } = this
     if (refusal) this.results.refuse(poll, refusal)
-    else this.store.readers.poll(poll)
+    else this.store.subscribers.poll(poll)
   }
 
-  cancel(reader: Reader): void {
-    this.store.readers.cancel(reader)
+  cancel(subscriber: Subscriber): void {
+    this.store.subscribers.cancel(subscriber)
   }
 
   resubscribe(change: Resubscribe): void {
-    this.store.readers.resubscribe(change)
+    this.store.subscribers.resubscribe(change)
   }
 
-  beat(readers: readonly Reader[]): void {
-    this.store.readers.beat(readers)
+  refreshCursors(subscribers: readonly Subscriber[]): void {
+    this.store.subscribers.refreshCursors(subscribers)
   }
 
   /** Observers look for another source. Publishes under way are finished, and no poll waits for anything but messages. */
@@ -129,7 +129,7 @@ export abstract class ClusterLog {
   /** Subscribers that wait at this node, also at its workers. Workers are observers with the URL of this node. */
   get waiting(): number {
     const workers = this.followers.known.all.filter(({ url }) => url === this.options.url)
-    return workers.reduce((sum, { waiters }) => sum + waiters, this.store.readers.waiting)
+    return workers.reduce((sum, { subscribers }) => sum + subscribers, this.store.subscribers.waiting)
   }
 
   /** The observers behind this node, without its workers. */

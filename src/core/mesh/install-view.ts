@@ -39,7 +39,7 @@ export const install = (mesh: MeshLog, sync: Sync, decisions: readonly Decision[
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
   merge(mesh, decisions)
-  catchUp.dropUnshown(members)
+  catchUp.dropUncommitted(members)
   own.passed(mesh.origin.committed)
   catchUp.applyFloors()
   if (!mesh.isCaughtUp) tombstones.learnEnds([], ends)
@@ -57,7 +57,7 @@ export const install = (mesh: MeshLog, sync: Sync, decisions: readonly Decision[
   lamport.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0
   mesh.replication.begin(sync.target)
-  store.readers.wake(before)
+  store.subscribers.wake(before)
 }
 
 /**

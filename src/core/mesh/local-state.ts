@@ -13,7 +13,7 @@ export const memberState = (mesh: MeshLog, hears: readonly NodeId[], counter: nu
   // A node that joins may hold copies from a former cluster with a later clock. Others check them against this time.
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
-  return { ...own, view, members, hears, have: reachOf(mesh), waiters: mesh.waiting, clocks }
+  return { ...own, view, members, hears, have: reachOf(mesh), subscribers: mesh.waiting, clocks }
 }
 
 /** Describes what this node holds, during a change to a view with these members. */
@@ -24,7 +24,7 @@ export const viewState = (mesh: MeshLog, id: ViewId, members: readonly NodeId[])
     id,
     view: mesh.viewChange.view.id,
     have: orderedLog.reach(),
-    shown: orderedLog.committed.slice(),
+    committed: orderedLog.committed.slice(),
     // The clock of a node that is not ready does not count yet.
     time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
     ready: isCaughtUp,

@@ -32,8 +32,8 @@ export interface MemberState extends KnownMember {
   readonly hears: readonly NodeId[]
   /** How far it holds each log, with fetched records. */
   readonly have: readonly LogEnd[]
-  /** Waiting readers. Clients use it to balance their load. */
-  readonly waiters: number
+  /** Waiting subscribers. Clients use it to balance their load. */
+  readonly subscribers: number
   /** Missing if the node speaks an older protocol. */
   readonly clocks?: ClockTimes
 }
@@ -82,7 +82,7 @@ export interface State {
   readonly view: ViewId
   readonly have: readonly LogEnd[]
   /** For each of `have`: how far it is committed. */
-  readonly shown: readonly number[]
+  readonly committed: readonly number[]
   readonly time: number
   readonly ready: boolean
   /** With the Lamport time of the last record of each. */

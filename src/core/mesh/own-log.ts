@@ -57,9 +57,9 @@ export class OwnLog implements PublishLog {
   #confirmAtOnce({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
     const { orderedLog, origin, results } = this.#mesh
     const { origins, seqs, time } = orderedLog.position()
-    fresh.forEach((draft, i) => {
+    fresh.forEach((message, i) => {
       const own = seqs.map((seq, slot) => (slot === origin.slot ? firstSeq + i : seq))
-      ids[draft] = formatPosition({ time, origins, seqs: own })
+      ids[message] = formatPosition({ time, origins, seqs: own })
     })
     results.published(publisher, { ok: true, ids: ids as string[], copies: 1, duplicates })
   }

@@ -50,15 +50,15 @@ export class Proposal {
     // Of equal numbers, that of this node wins.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
-    const logs = new Map<NodeId, { origin: NodeId; held: Furthest; shown: Furthest }>()
-    for (const [id, { have, shown }] of this.states) {
+    const logs = new Map<NodeId, { origin: NodeId; held: Furthest; committed: Furthest }>()
+    for (const [id, { have, committed }] of this.states) {
       if (!targetOfAll && id !== self) continue
       have.forEach(([origin, seq], i) => {
         const log = logs.get(origin)
         logs.set(origin, {
           origin,
           held: further(log?.held, seq, id),
-          shown: further(log?.shown, shown[i] ?? 0, id),
+          committed: further(log?.committed, committed[i] ?? 0, id),
         })
       })
     }
@@ -76,8 +76,8 @@ export class Proposal {
       members: this.members,
       target,
       holders: wanted.map(({ held }) => held.by),
-      decided: wanted.map(({ shown }) => shown.seq),
-      deciders: wanted.map(({ shown }) => shown.by),
+      decided: wanted.map(({ committed }) => committed.seq),
+      deciders: wanted.map(({ committed }) => committed.by),
       views: this.members.map((id) => this.states.get(id)?.view ?? this.id),
       time: Math.max(...states.map(({ time }) => time)),
       ready: states.some(({ ready }) => ready),

@@ -42,7 +42,7 @@ export class Readiness {
     const wasServing = mesh.serves
     mesh.isRefused = mesh.rules.refusedLater && mesh.isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
     if (!wasServing || !mesh.isRefused) return
-    mesh.store.readers.end()
+    mesh.store.subscribers.end()
     mesh.followers.restart()
   }
 

@@ -95,9 +95,9 @@ export class Replication {
     let next = this.#next()
     if (!next) return
     // The position before is needed only for waiting subscribers, and most publishes have none.
-    const before = store.readers.waiting > 0 ? orderedLog.position() : undefined
+    const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     for (; next; next = this.#next()) this.#commitOne(next)
-    if (before) store.readers.wake(before)
+    if (before) store.subscribers.wake(before)
   }
 
   #next(): Entry | undefined {

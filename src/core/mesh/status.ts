@@ -19,9 +19,9 @@ export const statusOf = (mesh: MeshLog, nowMs: number): LogState => {
     ...(observers.length > 0 && { observers }),
     counters: { views: viewChange.installs },
     gauges: {
-      waiters: store.readers.waiting,
+      subscribers: store.subscribers.waiting,
       publishing: publishing.size,
-      unstable_bytes: mesh.own.uncommittedBytes,
+      unacknowledged_bytes: mesh.own.uncommittedBytes,
       queued_bytes: publishing.queue.bytes,
       staged_bytes: mesh.staging.bytes,
       observers: observers.length,
@@ -31,7 +31,7 @@ export const statusOf = (mesh: MeshLog, nowMs: number): LogState => {
 
 /** Returns all known nodes, sorted by name. */
 const memberStatuses = (mesh: MeshLog, nowMs: number): MemberStatus[] => {
-  const { self: id, members, options, waiting: waiters } = mesh
+  const { self: id, members, options, waiting: subscribers } = mesh
   const { name, address, url } = options
   const heard = new Set(members.heard(nowMs))
   const alive = [id, ...members.living(nowMs).map((peer) => peer.id)]
@@ -40,12 +40,14 @@ const memberStatuses = (mesh: MeshLog, nowMs: number): MemberStatus[] => {
   const mine = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard } as const
   const others = [...members.all()].filter(({ superseded }) => !superseded)
   const statuses = others.map((peer) => memberStatus(mesh, peer, nowMs, alive))
-  return [{ id, name, address, url, ready, waiters, ...mine }, ...statuses].sort((a, b) => (a.name < b.name ? -1 : 1))
+  return [{ id, name, address, url, ready, subscribers, ...mine }, ...statuses].sort((a, b) =>
+    a.name < b.name ? -1 : 1,
+  )
 }
 
 const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonly NodeId[]): MemberStatus => {
   const { id, claim, aliveMs, hears } = peer
-  const { name, address, url, ready, waiters } = claim
+  const { name, address, url, ready, subscribers } = claim
   return {
     id,
     name,
@@ -56,7 +58,7 @@ const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonl
     ready,
     inView: mesh.viewChange.view.members.includes(id),
     lag: mesh.replication.replicator.lag(id),
-    waiters,
+    subscribers,
     heardMs: Math.round(nowMs - aliveMs),
     unheard: alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : [],
   }

@@ -34,7 +34,7 @@ interface End {
 
 /** R8: the logs of dead nodes are kept until no cursor needs them. Then all members drop them in one view change. */
 export class Tombstones {
-  /** How far each origin was forgotten. After a long split, a reader may know more of it. */
+  /** How far each origin was forgotten. After a long split, a subscriber may know more of it. */
   readonly #forgotten = new Map<NodeId, number>()
   readonly #ends = new Map<NodeId, End>()
 
@@ -44,7 +44,7 @@ export class Tombstones {
     readonly rules: Rules,
   ) {}
 
-  /** Compares the number of a cursor with what is forgotten: the reader had all of it, missed some, or knows more. */
+  /** Compares the number of a cursor with what is forgotten: the subscriber had all of it, missed some, or knows more. */
   originStatus(id: NodeId, seq: number): 'known' | 'missed' | 'beyond' {
     const forgotten = this.#forgotten.get(id) ?? 0
     return seq > forgotten ? 'beyond' : seq < forgotten ? 'missed' : 'known'
@@ -128,7 +128,7 @@ export class Tombstones {
   }
 
   /**
-   * True if a reader at these numbers has read all of this dead origin: it knows a later record of a member that had
+   * True if a subscriber at these numbers has read all of this dead origin: it knows a later record of a member that had
    * committed all of it.
    */
   isOver(id: NodeId, reached: (member: NodeId) => number): boolean {
@@ -172,7 +172,7 @@ export class Tombstones {
     }
   }
 
-  /** Forgets an origin. From now on, a cursor without the later record hears of a gap, if a reader may have one. */
+  /** Forgets an origin. From now on, a cursor without the later record hears of a gap, if a subscriber may have one. */
   forget(id: NodeId, seq: number, nowMs: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)
     this.orderedLog.remove(id)

@@ -13,7 +13,7 @@ const lives = 5
 
 /**
  * The log of an observer. It decides nothing: it holds committed records only, and its numbers never go back.
- * Readers see the whole of a message from the source, or nothing of it.
+ * Subscribers see the whole of a message from the source, or nothing of it.
  */
 export class FollowedLog {
   readonly #log: ClusterLog
@@ -58,7 +58,7 @@ export class FollowedLog {
     const before = orderedLog.position()
     tombstones.revive(origin, nowMs)
     this.#show(this.#staging.commit(orderedLog, [[origin, to]], nowMs))
-    store.readers.wake(before)
+    store.subscribers.wake(before)
   }
 
   /** Everything that was missing is here, and becomes visible in one step. False if something is missing after all. */
@@ -84,7 +84,7 @@ export class FollowedLog {
     tombstones.learnEnds(committed, deadEnds)
     orderedLog.raiseHorizon(horizon)
     orderedLog.passTime(time)
-    store.readers.wake(before)
+    store.subscribers.wake(before)
     return true
   }
 
@@ -119,7 +119,7 @@ export class FollowedLog {
     const ids = before.map(([id]) => id)
     const seqs = before.map(([, seq]) => seq)
     const isSame = this.#isAt(before, runs[0]?.records[0]?.time ?? 0)
-    const start = store.readers.waiting > 0 ? orderedLog.position() : undefined
+    const start = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     for (const { origin: id, records } of runs) {
       const origin = orderedLog.add(id)
       const slot = ids.indexOf(id)
@@ -136,7 +136,7 @@ export class FollowedLog {
         this.#keep(entry, record)
       }
     }
-    if (start) store.readers.wake(start)
+    if (start) store.subscribers.wake(start)
     return true
   }
 
@@ -160,8 +160,8 @@ export class FollowedLog {
     const atMs = nowMs - lives * options.retentionMs
     for (const origin of orderedLog.origins) {
       if ((this.#unnamed.get(origin.id) ?? nowMs) > atMs || origin.oldest()) continue
-      // Waiting readers get a cursor that names the origin, because it may return after a split.
-      if (rules.cursorBeforeDrop) store.readers.end()
+      // Waiting subscribers get a cursor that names the origin, because it may return after a split.
+      if (rules.cursorBeforeDrop) store.subscribers.end()
       store.channels.forget(origin)
       tombstones.discard(origin.id)
       if (rules.gapAfterDrop) orderedLog.raiseHorizon(origin.time)

@@ -12,10 +12,10 @@ export class ForwardedPublisher {
   ) {}
 }
 
-export const publishOf = (from: NodeId, { observer, number, drafts, ack, minCopies }: Forward): Publish => ({
+export const publishOf = (from: NodeId, { observer, number, messages, ack, minCopies }: Forward): Publish => ({
   type: 'publish',
   publisher: new ForwardedPublisher(from, { observer, number }),
-  drafts,
+  messages,
   ack,
   minCopies,
 })
@@ -23,19 +23,19 @@ export const publishOf = (from: NodeId, { observer, number, drafts, ack, minCopi
 /** Splits a large publish, so that each part fits into a frame. */
 export const partsOf = (forward: Forward, frameBytes: number): Forward[] => {
   const parts: Forward[] = []
-  let drafts: Forward['drafts'][number][] = []
+  let messages: Forward['messages'][number][] = []
   let bytes = 0
-  for (const draft of forward.drafts) {
-    const size = sizeOf(draft)
-    if (drafts.length > 0 && bytes + size > frameBytes) {
-      parts.push({ ...forward, drafts, more: true })
-      drafts = []
+  for (const message of forward.messages) {
+    const size = sizeOf(message)
+    if (messages.length > 0 && bytes + size > frameBytes) {
+      parts.push({ ...forward, messages, more: true })
+      messages = []
       bytes = 0
     }
-    drafts.push(draft)
+    messages.push(message)
     bytes += size
   }
-  return [...parts, { ...forward, drafts, more: false }]
+  return [...parts, { ...forward, messages, more: false }]
 }
 
 /** Puts the parts together. An observer sends them one after the other, so each has at most one incomplete publish. */
@@ -46,7 +46,7 @@ export class ForwardParts {
   add(from: NodeId, part: Forward): Forward | undefined {
     const first = this.#incomplete.get(from)
     const isNext = first?.observer === part.observer && first.number === part.number
-    const forward = isNext ? { ...part, drafts: [...first.drafts, ...part.drafts] } : part
+    const forward = isNext ? { ...part, messages: [...first.messages, ...part.messages] } : part
     if (part.more) this.#incomplete.set(from, forward)
     else this.#incomplete.delete(from)
     return part.more ? undefined : forward

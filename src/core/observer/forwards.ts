@@ -50,17 +50,17 @@ export class Forwards {
   }
 
   /** Passes on a publish of a client. */
-  append({ publisher, drafts, ack, minCopies }: Publish): void {
+  append({ publisher, messages, ack, minCopies }: Publish): void {
     const { self, results, rules } = this.#observer
     const number = ++this.#number
-    const keyed = drafts.map((draft, i): OwnedMessage => {
-      const own = detachMessage(draft)
+    const keyed = messages.map((message, i): OwnedMessage => {
+      const own = detachMessage(message)
       const forwardId = `${self}${number}.${i}`
       if (own.key !== undefined) return rules.namedForwards ? { ...own, forwardId } : own
       return { ...own, key: observerKeyMark + forwardId, digest: '' }
     })
     const plain = { type: 'forward', observer: self, number, ageMs: 0, ack, minCopies, more: false } as const
-    this.#add({ ...plain, drafts: keyed }, publisher, results.nowMs)
+    this.#add({ ...plain, messages: keyed }, publisher, results.nowMs)
   }
 
   /** Passes on what an observer has sent that follows this one. */
@@ -74,9 +74,9 @@ export class Forwards {
 
   #add(forward: Forward, publisher: Publisher, sinceMs: number): void {
     const { options, results } = this.#observer
-    const bytes = sizeOfAll(forward.drafts)
-    if (this.bytes + bytes > options.unstableBytes) {
-      const refusal = overloaded('unstable_bytes', 'too much waits for confirmation by the members')
+    const bytes = sizeOfAll(forward.messages)
+    if (this.bytes + bytes > options.unacknowledgedBytes) {
+      const refusal = overloaded('unacknowledged_bytes', 'too much waits for confirmation by the members')
       results.published(publisher, { ok: false, ...refusal, unknown: false })
       return
     }
@@ -113,7 +113,7 @@ export class Forwards {
   }
 
   /** This node shows more than before. */
-  shown(): void {
+  committed(): void {
     for (const [name, pending] of this.#pending) if (pending.outcome) this.#settle(name, pending)
   }
 
@@ -128,7 +128,7 @@ export class Forwards {
     } else if (forward.ack === 'local' || this.#shows(outcome.ids)) {
       this.#remove(name)
       const isOfClient = ({ key = observerKeyMark }: OwnedMessage): boolean => !key.startsWith(observerKeyMark)
-      const duplicates = forward.drafts.map((draft, i) => isOfClient(draft) && outcome.duplicates[i] === true)
+      const duplicates = forward.messages.map((message, i) => isOfClient(message) && outcome.duplicates[i] === true)
       results.published(publisher, { ...outcome, duplicates }, sinceMs)
     }
   }

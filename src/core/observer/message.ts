@@ -103,7 +103,7 @@ export interface Forward extends ForwardId {
   readonly ageMs: number
   readonly ack: 'all' | 'local'
   readonly minCopies: number
-  readonly drafts: readonly OwnedMessage[]
+  readonly messages: readonly OwnedMessage[]
   /** Further messages of this publish follow. */
   readonly more: boolean
 }
@@ -118,7 +118,7 @@ export interface Forwarded extends ForwardId {
 export interface ObserverState extends Omit<KnownMember, 'address'> {
   readonly ready: boolean
   /** Number of waiting subscribers. */
-  readonly waiters: number
+  readonly subscribers: number
 }
 
 /** Observer to source, once a second: these are I and the observers that follow me. Since protocol 8. */

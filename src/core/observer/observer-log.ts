@@ -93,7 +93,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   get observers(): readonly ObserverState[] {
     const { self: id, options } = this
     const { name, url } = options
-    return [{ id, name, url, ready: this.serves, waiters: this.waiting }, ...this.otherObservers]
+    return [{ id, name, url, ready: this.serves, subscribers: this.waiting }, ...this.otherObservers]
   }
 
   /**
@@ -191,10 +191,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.send({ type: 'presence', observers: this.observers })
   }
 
-  /** Readers get their cursor, and go on at another node. */
+  /** Subscribers get their cursor, and go on at another node. */
   #fallBehind(): void {
     this.isCaughtUp = false
-    this.store.readers.end()
+    this.store.subscribers.end()
     this.followers.restart()
     this.results.report('observer_behind', { seconds: Math.round(this.behindMs(this.now.ms) / 1000) })
   }
@@ -219,7 +219,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.viewMembers = following.members
     this.isCaughtUp = true
     this.followers.restart()
-    this.forwards.shown()
+    this.forwards.committed()
   }
 
   #commit(message: Committed): void {
@@ -234,7 +234,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       this.isCaughtUp = true
       this.followers.pass(message)
     }
-    this.forwards.shown()
+    this.forwards.committed()
   }
 
   #choose(): void {

@@ -5,9 +5,9 @@ import type { ObserverLog } from './observer-log.js'
 export const statusOf = (observer: ObserverLog, nowMs: number): LogState => {
   const { self: id, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = observer
   const { name, address, url } = options
-  const waiters = observer.waiting
+  const subscribers = observer.waiting
   const plain = { state: 'alive', lag: 0, heardMs: 0, unheard: [] } as const
-  const own: MemberStatus = { id, name, address, url, self: true, ready, inView: false, waiters, ...plain }
+  const own: MemberStatus = { id, name, address, url, self: true, ready, inView: false, subscribers, ...plain }
   const behindMs = Math.round(observer.behindMs(nowMs))
   const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
   const others = viewMembers.map((member): MemberStatus => {
@@ -27,9 +27,9 @@ export const statusOf = (observer: ObserverLog, nowMs: number): LogState => {
     log: { kind: 'mesh' },
     counters: {},
     gauges: {
-      waiters: store.readers.waiting,
+      subscribers: store.subscribers.waiting,
       publishing: forwards.waiting,
-      unstable_bytes: forwards.bytes,
+      unacknowledged_bytes: forwards.bytes,
       staged_bytes: log.stagedBytes,
       observers: observer.otherObservers.length,
     },

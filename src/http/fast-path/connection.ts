@@ -213,7 +213,7 @@ export class FastConnection {
   #newRequest(head: RequestHead): FastRequest {
     const request = new FastRequest(this.context, this, head)
     this.context.counters.requests++
-    this.context.counters.quick++
+    this.context.counters.fastPath++
     const { last } = this.connection
     if (last) {
       // A head of its own keeps the text from which it was cut.

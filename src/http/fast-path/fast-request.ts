@@ -96,13 +96,13 @@ export class FastRequest extends BusRequest implements PendingRequest, PendingWr
     else this.#respond(200, [], body)
   }
 
-  protected deliver(answer: Answer, format: PollFormat, readers: number): void {
+  protected deliver(answer: Answer, format: PollFormat, subscribers: number): void {
     const { replies, responseQueue } = this.context
     const length = this.#hasCommonHead()
       ? this.#send(replies.shared(format, answer))
       : this.#respond(200, [], replies.pollBody(format, answer))
-    // A response for many readers is built only once, so it delays no other poll.
-    if (readers === 1) responseQueue.built(length)
+    // A response for many subscribers is built only once, so it delays no other poll.
+    if (subscribers === 1) responseQueue.built(length)
   }
 
   refuse(response: ErrorResponse): void {
@@ -137,7 +137,7 @@ export class FastRequest extends BusRequest implements PendingRequest, PendingWr
   }
 
   /** Writes the response, unless earlier requests on this connection still wait for theirs. */
-  fire(nowMs: number): void {
+  write(nowMs: number): void {
     const { connection, reply } = this
     if (reply === undefined || connection.ended || this.isWritten) return
     if (connection.first === this) this.#write()

@@ -38,14 +38,14 @@ export const endEvent = (error: object, retryMs: number): string =>
 
 /** The events of a response. A gap before messages has no id, so a client that loses the connection there hears of it again. */
 const eventsOf = ({ messages, cursor, gap }: Answer): Body => {
-  const strand = new RopeBuilder()
-  if (gap) strand.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
-  for (const shown of messages) {
-    strand.add(`data: {${dataOf(headText(shown))}`)
-    strand.add(dataOf(shown.tail))
-    strand.add(`${endText(shown)}${endOf(shown.id)}`)
+  const builder = new RopeBuilder()
+  if (gap) builder.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
+  for (const message of messages) {
+    builder.add(`data: {${dataOf(headText(message))}`)
+    builder.add(dataOf(message.tail))
+    builder.add(`${endText(message)}${endOf(message.id)}`)
   }
-  return strand.end()
+  return builder.end()
 }
 
 /**

@@ -58,7 +58,7 @@ export class EventStream implements StreamTransport, PendingRequest {
   #hasBegun = false
   #isClosed = false
 
-  /** Throws EngineError if the request is invalid. */
+  /** Throws BusError if the request is invalid. */
   constructor(
     private readonly handler: RequestHandler,
     private readonly route: StreamRoute,
@@ -135,7 +135,7 @@ export class EventStream implements StreamTransport, PendingRequest {
     }
     if (why === 'slow') {
       context.streams.slow++
-      context.counters.cutOff('slow_reader', this.handler.clientAddress)
+      context.counters.cutOff('slow_subscriber', this.handler.clientAddress)
       this.abandon()
       this.socket.destroy()
       return

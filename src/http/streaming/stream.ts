@@ -33,7 +33,7 @@ export interface StreamTransport {
   /** The stream has these new channels, from this cursor on. */
   started(cursor: string, channels: readonly string[]): void
   end(why: End): void
-  /** Checks the client again. Throws or rejects with an EngineError if it may not stay. */
+  /** Checks the client again. Throws or rejects with an BusError if it may not stay. */
   recheck(): Identity | Promise<Identity>
   /** Checks whether the client is still connected. */
   checkClient(): void
@@ -62,7 +62,7 @@ export class Stream implements ResultHandler {
   isClosed = false
   /** Time of the last write. A whole number takes no memory of its own. */
   writtenMs: number
-  waiter?: object | undefined
+  subscription?: object | undefined
   /** A stream is alone on its connection. */
   readonly account: Account = { subscriptions: 0 }
   channels: readonly string[] = []
@@ -120,7 +120,7 @@ export class Stream implements ResultHandler {
     this.#from = from ?? (before.length === 0 || this.isCurrent ? 'now' : { cursor: this.#cursor })
     this.#isSubscribed = false
     if (channels.length > 0) this.#poll(this.#from)
-    else this.#streams.bus.step({ type: 'cancel', reader: this })
+    else this.#streams.bus.step({ type: 'cancel', subscriber: this })
   }
 
   /** Adds channels at the current position. */
@@ -146,18 +146,18 @@ export class Stream implements ResultHandler {
   }
 
   #resubscribe(add: readonly string[], remove: readonly string[]): void {
-    this.#streams.bus.step({ type: 'resubscribe', reader: this, add, remove })
+    this.#streams.bus.step({ type: 'resubscribe', subscriber: this, add, remove })
   }
 
   settle(effect: Effect): void {
     if (this.isClosed) return
     switch (effect.type) {
-      case 'stays':
+      case 'subscribed':
         this.#isSubscribed = true
         this.channels = effect.channels
         this.#start(this.#isBehind ? this.#cursor : effect.cursor)
         break
-      case 'behind':
+      case 'catching_up':
         this.channels = effect.channels
         break
       case 'resubscribed':
@@ -170,7 +170,7 @@ export class Stream implements ResultHandler {
         if (!this.#isBehind) this.#deliver(effect.answer)
         this.#streams.resumeSoon(this)
         break
-      case 'tell':
+      case 'push':
         if (isFull(this.socket)) this.#skip(effect.answer)
         else if (!this.#isBehind) this.#deliver(effect.answer)
         break
@@ -218,14 +218,14 @@ export class Stream implements ResultHandler {
     if (this.isClosed) return
     this.isClosed = true
     this.#streams.remove(this)
-    this.#streams.bus.step({ type: 'cancel', reader: this })
+    this.#streams.bus.step({ type: 'cancel', subscriber: this })
   }
 
   #poll(from: From): void {
     const { bus, options } = this.#streams
     bus.step({
       type: 'poll',
-      reader: this,
+      subscriber: this,
       database: this.database,
       channels: this.channels,
       from,

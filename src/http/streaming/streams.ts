@@ -4,7 +4,7 @@ import { errorResponseFor, errorResponseOf } from '../../api/error-response.js'
 import type { HttpOptions } from '../../api/limits.js'
 import type { Bus } from '../../core/bus.js'
 import { Quota } from '../../core/channels/usage.js'
-import { EngineError, shareHint } from '../../core/errors.js'
+import { BusError, shareHint } from '../../core/errors.js'
 import type { WorkQueue } from '../../runtime/work-queue.js'
 import type { Connections } from '../connections.js'
 import type { Counters } from '../counters.js'
@@ -59,14 +59,14 @@ export class Streams {
     return this.#all.size
   }
 
-  /** Throws EngineError if this database or this subject has too many streams. */
+  /** Throws BusError if this database or this subject has too many streams. */
   checkRoom(database: string, subject?: string): void {
     this.#quota.byDatabase.max = this.options.streamsMax
     if (this.#quota.roomFor(database, subject) < 1)
-      throw new EngineError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
+      throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
   }
 
-  /** Throws EngineError if there are too many streams. */
+  /** Throws BusError if there are too many streams. */
   add(stream: Stream): void {
     this.checkRoom(stream.database, stream.identity.subject)
     this.#all.add(stream)
@@ -117,18 +117,18 @@ export class Streams {
 
   /** Asks each stream again, because an earlier check may have dealt with it since. */
   #attend(streams: readonly Stream[]): void {
-    const staying: Stream[] = []
+    const current: Stream[] = []
     for (const stream of streams) {
       if (stream.isClosed) continue
       if (this.#hasExpired(stream)) stream.owner.end(expired)
       else if (this.#isStale(stream)) this.#recheck(stream)
       else if (this.#isIdle(stream)) {
         stream.owner.checkClient()
-        if (stream.isCurrent) staying.push(stream)
+        if (stream.isCurrent) current.push(stream)
         else stream.heartbeat()
       }
     }
-    if (staying.length > 0) this.bus.step({ type: 'beat', readers: staying })
+    if (current.length > 0) this.bus.step({ type: 'refreshCursors', subscribers: current })
   }
 
   /** Ends all streams, also those without a subscription. */

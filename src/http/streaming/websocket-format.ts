@@ -25,16 +25,16 @@ export const frameOf = (text: string): string => headOf(text.length) + text
 export const jsonFrame = (members: object): string => frameOf(bodyOf(JSON.stringify(members)))
 
 const framesOf = ({ messages }: Answer): Body => {
-  const strand = new RopeBuilder()
-  for (const shown of messages) {
-    const { tail } = shown
-    const before = `{"type":"message",${headText(shown)}`
-    const after = endText(shown)
-    strand.add(headOf(before.length + tail.length + after.length) + before)
-    strand.add(tail)
-    strand.add(after)
+  const builder = new RopeBuilder()
+  for (const message of messages) {
+    const { tail } = message
+    const before = `{"type":"message",${headText(message)}`
+    const after = endText(message)
+    builder.add(headOf(before.length + tail.length + after.length) + before)
+    builder.add(tail)
+    builder.add(after)
   }
-  return strand.end()
+  return builder.end()
 }
 
 const messageFrames = new LastResult(framesOf)

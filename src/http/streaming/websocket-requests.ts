@@ -2,8 +2,8 @@ import type { AuthRequest, Identity, Kind } from '../../api/authenticator.js'
 import type { ErrorResponse } from '../../api/error-response.js'
 import { channelsOf, fromOf } from '../../api/poll.js'
 import { publish } from '../../api/publish.js'
-import { EngineError } from '../../core/errors.js'
-import { Fields, misfit, refuse, textOf, wholeOf } from '../../json/fields.js'
+import { BusError } from '../../core/errors.js'
+import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
 import { JsonReader } from '../../json/reader.js'
 import { BusRequest } from '../bus-request.js'
 import type { WebSocketSession } from './websocket.js'
@@ -13,17 +13,17 @@ const idMax = 256
 /** Chosen by the client. The response carries the same id. */
 export type RequestId = string | number
 
-const idOf = (scan: JsonReader): RequestId => {
-  if (scan.kind === 'string') {
-    const id = scan.string()
+const idOf = (reader: JsonReader): RequestId => {
+  if (reader.kind === 'string') {
+    const id = reader.string()
     return id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
   }
-  if (scan.kind !== 'number') misfit(scan, 'id must be a string or a whole number')
-  return wholeOf(scan, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
+  if (reader.kind !== 'number') wrongType(reader, 'id must be a string or a whole number')
+  return wholeOf(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
 }
 
-const typeOf = (scan: JsonReader): 'subscribe' | 'unsubscribe' | 'publish' => {
-  const type = textOf(scan, 'type')
+const typeOf = (reader: JsonReader): 'subscribe' | 'unsubscribe' | 'publish' => {
+  const type = textOf(reader, 'type')
   return type === 'subscribe' || type === 'unsubscribe' || type === 'publish'
     ? type
     : refuse('type must be subscribe, unsubscribe or publish')
@@ -35,10 +35,10 @@ export const requestFields = new Fields({ id: idOf, type: typeOf })
 /** The other fields of `subscribe` and `unsubscribe`. */
 export const channelFields = new Fields({ channels: channelsOf, from: fromOf })
 
-/** Throws EngineError if a socket would have too many channels. Duplicates matter near the limit only. */
+/** Throws BusError if a socket would have too many channels. Duplicates matter near the limit only. */
 export const checkCount = (current: readonly string[], more: readonly string[], max: number): void => {
   if (current.length + more.length <= max || new Set([...current, ...more]).size <= max) return
-  throw new EngineError('bad_request', `at most ${max} channels on a socket`)
+  throw new BusError('bad_request', `at most ${max} channels on a socket`)
 }
 
 /** One publish on a WebSocket. */

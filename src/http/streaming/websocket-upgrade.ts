@@ -5,7 +5,7 @@ import { anonymous, type Identity } from '../../api/authenticator.js'
 import { checkReady, errorResponseFor, methodNotAllowed } from '../../api/error-response.js'
 import { routeOf, type StreamRoute } from '../../api/routes.js'
 import { isSameOrigin } from '../../api/same-origin.js'
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 import { refuse } from '../../json/fields.js'
 import type { Connection } from '../connection.js'
 import type { ServerContext } from '../context.js'
@@ -46,7 +46,7 @@ export class WebSocketUpgrades {
     this.#webSocketServer = new WebSocketServer(options)
     // Invalid upgrades get the same error responses as other requests.
     this.#webSocketServer.on('wsClientError', ({ message }: Error, socket, request) =>
-      this.#refuse(socket as Socket, new EngineError('bad_request', message), request),
+      this.#refuse(socket as Socket, new BusError('bad_request', message), request),
     )
   }
 
@@ -70,7 +70,7 @@ export class WebSocketUpgrades {
     checkHeaders(request, options)
     const route = routeOf(request.url ?? '', options)
     if (!route || 'view' in route || !('query' in route) || route.kind !== 'socket') {
-      throw new EngineError('not_found', 'nothing at this path can be upgraded')
+      throw new BusError('not_found', 'nothing at this path can be upgraded')
     }
     if (request.method !== 'GET') throw methodNotAllowed(route.allow)
     if (connection.waiting > 0) refuse('an upgrade must wait for the answers before it')
@@ -88,7 +88,7 @@ export class WebSocketUpgrades {
     if (origin === undefined || cors.allows(origin)) return
     if (isSameOrigin(origin, headers, trustedProxies.has(address))) return
     const advice = 'allow them with --cors-origin, or have the proxy pass on the Host header'
-    throw new EngineError('forbidden', `pages of this origin may not connect here: ${advice}`)
+    throw new BusError('forbidden', `pages of this origin may not connect here: ${advice}`)
   }
 
   #admit({ request, connection }: Upgrade, { kind, database, query }: StreamRoute): Identity | Promise<Identity> {
@@ -112,7 +112,7 @@ export class WebSocketUpgrades {
   }
 
   #refuse(socket: Socket, error: unknown, { headers }: IncomingMessage): void {
-    if (!(error instanceof EngineError)) this.server.counters.mistake(error)
+    if (!(error instanceof BusError)) this.server.counters.internalError(error)
     socket.resume()
     endWithError(this.server, socket, errorResponseFor(error), headers)
   }

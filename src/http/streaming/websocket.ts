@@ -5,7 +5,7 @@ import { type AuthRequest, anonymous, type Identity, type Kind } from '../../api
 import { closeCodeOf, closeCodes } from '../../api/close-codes.js'
 import { type ErrorResponse, errorResponseFor } from '../../api/error-response.js'
 import { atLeastOne } from '../../api/poll.js'
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 import type { From } from '../../core/protocol.js'
 import { refuse } from '../../json/fields.js'
 import { bodyOf } from '../../json/latin1.js'
@@ -104,7 +104,7 @@ export class WebSocketSession implements StreamTransport {
   end(why: End): void {
     if (why === 'slow') {
       this.server.streams.slow++
-      this.server.counters.cutOff('slow_reader', this.clientAddress)
+      this.server.counters.cutOff('slow_subscriber', this.clientAddress)
       this.#stream.close()
       this.ws.close(closeCodes.slow, 'too slow: go on with the last cursor')
       return
@@ -176,7 +176,7 @@ export class WebSocketSession implements StreamTransport {
   }
 
   #refusalFor(error: unknown): ErrorResponse {
-    if (!(error instanceof EngineError)) this.server.counters.mistake(error)
+    if (!(error instanceof BusError)) this.server.counters.internalError(error)
     return errorResponseFor(error)
   }
 
@@ -188,7 +188,7 @@ export class WebSocketSession implements StreamTransport {
     const { channels = [], from } = channelFields.readBody(this.#read(data), this.#options)
     const current = this.#stream.channels
     if (from !== undefined && current.length > 0) {
-      throw new EngineError('bad_request', 'a socket has one position: from can be given with the first channels only')
+      throw new BusError('bad_request', 'a socket has one position: from can be given with the first channels only')
     }
     const wanted = atLeastOne(this.identity.reads(channels))
     checkCount(current, wanted, this.#options.channelsPerRequest)
@@ -204,7 +204,7 @@ export class WebSocketSession implements StreamTransport {
 
   #publish(id: RequestId, data: Buffer): void {
     if (this.#publishing >= this.#options.pipelineMax) {
-      throw new EngineError('too_many_requests', 'too many publishes on this socket wait for their answers', {
+      throw new BusError('too_many_requests', 'too many publishes on this socket wait for their answers', {
         limit: 'pipeline',
       })
     }

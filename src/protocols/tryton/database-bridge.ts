@@ -1,7 +1,7 @@
 import type { HttpOptions } from '../../api/limits.js'
-import { readDraft } from '../../api/publish.js'
+import { readNewMessage } from '../../api/publish.js'
 import type { Bus } from '../../core/bus.js'
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 import { detachMessage } from '../../core/log/store/entry.js'
 import type { FeedStatus, Report } from '../../core/protocol.js'
 import { PgListener, pgListenerDefaults } from './pg-listener.js'
@@ -90,9 +90,9 @@ export class DatabaseBridge {
   #receive(payload: string): void {
     this.#received++
     try {
-      this.#queue.add(detachMessage(readDraft(Buffer.from(payload), this.database, this.#dependencies.http)))
+      this.#queue.add(detachMessage(readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)))
     } catch (error) {
-      if (!(error instanceof EngineError)) throw error
+      if (!(error instanceof BusError)) throw error
       // Report only the first one: every user of the database can send invalid notifications.
       if (this.#refused++ > 0) return
       this.#dependencies.report({ event: 'tryton_refused', detail: { database: this.database, why: error.message } })

@@ -1,4 +1,4 @@
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 
 /** Counts free places for tasks. One group never holds more places than are free, so at most half of them. */
 class Places {
@@ -52,12 +52,12 @@ export class FairQueue {
     this.#all = new Places(tasksMax)
   }
 
-  /** Rejects with an EngineError if too many tasks wait, and with the signal's reason if it aborts. */
+  /** Rejects with an BusError if too many tasks wait, and with the signal's reason if it aborts. */
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
     if (!this.#all.take(groups)) {
       // Answer 429, not 503: a proxy would consider the node broken and stop using it for all clients.
       const words = 'too many sessions of this client or database wait to be checked'
-      throw new EngineError('too_many_requests', words, { limit: 'auth_connections' })
+      throw new BusError('too_many_requests', words, { limit: 'auth_connections' })
     }
     try {
       if (!this.#running.take(groups)) await this.#wait(groups, signal)

@@ -1,5 +1,5 @@
 import type pg from 'pg'
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 
 /** Loads the package `pg`. It is optional and needed only with `--tryton-listen`. Tests pass their own `load`. */
 export const loadPg = async (load = (): Promise<{ default: typeof pg }> => import('pg')): Promise<typeof pg> => {
@@ -7,6 +7,6 @@ export const loadPg = async (load = (): Promise<{ default: typeof pg }> => impor
     return (await load()).default
   } catch (error) {
     const message = '--tryton-listen needs a package that is not installed: npm install pg'
-    throw new EngineError('bad_option', message, { cause: error })
+    throw new BusError('bad_option', message, { cause: error })
   }
 }

@@ -37,9 +37,9 @@ export class PublishQueue implements ResultHandler {
   published = 0
   duplicates = 0
   dropped = 0
-  waiter?: object | undefined
+  subscription?: object | undefined
   readonly #dependencies: PublishQueueDependencies
-  #waiting: { readonly draft: OwnedMessage; readonly atMs: number }[] = []
+  #waiting: { readonly message: OwnedMessage; readonly atMs: number }[] = []
   /** Messages at the start of the queue that are being published. */
   #inProgress = 0
   #batch: number
@@ -56,9 +56,9 @@ export class PublishQueue implements ResultHandler {
     return this.#waiting.length
   }
 
-  add(draft: OwnedMessage): void {
+  add(message: OwnedMessage): void {
     if (this.#closed) return
-    this.#waiting.push({ draft, atMs: this.#dependencies.now() })
+    this.#waiting.push({ message, atMs: this.#dependencies.now() })
     if (this.#waiting.length > this.#dependencies.options.waitingMax) this.#drop(this.#inProgress, 1, 'too many wait')
     this.#publish()
   }
@@ -102,10 +102,10 @@ export class PublishQueue implements ResultHandler {
   #publish(): void {
     if (this.#closed || this.#inProgress > 0 || this.#timer || this.#dependencies.bus.draining) return
     this.#expire()
-    const drafts = this.#waiting.slice(0, this.#batch).map(({ draft }) => draft)
-    if (drafts.length === 0) return
-    this.#inProgress = drafts.length
-    this.#dependencies.bus.step({ type: 'publish', publisher: this, drafts, ack: 'all', minCopies: 1 })
+    const messages = this.#waiting.slice(0, this.#batch).map(({ message }) => message)
+    if (messages.length === 0) return
+    this.#inProgress = messages.length
+    this.#dependencies.bus.step({ type: 'publish', publisher: this, messages, ack: 'all', minCopies: 1 })
   }
 
   #expire(): void {

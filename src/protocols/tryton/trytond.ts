@@ -4,7 +4,7 @@ import { ErrorWithHeaders } from '../../api/error-response.js'
 import { withOwnCookies } from '../../auth/bearer.js'
 import { tokenNeeded } from '../../auth/challenge.js'
 import type { AuthOptions } from '../../auth/create-authenticator.js'
-import { EngineError } from '../../core/errors.js'
+import { BusError } from '../../core/errors.js'
 import type { Report } from '../../core/protocol.js'
 import { bareAddress } from '../../runtime/cidr.js'
 import { messageOf } from '../../runtime/error-message.js'
@@ -101,7 +101,7 @@ export class TrytondAuthenticator implements Authenticator {
     const credentials = readCredentials(headers)
     // A slash in the name would change the path of the request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
-    if (!reading.has(kind)) throw new EngineError('forbidden', 'a session of trytond may only read')
+    if (!reading.has(kind)) throw new BusError('forbidden', 'a session of trytond may only read')
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = keyOf(question)
     const known = this.#verdicts.known(key)
@@ -134,9 +134,9 @@ export class TrytondAuthenticator implements Authenticator {
     try {
       verdict = await check
     } catch (error) {
-      if (error instanceof EngineError) throw error
+      if (error instanceof BusError) throw error
       this.#outage.failed(database, error)
-      throw new EngineError('auth_unavailable', 'trytond can not be asked about this session')
+      throw new BusError('auth_unavailable', 'trytond can not be asked about this session')
     }
     this.#outage.answered(database)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
@@ -158,7 +158,7 @@ export class TrytondAuthenticator implements Authenticator {
     return visitorFor(user)
   }
 
-  #unauthorized({ kind, headers }: AuthRequest): EngineError {
+  #unauthorized({ kind, headers }: AuthRequest): BusError {
     // Without this exception, a browser would ask its user for a password, which does not help here.
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
     const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']

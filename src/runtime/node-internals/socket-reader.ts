@@ -61,7 +61,7 @@ export class SocketReader {
 }
 
 /** Creates a socket with a shared read buffer. Undefined if the handle does not support it. */
-export const inletOf = (
+export const createBufferedSocket = (
   handle: AcceptedHandle,
   workQueue: WorkQueue,
   options: { readonly keepAliveMs: number },

@@ -1,6 +1,6 @@
 import { Socket } from 'node:net'
 import { getSystemErrorName } from 'node:util'
-import { type Body, keepSheet, plain, Rope, stringMax } from '../rope.js'
+import { type Body, detachScratch, plain, Rope, stringMax } from '../rope.js'
 
 /** The undocumented object of node that stands for an unfinished write. */
 interface WriteRequest {
@@ -94,7 +94,7 @@ export class DirectSocket extends Socket {
     const handle = this.#isClear ? this.#handle() : this.#checkHandle()
     if (!handleWriter || !handle || (typeof body === 'string' && body.length > stringMax))
       return this.write(plain(body), 'latin1')
-    const bytes = body instanceof Rope ? body.lend() : body
+    const bytes = body instanceof Rope ? body.borrow() : body
     const outcome = handleWriter.write(handle, bytes)
     // The stream repeats the failed write and reports its error.
     if (outcome === false) return this.write(plain(body), 'latin1')
@@ -117,7 +117,7 @@ export class DirectSocket extends Socket {
     this.#unfinished = request
     if (typeof body !== 'string') {
       request.bytes = body
-      keepSheet(body)
+      detachScratch(body)
     }
     const rest = body.length - left
     return this.write(typeof body === 'string' ? body.slice(rest) : body.subarray(rest), 'latin1')

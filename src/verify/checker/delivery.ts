@@ -108,7 +108,7 @@ export const identities = (index: HistoryIndex): Finding => {
 
 /**
  * Collects the ids of all messages. Messages from the other side of a split are left out, because their ids also name
- * what the reader received before.
+ * what the subscriber received before.
  */
 const idsOf = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
   const ids = new Map<string, Ids>()

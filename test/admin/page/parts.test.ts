@@ -18,26 +18,26 @@ import { linear, logarithmic } from '../../../src/admin/page/scale.js'
 import { tallyOf } from '../../../src/admin/page/tally.js'
 import { Histogram } from '../../../src/core/log/histogram.js'
 
-const spreadOf = (...ms: readonly number[]): ReturnType<Histogram['spread']> => {
+const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['spread']> => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
   return histogram.spread()
 }
 
 test('below which value a share of the times lies', (t) => {
-  const none = spreadOf()
+  const none = histogramOf()
   t.equal(quantile(0.5, none, none), undefined)
-  t.equal(quantile(0.5, spreadOf(7, 7), none), 7.5, 'in the middle of the bucket from 5 to 10')
-  t.equal(quantile(0.99, spreadOf(99_999), none), 10_000, 'there is nothing above the last bound')
-  t.equal(quantile(0.5, spreadOf(0.1, 0.1, 7), spreadOf(0.1, 0.1)), 7.5, 'of what has come since')
-  t.equal(quantile(0.5, spreadOf(0.1), spreadOf(7)), undefined, 'this is another life')
+  t.equal(quantile(0.5, histogramOf(7, 7), none), 7.5, 'in the middle of the bucket from 5 to 10')
+  t.equal(quantile(0.99, histogramOf(99_999), none), 10_000, 'there is nothing above the last bound')
+  t.equal(quantile(0.5, histogramOf(0.1, 0.1, 7), histogramOf(0.1, 0.1)), 7.5, 'of what has come since')
+  t.equal(quantile(0.5, histogramOf(0.1), histogramOf(7)), undefined, 'this is another life')
   t.end()
 })
 
 const status = (published: number, id = 'n1'): Parameters<History['add']>[1] => ({
   id: id as never,
-  counters: { published, shown: 2 * published, delivered: 0 },
-  times: { publish: spreadOf(...Array(published).fill(7)), delivery: spreadOf() },
+  counters: { published, committed: 2 * published, delivered: 0 },
+  times: { publish: histogramOf(...Array(published).fill(7)), delivery: histogramOf() },
 })
 
 test('a chart draws no line across a restart or a long silence', (t) => {
@@ -58,7 +58,7 @@ test('rates between one look and the next', (t) => {
   history.add('a', status(10), 2000)
   history.add('a', status(11), 2100)
   t.equal(history.points('a').length, 1, 'too soon')
-  t.match(history.latest('a', 3000), { atMs: 2000, published: 5, shown: 10, delivered: 0, publish50: 7.5 })
+  t.match(history.latest('a', 3000), { atMs: 2000, published: 5, committed: 10, delivered: 0, publish50: 7.5 })
   t.equal(history.latest('a', 3000)?.delivery50, undefined)
   t.equal(history.latest('a', 9000), undefined, 'old by now')
   history.add('a', status(3, 'n2'), 4000)
@@ -126,7 +126,7 @@ test('how a node is, and how the cluster is', (t) => {
     messages: 9,
     bytes: 9,
   } as const
-  const streams = [{ ...stream, replicas: 1, shown: 5, lag: 4, fetches: 0, restarts: 0, holes: 0 }]
+  const streams = [{ ...stream, replicas: 1, committed: 5, lag: 4, fetches: 0, restarts: 0, holes: 0 }]
   t.equal(
     jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams } }),
     'on JetStream, 4 messages behind',

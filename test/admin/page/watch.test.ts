@@ -60,7 +60,16 @@ class World {
 }
 
 const memberOf = (name: string, self: string, down: readonly string[]): MemberStatus => ({
-  ...{ id: name as never, name, address: '', url: urlOf(name), self: name === self, ready: true, lag: 0, waiters: 0 },
+  ...{
+    id: name as never,
+    name,
+    address: '',
+    url: urlOf(name),
+    self: name === self,
+    ready: true,
+    lag: 0,
+    subscribers: 0,
+  },
   ...{ state: down.includes(name) ? 'down' : 'alive', inView: !down.includes(name), heardMs: 0, unheard: [] },
 })
 
@@ -148,7 +157,7 @@ test('refusals, tokens and limited access', async (t) => {
   const watch = world.watch(urlOf('a'))
   await world.pass(500)
   t.same(watch.listening.refused, { status: 401, ...error })
-  const member = { url: urlOf('a'), state: 'alive', ready: true, inView: true, waiters: 2 }
+  const member = { url: urlOf('a'), state: 'alive', ready: true, inView: true, subscribers: 2 }
   world.answers.set(urlOf('a'), { body: { ready: true, members: [member, { ...member, url: urlOf('b') }] } })
   world.token = 'x'
   watch.wake()

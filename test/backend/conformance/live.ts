@@ -1,13 +1,13 @@
 import type { Node } from '../../../src/index.js'
 import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 import { ask, type Reply } from '../../support/request.js'
-import { draft, SingleNode } from '../../support/single-node.js'
+import { message, SingleNode } from '../../support/single-node.js'
 import type { Page, Published, Refused, Wish } from './world.js'
 
 /** A cursor of another mesh. */
 export const ofAnotherMesh = (): string => {
   const stranger = new SingleNode({ name: 'stranger' })
-  stranger.publish(draft('a', 'elsewhere'))
+  stranger.publish(message('a', 'elsewhere'))
   return stranger.poll('earliest', ['a'], { waitMs: 0 }).cursor
 }
 
@@ -15,7 +15,7 @@ export const ofAnotherMesh = (): string => {
 export const ofAStream = (): string => {
   const site = new SimulatedCluster()
   const seat = site.start('stranger')
-  seat.publish(draft('a', 'elsewhere'))
+  seat.publish(message('a', 'elsewhere'))
   site.pass(200)
   return seat.ask('earliest', ['a'])?.cursor ?? ''
 }

@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 import { ofAnotherMesh, ofAStream } from './live.js'
-import { draftsOf, fromOf, pageOf, publishedOf, refused } from './simulated.js'
+import { fromOf, pageOf, publishedOf, refused, toNewMessages } from './simulated.js'
 import { conforms } from './suite.js'
 import { retentionCount, type World } from './world.js'
 
@@ -31,17 +31,17 @@ const mesh = (): World => {
     publish: async (node, database, wishes, minCopies = 1) => {
       await turn()
       const box = boxOf(node)
-      const publisher = box.publish(draftsOf(database, wishes), { minCopies })
+      const publisher = box.publish(toNewMessages(database, wishes), { minCopies })
       net.until(() => box.outcomes.has(publisher))
       return publishedOf(box, publisher)
     },
     poll: async (node, database, channels, from, limit = 1000) => {
       await turn()
       const box = boxOf(node)
-      const reader = box.poll(fromOf(from), channels, { database, limit })
+      const subscriber = box.poll(fromOf(from), channels, { database, limit })
       net.pass(1)
-      const answer = box.answers.get(reader)
-      return answer ? pageOf(answer) : refused(box.refusals.get(reader))
+      const answer = box.answers.get(subscriber)
+      return answer ? pageOf(answer) : refused(box.refusals.get(subscriber))
     },
     restart,
     lose: () => restart(0),
@@ -60,17 +60,17 @@ const streams = (): World => {
     publish: async (node, database, wishes, minCopies = 1) => {
       await turn()
       const seat = seatOf(node)
-      const publisher = seat.publish(draftsOf(database, wishes), { minCopies })
+      const publisher = seat.publish(toNewMessages(database, wishes), { minCopies })
       for (let i = 0; i < 200 && !seat.outcomes.has(publisher); i++) site.pass(100)
       return publishedOf(seat, publisher)
     },
     poll: async (node, database, channels, from, limit = 1000) => {
       await turn()
       const seat = seatOf(node)
-      const reader = seat.poll(fromOf(from), channels, { database, limit })
-      for (let i = 0; i < 50 && !seat.answers.has(reader) && !seat.refusals.has(reader); i++) site.pass(100)
-      const answer = seat.answers.get(reader)
-      return answer ? pageOf(answer) : refused(seat.refusals.get(reader)?.code)
+      const subscriber = seat.poll(fromOf(from), channels, { database, limit })
+      for (let i = 0; i < 50 && !seat.answers.has(subscriber) && !seat.refusals.has(subscriber); i++) site.pass(100)
+      const answer = seat.answers.get(subscriber)
+      return answer ? pageOf(answer) : refused(seat.refusals.get(subscriber)?.code)
     },
     restart: async (node) => {
       await turn()

@@ -1,13 +1,13 @@
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Answer, From } from '../../../src/core/protocol.js'
-import { draft, textsOf } from '../../support/single-node.js'
+import { message, textsOf } from '../../support/single-node.js'
 import type { Page, Published, Refused, Wish } from './world.js'
 
 /** A request in the form that the core takes. */
-export const draftsOf = (database: string, wishes: readonly Wish[]): NewMessage[] =>
+export const toNewMessages = (database: string, wishes: readonly Wish[]): NewMessage[] =>
   wishes.map(({ channel, text, key }) => {
     const keyed = key === undefined ? {} : { key, digest: JSON.stringify([channel, text]) }
-    return draft(channel, text, { database, ...keyed })
+    return message(channel, text, { database, ...keyed })
   })
 
 export const fromOf = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })

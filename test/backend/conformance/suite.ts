@@ -58,11 +58,11 @@ class Desk {
   }
 }
 
-type Story = (t: Test, desk: Desk) => Promise<void>
+type Scenario = (t: Test, desk: Desk) => Promise<void>
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
 
-const append: Story = async (t, desk) => {
+const append: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const ids: string[] = []
   for (let n = 0; n < 6; n++) ids.push(...(await desk.publish(n % nodes, wish(n), wish(`${n}b`, 'b'))))
@@ -83,7 +83,7 @@ const append: Story = async (t, desk) => {
   t.same((await desk.chain([nodes - 1], now.cursor, 1)).texts, ['later'])
 }
 
-const order: Story = async (t, desk) => {
+const order: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const each = 15
   const publishing = range(nodes).map(async (node) => {
@@ -102,7 +102,7 @@ const order: Story = async (t, desk) => {
   }
 }
 
-const keys: Story = async (t, desk) => {
+const keys: Scenario = async (t, desk) => {
   const { world, database } = desk
   const last = world.nodes - 1
   const [first] = await desk.publish(0, wish(1, 'a', 'k'))
@@ -126,7 +126,7 @@ const keys: Story = async (t, desk) => {
     t.same((await desk.chain([node], 'earliest', 5)).texts, [1, 3, 4, 'r', 'end'], `node ${node}`)
 }
 
-const bounds: Story = async (t, desk) => {
+const bounds: Scenario = async (t, desk) => {
   const { world } = desk
   const total = 3 * Math.ceil(retentionCount / 2)
   const [first = ''] = await desk.publish(0, wish(0))
@@ -147,7 +147,7 @@ const bounds: Story = async (t, desk) => {
   t.match(await desk.poll(last, quiet, ['b']), { texts: [], gap: undefined }, 'nothing is missing where nothing was')
 }
 
-const gaps: Story = async (t, desk) => {
+const gaps: Scenario = async (t, desk) => {
   const { world } = desk
   const last = world.nodes - 1
   const [first = ''] = await desk.publish(0, wish(0))
@@ -173,7 +173,7 @@ const gaps: Story = async (t, desk) => {
   t.match(await world.poll(0, desk.database, ['a'], `${next}x`), { code: 'bad_cursor' })
 }
 
-const restart: Story = async (t, desk) => {
+const restart: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const before: string[] = []
   for (const n of range(5)) before.push(...(await desk.publish(n % nodes, wish(n, 'a', `key ${n}`))))
@@ -189,7 +189,7 @@ const restart: Story = async (t, desk) => {
   }
 }
 
-const loss: Story = async (t, desk) => {
+const loss: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const taken: string[] = []
   let going = true
@@ -217,17 +217,17 @@ const loss: Story = async (t, desk) => {
   t.same([...(hops[0]?.ids ?? []), ...all.ids], taken)
 }
 
-const hopping: Story = async (t, desk) => {
+const hopping: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const total = 60
   const publishing = range(nodes).map(async (node) => {
     // The servers may not have noticed the killed one yet.
     for (let n = node; n < total; n += nodes) await desk.insist(node, wish(n, 'a', `key ${n}`))
   })
-  const readers = [range(nodes), range(nodes).reverse(), [0]].map((way, i) =>
+  const subscribers = [range(nodes), range(nodes).reverse(), [0]].map((way, i) =>
     desk.chain(way, 'earliest', total, ['a'], i + 1),
   )
-  const pages = await Promise.all(readers)
+  const pages = await Promise.all(subscribers)
   await Promise.all(publishing)
   for (const page of pages) {
     t.same(page.ids, pages[0]?.ids)
@@ -235,7 +235,7 @@ const hopping: Story = async (t, desk) => {
   }
 }
 
-const copies: Story = async (t, desk) => {
+const copies: Scenario = async (t, desk) => {
   const { world, database } = desk
   t.match(await world.publish(0, database, [wish(1)], 99), { code: 'too_few_copies', unknown: false })
   const published = await world.publish(0, database, [wish(2)])
@@ -245,7 +245,7 @@ const copies: Story = async (t, desk) => {
   t.same((await desk.chain([0], 'earliest', 2)).texts, [2, 3], 'what was refused is not there')
 }
 
-const stories: { readonly [name: string]: Story } = {
+const scenarios: { readonly [name: string]: Scenario } = {
   append,
   order,
   keys,
@@ -257,9 +257,9 @@ const stories: { readonly [name: string]: Story } = {
   copies,
 }
 
-/** Runs the same stories on any log, each in a database of its own. */
+/** Runs the same scenarios on any log, each in a database of its own. */
 export const conforms = async (t: Test, world: World): Promise<void> => {
   let number = 0
-  for (const [name, story] of Object.entries(stories))
-    await t.test(name, (t) => story(t, new Desk(world, `story-${++number}`)))
+  for (const [name, scenario] of Object.entries(scenarios))
+    await t.test(name, (t) => scenario(t, new Desk(world, `story-${++number}`)))
 }

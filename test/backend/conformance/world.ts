@@ -26,7 +26,7 @@ export interface Refused {
 /** Nodes on any log, with all actions that a story needs. Nodes are counted from 0. */
 export interface World {
   readonly nodes: number
-  /** True if readers also get messages that the log keeps and the nodes' rings don't. */
+  /** True if subscribers also get messages that the log keeps and the nodes' rings don't. */
   readonly keepsHistory: boolean
   publish(node: number, database: string, wishes: readonly Wish[], minCopies?: number): Promise<Published>
   /** A poll that does not wait. */

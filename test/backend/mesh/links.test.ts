@@ -131,7 +131,7 @@ test('a peer that breaks the rules is disconnected and refused for a while', asy
 })
 
 test('it may come back when the time is over', async (t) => {
-  const { a, b } = await pairOf(t, { awayMs: 20, dialMinMs: 5, dialMaxMs: 10 })
+  const { a, b } = await pairOf(t, { blockedMs: 20, dialMinMs: 5, dialMaxMs: 10 })
   a.links.dial(b.id, b.address)
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
   a.links.hangup(b.id, closeCodes.badFrame, 'told lies')

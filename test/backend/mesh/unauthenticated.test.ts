@@ -130,11 +130,11 @@ test('a stranger has so much time from the first byte on', async (t) => {
   await Promise.all([once(silent, 'close'), once(dawdling, 'close')])
   const greeting = await knock(t, side)
   t.equal(await closeOf(greeting), closeCodes.tooSlow, 'connected, but says nothing')
-  await until('they are forgotten', () => side.links.status().strangers === 0)
+  await until('they are forgotten', () => side.links.status().unauthenticated === 0)
 })
 
 test('there are so many strangers at a time, and a peer is none', async (t) => {
-  const side = await open(t, { id: idOf(1), options: { strangersMax: 2 } })
+  const side = await open(t, { id: idOf(1), options: { unauthenticatedMax: 2 } })
   const friend = await knock(t, side)
   await greet(friend, handshakeOf(idOf(2)))
   const waiting = [await knock(t, side), await knock(t, side)]
@@ -146,11 +146,11 @@ test('there are so many strangers at a time, and a peer is none', async (t) => {
     'the oldest made room',
   )
   for (const each of waiting) each.terminate()
-  await until('they are forgotten', () => side.links.status().strangers === 0)
+  await until('they are forgotten', () => side.links.status().unauthenticated === 0)
 })
 
 test('connections that say nothing keep no node out', async (t) => {
-  const side = await open(t, { id: idOf(1), options: { strangersMax: 8 } })
+  const side = await open(t, { id: idOf(1), options: { unauthenticatedMax: 8 } })
   const silent = Array.from({ length: 20 }, () => connect(side.port, '127.0.0.1'))
   t.teardown(() => {
     for (const each of silent) each.destroy()

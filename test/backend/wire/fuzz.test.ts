@@ -11,7 +11,7 @@ import { fuzz, must } from '../../support/fuzz.js'
 import { mutated, pieces } from '../../support/mutate.js'
 import { frame } from '../../support/raw-socket.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
-import { draft } from '../../support/single-node.js'
+import { message } from '../../support/single-node.js'
 import { handshakeOf } from '../mesh/raw.js'
 import { heartbeat, idOf, open, type Side } from '../mesh/support.js'
 import { anyMessage } from './messages.js'
@@ -98,17 +98,17 @@ test('changed frames between nodes make none of them fail', async (t) => {
   await fuzz(t, 0.4, (prng) => {
     const net = new SimulatedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-    a.publish(draft('a', 'before'))
+    a.publish(message('a', 'before'))
     net.pass(20)
     disturb(net, prng, prng.between(0.01, 0.3))
     for (let n = 0; n < 5; n++) {
-      prng.pick([a, b, c]).publish(draft('a', n))
+      prng.pick([a, b, c]).publish(message('a', n))
       net.pass(prng.below(400))
     }
     net.lose = () => false
     bad += [a, b, c].reduce((sum, { hangups }) => sum + hangups.length, 0)
     for (const box of net.boxes) {
-      const kept = box.gauge('unstable_bytes') + box.gauge('staged_bytes') + box.gauge('queued_bytes')
+      const kept = box.gauge('unacknowledged_bytes') + box.gauge('staged_bytes') + box.gauge('queued_bytes')
       must(kept < 2 ** 20, 'too much is kept', kept)
       must(box.engine.audit().length === 0, 'broken', box.engine.audit())
       const asked = box.poll('earliest', ['a'])
@@ -146,7 +146,7 @@ const knock = async (side: Side, prng: Prng): Promise<void> => {
 }
 
 test('no stranger becomes a peer, and peers do not notice', async (t) => {
-  const options = { preauthMs: 150, closeMs: 100, strangersMax: 1000, reportMs: 0 }
+  const options = { preauthMs: 150, closeMs: 100, unauthenticatedMax: 1000, reportMs: 0 }
   const [side, friend] = [await open(t, { id: idOf(1), options }), await open(t, { id: idOf(2), options })]
   side.links.dial(friend.id, friend.address)
   await side.linkedTo(friend)

@@ -37,13 +37,13 @@ const claim: Arbitrary<MemberState> = fc.record({
   members: ids,
   hears: ids,
   have: reaches,
-  waiters: count,
+  subscribers: count,
 })
 
 /** One character for each byte. */
 const content = fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(bytes).toString('latin1'))
 
-const draft = fc.record(
+const message = fc.record(
   {
     database: name,
     channel: name,
@@ -62,7 +62,7 @@ const more = fc.option(small, { nil: undefined })
 
 /** Records with rising times and numbers without a hole. */
 const records = (first: number): Arbitrary<Record[]> =>
-  fc.array(fc.tuple(draft, fc.integer({ min: 1, max: 2 ** 40 }), keyTerms, more), { maxLength: 8 }).map((list) => {
+  fc.array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), keyTerms, more), { maxLength: 8 }).map((list) => {
     let time = 0
     return list.map(([some, step, terms, more], i) => {
       time += step
@@ -108,7 +108,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       id: viewId,
       view: viewId,
       have: fc.constant(have),
-      shown: fc.constant(have.map(([, seq]) => seq)),
+      committed: fc.constant(have.map(([, seq]) => seq)),
       time: count,
       ready: fc.boolean(),
       expired: reaches,
@@ -158,5 +158,5 @@ export const anyDirect: Arbitrary<Direct> = fc.oneof(...direct)
 export const anyMessage: Arbitrary<Message> = fc.oneof(
   anyDirect,
   fc.record({ type: fc.constant('relay'), from: id, to: id, message: anyDirect }),
-  observerMessages({ id, count, text, ends: reaches, draft, records }),
+  observerMessages({ id, count, text, ends: reaches, message, records }),
 )

@@ -10,12 +10,12 @@ interface Parts {
   readonly count: Arbitrary<number>
   readonly text: Arbitrary<string>
   readonly ends: Arbitrary<readonly LogEnd[]>
-  readonly draft: Arbitrary<OwnedMessage>
+  readonly message: Arbitrary<OwnedMessage>
   records(first: number): Arbitrary<readonly Record[]>
 }
 
 /** What observers and their sources may send. */
-export const observerMessages = ({ id, count, text, ends, draft, records }: Parts): Arbitrary<ObserverMessage> => {
+export const observerMessages = ({ id, count, text, ends, message, records }: Parts): Arbitrary<ObserverMessage> => {
   const pulse = fc.record({ member: id, counter: count })
   const clock = fc.nat(2 ** 40)
   const run = fc
@@ -32,14 +32,14 @@ export const observerMessages = ({ id, count, text, ends, draft, records }: Part
     code: fc.constantFrom('not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'),
     reason: text,
     unknown: fc.boolean(),
-    limit: fc.constantFrom(undefined, 'channels', 'publish_queue', 'unstable_bytes'),
+    limit: fc.constantFrom(undefined, 'channels', 'publish_queue', 'unacknowledged_bytes'),
   })
   return fc.oneof(
     fc.record({ type: fc.constant('follow' as const), number: count, have: ends }),
     fc.record({ type: fc.constant('unfollow' as const) }),
     fc.record({
       type: fc.constant('presence' as const),
-      observers: fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), waiters: count }), {
+      observers: fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), subscribers: count }), {
         maxLength: 3,
       }),
     }),
@@ -67,7 +67,7 @@ export const observerMessages = ({ id, count, text, ends, draft, records }: Part
       ageMs: clock,
       ack: fc.constantFrom('all' as const, 'local' as const),
       minCopies: count,
-      drafts: fc.array(draft, { minLength: 1, maxLength: 4 }),
+      messages: fc.array(message, { minLength: 1, maxLength: 4 }),
       more: fc.boolean(),
     }),
     fc.record({

@@ -146,7 +146,7 @@ test('a view change with a node that speaks protocol 2 does without the origins 
     id: view,
     view,
     have: [],
-    shown: [],
+    committed: [],
     time: 1,
     ready: true,
     expired: [],
@@ -166,12 +166,12 @@ test('a view change with a node that speaks protocol 2 does without the origins 
 })
 
 test('only peers with protocol 10 get the id of a forwarded publish', (t) => {
-  const draft = { database: 'main', channel: 'c', head: '', tail: '"n":1}', key: 'k', digest: 'd' }
+  const message = { database: 'main', channel: 'c', head: '', tail: '"n":1}', key: 'k', digest: 'd' }
   const request = { observer: idOf(2), number: 1, ageMs: 0, ack: 'all', minCopies: 1, more: false } as const
   const view = { ballot: 1, proposer: idOf(1) }
   const messagesOf = (added: { readonly forwardId?: string }): Message[] => [
-    { type: 'forward', ...request, drafts: [{ ...draft, ...added }] },
-    { type: 'batch', view, row: [1], first: 1, records: [{ ...draft, ...added, seq: 1, time: 1, more: 1 }] },
+    { type: 'forward', ...request, messages: [{ ...message, ...added }] },
+    { type: 'batch', view, row: [1], first: 1, records: [{ ...message, ...added, seq: 1, time: 1, more: 1 }] },
   ]
   const named = messagesOf({ forwardId: `${idOf(2)}1.0` })
   const receivedWith = (protocol: number) => named.map((message) => decode(encode(message, protocol)))

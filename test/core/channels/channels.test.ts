@@ -4,7 +4,7 @@ import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { entryOf } from '../../../src/core/log/store/entry.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { allRules } from '../../../src/core/rule-switches.js'
-import { draft, nodeId } from '../../support/single-node.js'
+import { message, nodeId } from '../../support/single-node.js'
 
 t.test('a message whose channel is deleted before its commit goes to the next channel of that name', (t) => {
   const orderedLog = new OrderedLog()
@@ -12,7 +12,7 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
   const channels = new Channels(orderedLog, coreDefaults, allRules)
   const before = channels.open('main', 'a')
   const accept = (seq: number) => {
-    const entry = entryOf(origin, seq, seq, draft('a', seq), 0, channels.find('main', 'a'))
+    const entry = entryOf(origin, seq, seq, message('a', seq), 0, channels.find('main', 'a'))
     origin.append(entry)
     return entry
   }

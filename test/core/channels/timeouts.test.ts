@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { Subscription, Timeouts } from '../../../src/core/channels/subscription.js'
 
-test('any number of waiters may be due at the same moment', (t) => {
+test('any number of subscribers may be due at the same moment', (t) => {
   const deadlines = new Timeouts()
   const count = 200_000
   for (let i = 0; i < count; i++) deadlines.add(new Subscription({}, [], 1, 1000, false, undefined))

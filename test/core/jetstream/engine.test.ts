@@ -3,20 +3,20 @@ import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
 import { sizeOf } from '../../../src/core/log/store/entry.js'
 import { coreDefaults } from '../../../src/core/options.js'
-import { draft, textsOf, wallMs } from '../../support/single-node.js'
+import { message, textsOf, wallMs } from '../../support/single-node.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 
 test('a message published on one node is read on every other, in one order', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.start('one'), site.start('two')]
   const waiting = two.poll('now', ['a'], { waitMs: 60_000 })
-  const publisher = one.publish(draft('a', 1))
+  const publisher = one.publish(message('a', 1))
   one.listen()
   t.match(one.outcomes.get(publisher), { ok: true, copies: 2, duplicates: [false] })
   two.listen()
   const answer = two.answers.get(waiting)
   t.same(answer && textsOf(answer), [1])
-  two.publish([draft('a', 2), draft('b', 3), draft('a', 4)])
+  two.publish([message('a', 2), message('b', 3), message('a', 4)])
   two.listen()
   one.listen()
   t.same(one.texts(['a', 'b']), [1, 2, 3, 4])
@@ -35,40 +35,41 @@ test('a message published on one node is read on every other, in one order', (t)
 })
 
 test('unstableBytes limits publishes that wait for a stream, and they time out', (t) => {
-  const first = draft('a', 1)
-  const options = { ...coreDefaults, unstableBytes: 2 * sizeOf(first) }
+  const first = message('a', 1)
+  const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
   const now = { ms: 1, wall: wallMs }
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
   engine.step({ type: 'log', event: { is: 'connected', bytesMax: 2 ** 20 } }, now)
   engine.step({ type: 'log', event: { is: 'listed', databases: ['main'] } }, now)
-  const publish = () => engine.step({ type: 'publish', publisher: {}, drafts: [first], ack: 'all', minCopies: 1 }, now)
+  const publish = () =>
+    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minCopies: 1 }, now)
   t.same([publish(), publish()], [[], []])
-  t.equal(engine.status(now).gauges.unstable_bytes, 2 * sizeOf(first))
-  t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unstable_bytes' } }])
+  t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
+  t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
   const ended = engine.step({ type: 'tick' }, { ...now, ms: now.ms + options.publishTimeoutMs })
   t.equal(ended.filter((effect) => effect.type === 'published' && !effect.outcome.ok).length, 2)
-  t.equal(engine.status(now).gauges.unstable_bytes, 0)
+  t.equal(engine.status(now).gauges.unacknowledged_bytes, 0)
   t.end()
 })
 
 test('a heartbeat of a stream names a place in its own database', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
-  node.publish([draft('a', 1, { database: 'other' })])
+  node.publish([message('a', 1, { database: 'other' })])
   node.listen()
-  const reader = node.poll('now', ['a'], { isStream: true, waitMs: 1000 })
+  const subscriber = node.poll('now', ['a'], { isStream: true, waitMs: 1000 })
   const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, database: 'other' })
   node.listen()
-  node.hear({ type: 'beat', readers: [reader, other] })
+  node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
   t.same(
-    node.told.get(reader)?.map(({ cursor }) => cursor),
-    [node.stays.get(reader)],
+    node.told.get(subscriber)?.map(({ cursor }) => cursor),
+    [node.stays.get(subscriber)],
   )
   t.same(
     node.told.get(other)?.map(({ cursor }) => cursor),
     [node.stays.get(other)],
   )
-  t.not(node.stays.get(reader), node.stays.get(other))
+  t.not(node.stays.get(subscriber), node.stays.get(other))
   t.end()
 })
 
@@ -76,8 +77,8 @@ test('a client that leaves before the stream is open does not cancel its publish
   const site = new SimulatedCluster()
   const node = site.seat('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
-  node.hear({ type: 'publish', publisher: client, drafts: [draft('a', 1)], ack: 'all', minCopies: 1 })
-  node.hear({ type: 'cancel', reader: client })
+  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minCopies: 1 })
+  node.hear({ type: 'cancel', subscriber: client })
   node.listen()
   t.match(node.outcomes.get(client), { ok: true })
   t.same(node.texts(), [1])
@@ -88,30 +89,30 @@ test('a client that leaves before the stream is open does not cancel its publish
 const waitForStream = () => {
   const site = new SimulatedCluster()
   const node = site.seat('one')
-  const publisher = node.publish(draft('a', 1))
-  const reader = node.poll('earliest', ['a'], { waitMs: 60_000 })
+  const publisher = node.publish(message('a', 1))
+  const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
   const failToOpen = (): void => {
     node.line.events.length = 0
     node.hear({ type: 'log', event: { is: 'unopened', database: 'main', reason: 'no room' } })
     node.hear({ type: 'tick' })
   }
-  return { site, node, publisher, reader, failToOpen }
+  return { site, node, publisher, subscriber, failToOpen }
 }
 
 test('requests for a new stream outlast its first failure', (t) => {
-  const { site, node, publisher, reader, failToOpen } = waitForStream()
+  const { site, node, publisher, subscriber, failToOpen } = waitForStream()
   failToOpen()
   site.pass(500)
   t.match(node.outcomes.get(publisher), { ok: true })
-  t.equal(node.answers.get(reader)?.messages.length, 1)
+  t.equal(node.answers.get(subscriber)?.messages.length, 1)
   t.end()
 })
 
 test('requests for a new stream are refused with the reason of its second failure', (t) => {
-  const { node, publisher, reader, failToOpen } = waitForStream()
+  const { node, publisher, subscriber, failToOpen } = waitForStream()
   failToOpen()
   failToOpen()
-  t.match([node.outcomes.get(publisher), node.refusals.get(reader)], [{ reason: /no room/ }, { reason: /no room/ }])
+  t.match([node.outcomes.get(publisher), node.refusals.get(subscriber)], [{ reason: /no room/ }, { reason: /no room/ }])
   t.end()
 })
 
@@ -132,14 +133,14 @@ test('requests for a new stream go on waiting if its id changes before it is rea
 test('a reading from a replica that lacks the last message skips nothing', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.start('one'), site.start('two')]
-  const reader = two.poll('now', ['a'], { waitMs: 60_000 })
+  const subscriber = two.poll('now', ['a'], { waitMs: 60_000 })
   two.cut()
-  one.publish(draft('a', 1))
+  one.publish(message('a', 1))
   two.mend()
   while (two.line.events[0]?.is !== 'reading') two.listen(1)
   two.line.events[0] = { ...two.line.events[0], pending: 0 }
   two.listen()
-  t.match(two.answers.get(reader), { messages: [{ channel: 'a' }], gap: undefined })
+  t.match(two.answers.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
   t.equal(two.engine.status(two.now).counters.stream_holes, 0)
   t.end()
 })

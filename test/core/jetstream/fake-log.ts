@@ -109,7 +109,7 @@ export class FakeLog {
         line.events.push({ is: 'fetched', database, fetch, stream, packets, ends: after.length <= pageSize })
         break
       }
-      case 'tell':
+      case 'announce':
         break
       default:
         request satisfies never

@@ -1,14 +1,14 @@
 import { test } from 'tap'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import { draft } from '../../support/single-node.js'
+import { message } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const retentionMs = 15_000
 
-const keyed = (text: unknown, key = 'k'): NewMessage => draft('a', text, { key, digest: String(text) })
+const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
 
-const publish = (site: SimulatedCluster, seat: SimulatedNode, drafts: NewMessage | readonly NewMessage[]) => {
-  const publisher = seat.publish(drafts)
+const publish = (site: SimulatedCluster, seat: SimulatedNode, messages: NewMessage | readonly NewMessage[]) => {
+  const publisher = seat.publish(messages)
   site.pass(200)
   return seat.outcomes.get(publisher)
 }

@@ -3,7 +3,7 @@ import { test } from 'tap'
 import type { OwnedMessage } from '../../../src/core/log/record.js'
 import type { Answer } from '../../../src/core/protocol.js'
 import { asRead } from '../../support/pieces.js'
-import { draft, textsOf } from '../../support/single-node.js'
+import { message, textsOf } from '../../support/single-node.js'
 import type { FakeStream } from './fake-log.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
@@ -19,15 +19,15 @@ interface Told {
  */
 class Truth {
   readonly all: Told[] = []
-  /** If the log has evicted the first message with a key, readers may get a repetition of it. */
+  /** If the log has evicted the first message with a key, subscribers may get a repetition of it. */
   readonly repeats = new Set<number>()
   isForgetful = false
   readonly #keys = new Map<FakeStream, Map<string, number>>()
 
-  store(stream: FakeStream, seq: number, seen: number, drafts: readonly OwnedMessage[]): void {
+  store(stream: FakeStream, seq: number, seen: number, messages: readonly OwnedMessage[]): void {
     const keys = this.#keys.get(stream) ?? new Map<string, number>()
     this.#keys.set(stream, keys)
-    for (const { channel, tail, key } of drafts) {
+    for (const { channel, tail, key } of messages) {
       const text = Number(/\d+/.exec(tail)?.[0])
       if (key !== undefined && (keys.get(key) ?? 0) > seen) this.repeats.add(text)
       else this.all.push({ stream, channel, text })
@@ -76,7 +76,7 @@ class Follower {
     this.#at = found + 1
   }
 
-  /** The final check, after the reader has read everything. */
+  /** The final check, after the subscriber has read everything. */
   end(): void {
     const missed = this.truth.all.find(({ channel }, i) => i >= this.#at && this.channels.includes(channel))
     if (missed && !this.#isFree) this.wrong ??= `${missed.text} never came`
@@ -158,7 +158,7 @@ class Play {
   readonly #published: {
     readonly seat: SimulatedNode
     readonly publisher: object
-    readonly drafts: readonly OwnedMessage[]
+    readonly messages: readonly OwnedMessage[]
   }[] = []
   #text = 0
 
@@ -189,7 +189,7 @@ class Play {
     stream.store = (id, wall, duplicateMs, packet) => {
       const stored = store(id, wall, duplicateMs, packet)
       if (!stored.duplicate && packet.batch)
-        this.truth.store(stream, stored.seq, packet.batch.seen, packet.batch.drafts)
+        this.truth.store(stream, stored.seq, packet.batch.seen, packet.batch.messages)
       return stored
     }
   }
@@ -252,8 +252,8 @@ class Play {
     seat.fates.splice(0)
     if (originStatus < 2) seat.fates.push(originStatus === 0 ? 'lost' : 'unanswered')
     const keyed = key < 4 ? { key: `k${key}`, digest: `d${key}` } : {}
-    const drafts = channels.map((name, i) => draft(name, spelled(++this.#text), i === 0 ? keyed : {}))
-    this.#published.push({ seat, publisher: seat.publish(asRead(drafts)), drafts })
+    const messages = channels.map((name, i) => message(name, spelled(++this.#text), i === 0 ? keyed : {}))
+    this.#published.push({ seat, publisher: seat.publish(asRead(messages)), messages })
   }
 
   #read(seat: SimulatedNode, follower: Follower | undefined, limit: number): void {
@@ -262,7 +262,7 @@ class Play {
     if (answer) follower.take(answer)
   }
 
-  /** Repairs all faults and lets every reader read to the end. */
+  /** Repairs all faults and lets every subscriber read to the end. */
   end(): string | undefined {
     for (const seat of this.seats) if (!seat.line.connected) seat.mend()
     this.site.pass(20_000)
@@ -277,14 +277,14 @@ class Play {
 
   #outcomes(): string | undefined {
     const texts = new Set(this.truth.all.map(({ text }) => text))
-    for (const { seat, publisher, drafts } of this.#published) {
+    for (const { seat, publisher, messages } of this.#published) {
       const outcome = seat.outcomes.get(publisher)
       const isAlive = this.seats.includes(seat)
-      if (!outcome && isAlive) return `no outcome of ${drafts[0]?.tail}`
-      const stored = drafts.map(({ tail }) => texts.has(Number(/\d+/.exec(tail)?.[0])))
-      if (outcome?.ok === false && !outcome.unknown && stored.includes(true)) return `${drafts[0]?.tail} was refused`
+      if (!outcome && isAlive) return `no outcome of ${messages[0]?.tail}`
+      const stored = messages.map(({ tail }) => texts.has(Number(/\d+/.exec(tail)?.[0])))
+      if (outcome?.ok === false && !outcome.unknown && stored.includes(true)) return `${messages[0]?.tail} was refused`
       if (outcome?.ok && !this.truth.isForgetful && outcome.duplicates.some((is, i) => is === stored[i]))
-        return `of ${drafts[0]?.tail} some were lost, or duplicates: ${outcome.duplicates} ${stored}`
+        return `of ${messages[0]?.tail} some were lost, or duplicates: ${outcome.duplicates} ${stored}`
     }
     if (this.truth.isForgetful) return undefined
     const novice = new Follower(this.truth, ['a', 'b', 'c'])

@@ -2,7 +2,17 @@ import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
-import type { Answer, Effect, From, Input, Now, Outcome, Poll, Publish, Reader } from '../../../src/core/protocol.js'
+import type {
+  Answer,
+  Effect,
+  From,
+  Input,
+  Now,
+  Outcome,
+  Poll,
+  Publish,
+  Subscriber,
+} from '../../../src/core/protocol.js'
 import { textsOf } from '../../support/single-node.js'
 import { FakeLog, Line } from './fake-log.js'
 
@@ -53,18 +63,19 @@ export class SimulatedNode {
         this.site.log.ask(this.line, effect.request, effect.request.is === 'store' ? this.fates.shift() : 'done')
         break
       case 'answer':
-        for (const reader of effect.readers) this.answers.set(reader, effect.answer)
+        for (const subscriber of effect.subscribers) this.answers.set(subscriber, effect.answer)
         break
-      case 'tell':
-        for (const reader of effect.readers) this.told.set(reader, [...(this.told.get(reader) ?? []), effect.answer])
+      case 'push':
+        for (const subscriber of effect.subscribers)
+          this.told.set(subscriber, [...(this.told.get(subscriber) ?? []), effect.answer])
         break
-      case 'stays':
-        this.stays.set(effect.reader, effect.cursor)
+      case 'subscribed':
+        this.stays.set(effect.subscriber, effect.cursor)
         break
-      case 'behind':
+      case 'catching_up':
         break
       case 'refuse':
-        this.refusals.set(effect.reader, effect)
+        this.refusals.set(effect.subscriber, effect)
         break
       case 'published':
         this.outcomes.set(effect.publisher, effect.outcome)
@@ -88,24 +99,24 @@ export class SimulatedNode {
     }
   }
 
-  publish(drafts: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
+  publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
-    const list = Array.isArray(drafts) ? drafts : [drafts]
-    this.hear({ type: 'publish', publisher, drafts: list, ack: 'all', minCopies: 1, ...more })
+    const list = Array.isArray(messages) ? messages : [messages]
+    this.hear({ type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
     return publisher
   }
 
-  poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Reader {
-    const reader: Reader = {}
-    this.hear({ type: 'poll', reader, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
-    return reader
+  poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Subscriber {
+    const subscriber: Subscriber = {}
+    this.hear({ type: 'poll', subscriber, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
+    return subscriber
   }
 
   /** A poll that is answered at once, after the node has heard all events. */
   ask(from: From, channels: readonly string[], more: Partial<Poll> = {}): Answer | undefined {
-    const reader = this.poll(from, channels, more)
+    const subscriber = this.poll(from, channels, more)
     this.listen()
-    return this.answers.get(reader)
+    return this.answers.get(subscriber)
   }
 
   texts(channels: readonly string[] = ['a']): unknown[] {

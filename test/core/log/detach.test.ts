@@ -19,12 +19,12 @@ test('a slice of a read buffer is kept as the text that it was', (t) => {
   ].entries() as IterableIterator<[number, [number, number]]>) {
     bytes.fill(everyByte)
     const text = bytes.toString('latin1', from, to)
-    const draft = { database: 'main', channel: 'c', head: '', tail: new ByteSlice(bytes, from, to) }
-    t.equal(draft.tail.length, text.length)
-    t.ok(draft.tail.bytes.equals(bytes.subarray(from, to)))
-    const kept = detachMessage(draft)
-    const entry = entryOf(origin, seq + 1, seq + 1, draft, 0)
-    t.equal(entry.size, sizeOf({ ...draft, tail: text }))
+    const message = { database: 'main', channel: 'c', head: '', tail: new ByteSlice(bytes, from, to) }
+    t.equal(message.tail.length, text.length)
+    t.ok(message.tail.bytes.equals(bytes.subarray(from, to)))
+    const kept = detachMessage(message)
+    const entry = entryOf(origin, seq + 1, seq + 1, message, 0)
+    t.equal(entry.size, sizeOf({ ...message, tail: text }))
     // The next request overwrites the buffer.
     bytes.fill('?')
     t.ok(entry.tail === text && entry.weight === text.length)

@@ -5,7 +5,7 @@ import type { Answer, From } from '../../../src/core/protocol.js'
 import type { Prng } from '../../../src/verify/prng.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated } from '../../support/mutate.js'
-import { draft, SingleNode, textsOf } from '../../support/single-node.js'
+import { message, SingleNode, textsOf } from '../../support/single-node.js'
 
 const alphabet = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 const most = BigInt(Number.MAX_SAFE_INTEGER)
@@ -30,7 +30,7 @@ const sumOf = (text: string): string => {
 
 const sealed = (inner: string): string => `${inner}.${sumOf(inner)}`
 
-/** A slow reference reader of cursors. */
+/** A slow reference subscriber of cursors. */
 const twin = (text: string): Cursor | undefined => {
   const [, inner = '', sum = ''] = /^(.+)\.([^.]*)$/s.exec(text) ?? []
   if (text.length > lengthMax || !inner.startsWith('1.') || sum !== sumOf(inner)) return undefined
@@ -122,7 +122,7 @@ test('every text is read as a cursor or refused, like the reference does', async
 const nodeOf = (prng: Prng): SingleNode => {
   const lone = new SingleNode({ retentionCount: prng.whole(1, 6), cursorOriginsMax: prng.whole(1, 8) })
   for (let n = prng.below(12); n > 0; n--) {
-    lone.publish(draft(prng.pick(['a', 'b']), n))
+    lone.publish(message(prng.pick(['a', 'b']), n))
     if (prng.chance(0.2)) lone.pass(prng.below(2000))
   }
   lone.effects = []
@@ -141,7 +141,7 @@ const cursorFor = (lone: SingleNode, prng: Prng): string => {
   return prng.chance(0.2) ? own : formatCursor({ ...cursor, origins, seqs, marks: origins.map(() => anyMark(prng)) })
 }
 
-/** All messages that a reader gets from this cursor on. */
+/** All messages that a subscriber gets from this cursor on. */
 const chain = (lone: SingleNode, from: From, prng: Prng): readonly Answer[] => {
   const answers: Answer[] = []
   const limit = prng.whole(1, 5)
@@ -188,7 +188,7 @@ test('a made-up cursor gets existing messages only, each one once', async (t) =>
       kept,
     )
     const ahead = seqOf(lone, text) > (lone.engine.status(lone.now).counters.published ?? 0)
-    lone.publish(draft('a', 'next'))
+    lone.publish(message('a', 'next'))
     const last = answers.at(-1)?.cursor
     const next = last === undefined ? [] : chain(lone, { cursor: last }, prng).flatMap(textsOf)
     // A cursor that claims to have read future messages may miss them.

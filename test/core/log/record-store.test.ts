@@ -4,7 +4,7 @@ import { OriginLog } from '../../../src/core/log/origin-log.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { type Entry, entryOf } from '../../../src/core/log/store/entry.js'
 import { RecordStore, slabCells } from '../../../src/core/log/store/record-store.js'
-import { draft, nodeId } from '../../support/single-node.js'
+import { message, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly come: number; readonly to: number } | { readonly go: number; readonly count: number } | 'step'
 
@@ -33,7 +33,7 @@ class Twin {
     for (let i = 0; i < count; i++) {
       const seq = ++this.#seq
       const more: Partial<NewMessage> = seq % 5 === 0 ? { key: `k${seq}`, digest: `d${seq}` } : {}
-      const entry = entryOf(origin, seq, seq * 3, { ...draft(`c${seq % 7}`, seq), ...more }, seq)
+      const entry = entryOf(origin, seq, seq * 3, { ...message(`c${seq % 7}`, seq), ...more }, seq)
       this.held.push({ cell: entry.cell, text: told(entry) })
     }
   }

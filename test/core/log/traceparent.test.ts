@@ -4,7 +4,7 @@ import { OriginLog } from '../../../src/core/log/origin-log.js'
 import { entryOf } from '../../../src/core/log/store/entry.js'
 import { RecordStore } from '../../../src/core/log/store/record-store.js'
 import { traceparentOf } from '../../../src/core/log/traceparent.js'
-import { draft } from '../../support/single-node.js'
+import { message } from '../../support/single-node.js'
 
 const trace = '4bf92f3577b34da6a3ce929d0e0e4736'
 const parent = '00f067aa0ba902b7'
@@ -43,8 +43,8 @@ test('an entry has the trace of its draft, if that has one', (t) => {
     makeNodeId(1, () => 0.5),
     new RecordStore(),
   )
-  const plain = entryOf(origin, 1, 1, draft('a', 1), 0)
-  const traced = entryOf(origin, 2, 2, { ...draft('a', 1), traceparent: good }, 0)
+  const plain = entryOf(origin, 1, 1, message('a', 1), 0)
+  const traced = entryOf(origin, 2, 2, { ...message('a', 1), traceparent: good }, 0)
   t.equal(plain.extra.traceparent, undefined)
   t.notOk('traceparent' in plain.record())
   t.equal(traced.record().traceparent, good)

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import type { Outcome } from '../../../src/core/protocol.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
-import { draft, textsOf } from '../../support/single-node.js'
+import { message, textsOf } from '../../support/single-node.js'
 
 const minute = 60_000
 const hour = 60 * minute
@@ -15,7 +15,7 @@ const settled = (net: SimulatedNetwork, box: SimulatedNode, publisher: object): 
 const agree = (t: Test, net: SimulatedNetwork, boxes: readonly SimulatedNode[], what: string): void => {
   const channel = `${what}-${net.ms}`
   for (const box of boxes) {
-    const outcome = settled(net, box, box.publish(draft(channel, box.name)))
+    const outcome = settled(net, box, box.publish(message(channel, box.name)))
     t.match(outcome, { ok: true, copies: boxes.length }, `${what}: published at ${box.name}`)
   }
   net.pass(200)
@@ -88,12 +88,12 @@ test('a clock that jumps while its node runs changes neither the order nor the a
   const net = new SimulatedNetwork()
   const boxes = net.start(['a', 'b', 'c'])
   const [a, b, c] = boxes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const keyed = (n: number) => ({ ...draft('keyed', n), key: 'k', digest: 'd' })
+  const keyed = (n: number) => ({ ...message('keyed', n), key: 'k', digest: 'd' })
   settled(net, a, a.publish(keyed(1)))
   for (const jumpMs of [10 * minute, 2 * hour, -5 * hour]) {
     b.aheadMs += jumpMs
     agree(t, net, boxes, `after ${jumpMs / minute} minutes`)
-    const other = { ...draft('keyed', 'other'), key: `other-${jumpMs}`, digest: 'd' }
+    const other = { ...message('keyed', 'other'), key: `other-${jumpMs}`, digest: 'd' }
     settled(net, b, b.publish(other))
     t.match(settled(net, c, c.publish(keyed(1))), { duplicates: [true] }, 'the key holds')
   }
@@ -127,7 +127,7 @@ test('two clusters whose clocks are hours apart become one', (t) => {
   const net = new SimulatedNetwork()
   const a = net.add('a')
   const b = net.add('b', {}, 3 * hour)
-  for (const box of [a, b]) settled(net, box, box.publish(draft('before', box.name)))
+  for (const box of [a, b]) settled(net, box, box.publish(message('before', box.name)))
   net.link(a, b)
   together(net, [a, b])
   agree(t, net, [a, b], 'merged')
@@ -149,7 +149,7 @@ test('a reader loses nothing when all nodes restart with clocks that were set ba
   let cursor = before?.cursor ?? ''
   const gaps: unknown[] = []
   for (const box of [...boxes, ...boxes]) {
-    settled(net, box, box.publish(draft('news', seen.length)))
+    settled(net, box, box.publish(message('news', seen.length)))
     // Nodes that seem to be younger than the view may be news that is on its way: that is no gap for some seconds.
     net.pass(2000)
     const answer = boxes[1]?.answers.get(boxes[1].poll({ cursor }, ['news']))

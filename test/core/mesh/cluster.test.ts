@@ -3,7 +3,7 @@ import { Refusal } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import type { Message } from '../../../src/core/mesh/message.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
-import { draft, textsOf } from '../../support/single-node.js'
+import { message, textsOf } from '../../support/single-node.js'
 
 const broken = (net: SimulatedNetwork): unknown[] =>
   net.boxes.flatMap((box) => [
@@ -24,7 +24,7 @@ test('three nodes: published on one, read on another, the same order and ids on 
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const waiting = b.poll('now', ['a'], { waitMs: 5000 })
-  const publishers = [a, b, c, a, b, c].map((box, i) => box.publish(draft('a', i)))
+  const publishers = [a, b, c, a, b, c].map((box, i) => box.publish(message('a', i)))
   net.pass(20)
   const outcomes = publishers.map((publisher, i) => net.boxes[i % 3]?.outcomes.get(publisher))
   t.ok(outcomes.every((outcome) => outcome?.ok && outcome.copies === 3))
@@ -44,11 +44,11 @@ test('three nodes: published on one, read on another, the same order and ids on 
 test('after a kill nothing acknowledged is lost, and the others continue at once', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const publisher = a.publish(draft('a', 1))
+  const publisher = a.publish(message('a', 1))
   net.until(() => a.outcomes.has(publisher))
   net.kill(a)
   const killedMs = net.ms
-  const next = b.publish(draft('a', 2))
+  const next = b.publish(message('a', 2))
   net.until(() => b.outcomes.has(next))
   t.ok(net.ms - killedMs < 500, 'within half a second of virtual time')
   t.match(b.outcomes.get(next), { ok: true, copies: 2 })
@@ -56,7 +56,7 @@ test('after a kill nothing acknowledged is lost, and the others continue at once
   t.same(b.texts(), [1, 2])
   t.same(c.texts(), [1, 2])
   net.kill(b)
-  const alone = c.publish(draft('a', 3))
+  const alone = c.publish(message('a', 3))
   net.until(() => c.outcomes.has(alone))
   t.match(c.outcomes.get(alone), { ok: true, copies: 1 })
   t.same(c.texts(), [1, 2, 3])
@@ -70,7 +70,7 @@ test('a node that joins late answers every cursor that others gave', (t) => {
   const cursors: string[] = []
   for (let i = 0; i < 300; i++) {
     const box = i % 2 ? a : b
-    box.publish(draft(i % 3 ? 'a' : 'b', i))
+    box.publish(message(i % 3 ? 'a' : 'b', i))
     if (i % 10) continue
     net.pass(5)
     cursors.push(a.answers.get(a.poll('now', ['a']))?.cursor ?? '')
@@ -90,7 +90,7 @@ test('a new node knows what was evicted before it joined', (t) => {
   const net = new SimulatedNetwork()
   const [a] = net.start(['a', 'b'], { retentionCount: 5 }) as [SimulatedNode, SimulatedNode]
   const start = a.answers.get(a.poll('now', ['a']))?.cursor ?? ''
-  for (let i = 0; i < 20; i++) a.publish(draft('a', i))
+  for (let i = 0; i < 20; i++) a.publish(message('a', i))
   net.pass(20)
   const c = net.add('c', { founder: false, retentionCount: 5 })
   net.link(a, c)
@@ -103,14 +103,14 @@ test('a new node knows what was evicted before it joined', (t) => {
 test('after a split, each side gets the other’s messages once, marked as late', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 'before'))
+  a.publish(message('a', 'before'))
   net.pass(10)
   const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
-  a.publish(draft('a', 'left'))
+  a.publish(message('a', 'left'))
   net.pass(10)
-  b.publish(draft('a', 'right'))
+  b.publish(message('a', 'right'))
   net.pass(10)
   const right = read(b, cursor)
   t.same(right.texts, ['right'])
@@ -133,19 +133,19 @@ test('an unconfirmed publish has an unknown outcome, and a retry delivers it onc
   const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectMs: 3000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
   const key = { key: 'k', digest: 'd' }
-  const publisher = a.publish(draft('a', 1, key))
+  const publisher = a.publish(message('a', 1, key))
   net.pass(600)
   t.match(a.outcomes.get(publisher), { ok: false, code: 'outcome_unknown', unknown: true })
   t.same(a.texts(), [], 'nobody is shown what may be lost')
   net.until(() => a.view === 'a')
   t.same(a.texts(), [1])
   net.until(() => b.view === 'b')
-  const again = b.publish(draft('a', 1, key))
+  const again = b.publish(message('a', 1, key))
   net.pass(10)
   t.match(b.outcomes.get(again), { ok: true })
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  const third = a.publish(draft('a', 1, key))
+  const third = a.publish(message('a', 1, key))
   net.pass(10)
   t.match(a.outcomes.get(third), { ok: true, duplicates: [true] })
   t.same(broken(net), [])
@@ -156,9 +156,9 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const key = { key: 'k', digest: 'd' }
-  const one = a.publish(draft('a', 1, key))
-  const two = b.publish(draft('a', 1, key))
-  const other = c.publish(draft('a', 'other', { key: 'k', digest: 'e' }))
+  const one = a.publish(message('a', 1, key))
+  const two = b.publish(message('a', 1, key))
+  const other = c.publish(message('a', 'other', { key: 'k', digest: 'e' }))
   net.pass(20)
   const first = a.outcomes.get(one)
   const second = b.outcomes.get(two)
@@ -171,16 +171,16 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
 
 test('unstableBytes and queueMax limit unconfirmed messages', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { unstableBytes: 1000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
-  const publishers = [1, 2, 3, 4, 5, 6].map((text) => a.publish(draft('a', text)))
-  t.ok(a.gauge('unstable_bytes') <= 1000)
+  const publishers = [1, 2, 3, 4, 5, 6].map((text) => a.publish(message('a', text)))
+  t.ok(a.gauge('unacknowledged_bytes') <= 1000)
   const refused = publishers.filter((publisher) => a.outcomes.has(publisher))
   t.ok(refused.length > 0)
   t.match(a.outcomes.get(refused[0] ?? {}), { ok: false, code: 'overloaded', unknown: false })
   net.until(() => a.view === 'a')
   t.equal(a.texts().length, 6 - refused.length)
-  t.equal(a.gauge('unstable_bytes'), 0)
+  t.equal(a.gauge('unacknowledged_bytes'), 0)
   t.end()
 })
 
@@ -188,7 +188,7 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
-  const publishers = Array.from({ length: 500 }, (_, i) => a.publish(draft(`c${i}`, i)))
+  const publishers = Array.from({ length: 500 }, (_, i) => a.publish(message(`c${i}`, i)))
   t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
   net.until(() => a.view === 'a' && a.gauge('channels') > 0)
   t.ok(a.gauge('memory_bytes') < 100_000)
@@ -198,12 +198,12 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
 test('unconfirmed messages without a new channel or key reserve no memory', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 0))
+  a.publish(message('a', 0))
   net.until(() => a.texts().length === 1)
   net.cut(a, b)
-  for (let i = 0; i < 500; i++) a.publish(draft('a', i))
+  for (let i = 0; i < 500; i++) a.publish(message('a', i))
   net.pass(100)
-  const publisher = a.publish(draft('new', 1, { database: 'other', key: 'k', digest: '' }))
+  const publisher = a.publish(message('new', 1, { database: 'other', key: 'k', digest: '' }))
   net.until(() => a.outcomes.has(publisher))
   t.match(a.outcomes.get(publisher), { ok: true })
   t.end()
@@ -216,7 +216,7 @@ test('a publish during a view change waits for the view, as many as queueMax', (
   net.kill(c)
   net.until(() => a.state === 'frozen' || b.state === 'frozen')
   const frozen = a.state === 'frozen' ? a : b
-  const publishers = [1, 2, 3].map((text) => frozen.publish(draft('a', text)))
+  const publishers = [1, 2, 3].map((text) => frozen.publish(message('a', text)))
   t.match(frozen.outcomes.get(publishers[2] ?? {}), { ok: false, code: 'overloaded', limit: 'publish_queue' })
   t.ok(frozen.gauge('queued_bytes') > 0)
   net.lose = () => false
@@ -233,10 +233,10 @@ test('a publish during a view change waits for the view, as many as queueMax', (
 test('min copies: refused when the view is too small, unknown when it shrinks meanwhile', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const refused = a.publish(draft('a', 1), { minCopies: 4 })
+  const refused = a.publish(message('a', 1), { minCopies: 4 })
   t.match(a.outcomes.get(refused), { ok: false, code: 'too_few_copies', unknown: false })
   net.lose = (_, to) => to === c
-  const doubtful = a.publish(draft('a', 2), { minCopies: 3 })
+  const doubtful = a.publish(message('a', 2), { minCopies: 3 })
   net.kill(c)
   net.until(() => a.outcomes.has(doubtful))
   t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_copies', unknown: true })
@@ -248,7 +248,7 @@ test('min copies: refused when the view is too small, unknown when it shrinks me
 test('ack local is answered at once', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  const publisher = a.publish(draft('a', 1), { ack: 'local' })
+  const publisher = a.publish(message('a', 1), { ack: 'local' })
   t.match(a.outcomes.get(publisher), { ok: true, copies: 1 })
   net.pass(10)
   t.same(b.texts(), [1])
@@ -276,7 +276,7 @@ test('a node that leaves confirms messages until the others have a view without 
   net.step(c, { type: 'drain' })
   net.step(c, { type: 'leave' })
   const ms = net.ms
-  const publisher = a.publish(draft('a', 1))
+  const publisher = a.publish(message('a', 1))
   net.pass(10)
   t.match([a.outcomes.get(publisher), a.view, c.engine.hasLeft], [{ ok: true, copies: 3 }, 'abc', false])
   net.until(() => a.view === 'ab' && b.view === 'ab')
@@ -290,7 +290,7 @@ test('a node that leaves confirms messages until the others have a view without 
 test('a restart is a new life: the old one is replaced, and has no part in views', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 1))
+  a.publish(message('a', 1))
   net.pass(10)
   net.kill(b)
   const reborn = net.add('b', { founder: false })
@@ -305,15 +305,15 @@ test('a restart is a new life: the old one is replaced, and has no part in views
 test('dead origins are forgotten when no cursor can need them', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionMs: 1000 }) as [SimulatedNode, SimulatedNode]
-  b.publish(draft('a', 1))
+  b.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
   net.kill(b)
   net.pass(30_000)
   t.match(read(a, cursor).cursor, b.id, 'not before a later message: observers need it to read the new cursors')
-  a.publish(draft('other', 0))
+  a.publish(message('other', 0))
   net.pass(2000)
-  a.publish(draft('a', 2))
+  a.publish(message('a', 2))
   net.pass(10)
   const answer = a.answers.get(a.poll('earliest', ['a']))
   t.notMatch(answer?.cursor, b.id)
@@ -330,7 +330,7 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
 test('a restart with the clock set back is taken in all the same', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 1))
+  a.publish(message('a', 1))
   net.pass(10)
   net.wallMs -= 60_000
   net.kill(b)
@@ -378,7 +378,7 @@ test('messages that are kept for their key alone are copied, too', (t) => {
   const net = new SimulatedNetwork()
   const limits = { retentionCount: 3 }
   const [a] = net.start(['a', 'b'], limits) as [SimulatedNode, SimulatedNode]
-  for (let i = 0; i < 8; i++) a.publish(draft('a', i, { key: `k${i}`, digest: 'd' }))
+  for (let i = 0; i < 8; i++) a.publish(message('a', i, { key: `k${i}`, digest: 'd' }))
   net.pass(20)
   const sent: Message[] = []
   net.lose = (_, __, message) => {
@@ -389,7 +389,7 @@ test('messages that are kept for their key alone are copied, too', (t) => {
   net.link(a, c)
   net.until(() => c.engine.ready)
   for (const message of sent) t.notOk(decode(encode(message)) instanceof Refusal, message.type)
-  const again = c.publish(draft('a', 0, { key: 'k0', digest: 'd' }))
+  const again = c.publish(message('a', 0, { key: 'k0', digest: 'd' }))
   net.until(() => c.outcomes.has(again))
   t.match(c.outcomes.get(again), { ok: true, duplicates: [true] })
   t.end()
@@ -404,7 +404,7 @@ test('a lagging node reports no gap to a reader that comes from a faster one', (
   const c = net.add('c', { founder: false })
   net.link(b, c)
   net.until(() => c.engine.ready)
-  c.publish(draft('a', 1))
+  c.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(c, c.answers.get(c.poll('earliest', ['a']))?.cursor ?? '')
   t.match(read(a, cursor), { gap: undefined, texts: [] })

@@ -3,13 +3,13 @@ import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import type { Record } from '../../../src/core/log/record.js'
 import type { Batch, FetchResponse, Message, Sync } from '../../../src/core/mesh/message.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
-import { draft, nodeId } from '../../support/single-node.js'
+import { message, nodeId } from '../../support/single-node.js'
 
 /** Two nodes in a view; `b` says what the test makes it say. */
 const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; say: (message: Message) => void } => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  a.publish(draft('a', 'mine'))
+  a.publish(message('a', 'mine'))
   net.pass(10)
   return { net, a, b, say: (message) => net.step(a, { type: 'received', from: b.id, message }) }
 }
@@ -17,7 +17,7 @@ const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; sa
 const view = { ballot: 1, proposer: nodeId(0) }
 
 const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): Record => ({
-  ...draft('a', `forged ${seq}`),
+  ...message('a', `forged ${seq}`),
   seq,
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
@@ -54,7 +54,7 @@ test('a frame that breaks the rules is taken not at all, and costs the link', (t
     t.match(a.hangups, [{ peer: b.id, code: 4400 }], what)
     t.same(a.engine.audit(), [], what)
   }
-  t.equal(a.gauge('unstable_bytes'), 0)
+  t.equal(a.gauge('unacknowledged_bytes'), 0)
   net.pass(50)
   t.same(a.texts(), ['mine'])
   t.end()
@@ -65,7 +65,7 @@ test('holes, repeats and other views are the way of networks: nothing happens', 
   say(batch(a, [record(net, 5)], [0, 0]))
   say({ ...batch(a, [record(net, 1)], [0, 0]), view: { ballot: 77, proposer: nodeId(3) } })
   t.same(a.hangups, [])
-  t.equal(a.gauge('unstable_bytes'), 0)
+  t.equal(a.gauge('unacknowledged_bytes'), 0)
   t.same(a.texts(), ['mine'])
   t.end()
 })
@@ -75,7 +75,7 @@ test('a stranger to the view is not listened to', (t) => {
   const message = batch(a, [record(net, 1)], [9, 9])
   net.step(a, { type: 'received', from: nodeId(77), message })
   t.same(a.hangups, [])
-  t.equal(a.gauge('unstable_bytes'), 0)
+  t.equal(a.gauge('unacknowledged_bytes'), 0)
   t.end()
 })
 
@@ -138,7 +138,7 @@ test('view changes that are not the sender’s to make', (t) => {
     id,
     view: id,
     have: [[nodeId(9), 1e9]],
-    shown: [0],
+    committed: [0],
     time: 0,
     ready: true,
     expired: [],
@@ -156,7 +156,7 @@ test('another node finishes the view change if its proposer dies', (t) => {
   const { net, a, b, say } = pair()
   say({ type: 'propose', id: { ballot: 60, proposer: b.id }, members: [a.id, b.id].sort() })
   t.equal(a.state, 'frozen')
-  const publisher = a.publish(draft('a', 'more'))
+  const publisher = a.publish(message('a', 'more'))
   net.until(() => a.outcomes.has(publisher))
   t.match(a.outcomes.get(publisher), { ok: true })
   net.until(() => b.texts().length === 2)

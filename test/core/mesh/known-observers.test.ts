@@ -9,7 +9,7 @@ const stateOf = (name: string): ObserverState => ({
   name,
   url: `http://${name}`,
   ready: true,
-  waiters: 0,
+  subscribers: 0,
 })
 
 test('observers that follow each other in a ring are known once each', (t) => {

@@ -164,7 +164,7 @@ test('tabs share one stream; another tab takes over when the reading one closes'
   const [first, ...others] = tabs
   const kinds = await Promise.all(tabs.map(async (tab) => (await worldOf(tab)).statuses[0]?.type))
   t.same(kinds, ['reads', 'hears', 'hears'])
-  t.equal(node.status().gauges['waiters'], 1)
+  t.equal(node.status().gauges['subscribers'], 1)
   const published: string[] = []
   const publish = async (n: string): Promise<void> => {
     published.push(n)
@@ -179,5 +179,5 @@ test('tabs share one stream; another tab takes over when the reading one closes'
     await until('it has all', async () => (await worldOf(tab)).seen.length >= published.length)
     t.same(await worldOf(tab).then(({ seen, error }) => ({ seen, error })), { seen: published, error: '' })
   }
-  t.equal(node.status().gauges['waiters'], 1)
+  t.equal(node.status().gauges['subscribers'], 1)
 })

@@ -23,20 +23,20 @@ const three = async (t: Test): Promise<TestProcess> => {
   others.push(await startNode(t, { name: 'node-3', secret, join: [join] }))
   const [port, peerPort] = [await freePort(), await freePort()]
   const addresses = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`, '--join', join]
-  const ship = new TestProcess('node-1', port, peerPort, [...addresses, '--name', 'node-1'], {
+  const node = new TestProcess('node-1', port, peerPort, [...addresses, '--name', 'node-1'], {
     CARILLON_SECRET: secret,
   })
-  t.teardown(() => ship.kill())
-  ship.start()
+  t.teardown(() => node.kill())
+  node.start()
   await until('one view of three', () => others.every((node) => namesInView(node).length === 3), 60_000)
-  await until('it is ready', () => ship.joined(3), 60_000)
-  return ship
+  await until('it is ready', () => node.joined(3), 60_000)
+  return node
 }
 
 withPage('publish in the page and see it come; kill the node that served it, and the page goes on', async (t) => {
   browser = await launch(tap as unknown as Test)
-  const ship = await three(t)
-  const view = await View.open(browser, ship.url)
+  const node = await three(t)
+  const view = await View.open(browser, node.url)
   await view.shows('#sentence', /^All 3 nodes are ready\.$/)
   t.equal(await view.page.locator('#picture g.node.ready').count(), 3)
   await until('all links', async () => (await view.page.locator('#picture g.link.up').count()) === 3)
@@ -48,7 +48,7 @@ withPage('publish in the page and see it come; kill the node that served it, and
   await view.shows('#tail li', /\{"text":"before","n":12345678901234567890\}/)
   await view.shows('#channel-rows th', /^bells$/)
 
-  await ship.kill()
+  await node.kill()
   await view.draws('node-1', 'down')
   await view.shows('#sentence', /^node-1 is down\.$/)
   t.match(await view.page.title(), /^2\/3/)
@@ -62,7 +62,7 @@ withPage('publish in the page and see it come; kill the node that served it, and
   await view.shows('#tail li', /"after"/)
   t.equal(await view.page.locator('#tail li').count(), 2, 'each once')
 
-  ship.start()
+  node.start()
   await view.shows('#sentence', /^All 3 nodes are ready\.$/)
   await view.draws('node-1', 'ready')
   const row = view.page.locator('#node-rows tr', { hasText: 'node-1' })

@@ -74,19 +74,19 @@ test("other people's clients get and publish each message once while a node rest
   }
   const folder = build()
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const fleet = await TestProcesses.launch(2, ['--stream-heartbeat', '1'])
+  const cluster = await TestProcesses.launch(2, ['--stream-heartbeat', '1'])
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  const [first, second = first] = fleet.ships
+  const [first, second = first] = cluster.nodes
   if (!first || !second) throw new Error('there are no nodes')
 
   for (const [route, { needs, open }] of Object.entries(routes)) {
     const names = missing(needs)
     const skip = names.length > 0 && `not installed: ${names.join(' ')}`
     await t.test(route, { skip }, async (t) => {
-      const clients = startAll(t, await open(t, fleet.urls), route, folder)
+      const clients = startAll(t, await open(t, cluster.urls), route, folder)
       const expected: number[] = []
       const publish = async (): Promise<void> => {
         const n = expected.push(expected.length + 1)
@@ -104,7 +104,7 @@ test("other people's clients get and publish each message once while a node rest
       await first.stop()
       await publish()
       first.start()
-      await fleet.joined()
+      await cluster.joined()
       await publish()
       await arrived()
       for (const { action, channel, program, seen, errors } of clients) {

@@ -13,7 +13,7 @@ test('two nodes on one server', { skip: natsSkip }, async (t) => {
   ]
   await until('both are ready', () => one.ready && two.ready)
   const waiting = poll(two, { channels: ['a'], cursor: 'now', timeout: 10 })
-  await until('it waits', () => two.status().gauges['waiters'] === 1)
+  await until('it waits', () => two.status().gauges['subscribers'] === 1)
   const first = await publish(one, 'a', { n: 1 })
   t.match(JSON.parse(first.text), { message_id: String, copies: 1 }, first.text)
   t.equal((await waiting).cursor, JSON.parse(first.text).message_id)

@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort, host } from '../../support/free-port.js'
-import { Leash } from '../../support/kill-on-exit.js'
+import { KillOnExit } from '../../support/kill-on-exit.js'
 import { until } from '../../support/until.js'
 
 interface Teardown {
@@ -60,7 +60,7 @@ export class NatsServer {
   #process: ChildProcess | undefined
   readonly #folder: string
   readonly #config: string
-  readonly #leash: Leash
+  readonly #killOnExit: KillOnExit
 
   constructor(
     readonly place: Place,
@@ -69,7 +69,7 @@ export class NatsServer {
   ) {
     this.#folder = mkdtempSync(join(tmpdir(), 'carillon-nats-'))
     this.#config = join(this.#folder, 'nats.conf')
-    this.#leash = new Leash(this.#folder)
+    this.#killOnExit = new KillOnExit(this.#folder)
     writeFileSync(this.#config, configOf(place, places, join(this.#folder, 'store'), more))
   }
 
@@ -87,7 +87,7 @@ export class NatsServer {
 
   async start(): Promise<void> {
     this.#process = spawn(program, ['-c', this.#config], { stdio: 'ignore' })
-    this.#leash.hold(this.#process.pid ?? 0)
+    this.#killOnExit.hold(this.#process.pid ?? 0)
     await until(`${this.place.name} listens`, () => listens(this.port))
   }
 
@@ -107,7 +107,7 @@ export class NatsServer {
 
   async remove(): Promise<void> {
     await this.end()
-    this.#leash.drop()
+    this.#killOnExit.drop()
     rmSync(this.#folder, { recursive: true, force: true })
   }
 }

@@ -13,22 +13,22 @@ const packages = { nginx: 'nginx-light', haproxy: 'haproxy' } as const
 const files = { nginx: 'nginx.conf', haproxy: 'haproxy.cfg' } as const
 
 const launch = async (t: Test): Promise<TestProcesses> => {
-  const fleet = await TestProcesses.launch(3, ['--retention-count', '100000'])
+  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  return fleet
+  return cluster
 }
 
 for (const proxy of ['nginx', 'haproxy'] as const) {
   const skip = whyNot(undefined, [packages[proxy]])
   const name = `behind ${proxy}, round-robin: a restart of all nodes loses nothing, on any transport, and shows no error`
   test(name, { skip }, async (t) => {
-    const fleet = await launch(t)
+    const cluster = await launch(t)
     const text = readText('test/interop/proxies', files[proxy])
-    const url = await Site.bare(t)[proxy](fleet.urls, fleet.urls[0] ?? '', text)
+    const url = await Site.bare(t)[proxy](cluster.urls, cluster.urls[0] ?? '', text)
     const options = { discover: false }
-    check(t, await roll({ fleet, servers: [url], transports: ['poll', 'sse', 'ws'], readers: 10, options }))
+    check(t, await roll({ cluster, servers: [url], transports: ['poll', 'sse', 'ws'], subscribers: 10, options }))
   })
 }

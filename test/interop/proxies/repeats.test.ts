@@ -58,17 +58,17 @@ for (const [proxy, name, file] of proxies) {
   }
 
   test(`${proxy}: an EventSource reconnects after all nodes were away`, { skip }, async (t) => {
-    const fleet = await TestProcesses.launch(1)
+    const cluster = await TestProcesses.launch(1)
     t.teardown(async () => {
       hangUp()
-      await fleet.sink()
+      await cluster.stop()
     })
-    const [ship] = fleet.ships
+    const [node] = cluster.nodes
     const url = await open(
       t,
       proxy,
       file,
-      [1, 2, 3].map(() => ship?.url ?? ''),
+      [1, 2, 3].map(() => node?.url ?? ''),
     )
     const source = new EventSource(`${url}/main/bus/events?channel=a`)
     t.teardown(() => source.close())
@@ -78,12 +78,12 @@ for (const [proxy, name, file] of proxies) {
     source.addEventListener('error', () => errors++)
     const message = new Promise<string>((resolve) => source.addEventListener('message', ({ data }) => resolve(data)))
     await until('the stream begins', () => positions === 1)
-    await ship?.stop()
+    await node?.stop()
     await until('it was refused several times', () => errors >= 4, 60_000)
     t.not(source.readyState, source.CLOSED)
-    ship?.start()
+    node?.start()
     await until('the stream begins again', () => positions === 2, 60_000)
-    await ask(ship?.url ?? '', 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } })
+    await ask(node?.url ?? '', 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } })
     t.equal(JSON.parse(await message).message.n, 1)
   })
 }

@@ -40,15 +40,15 @@ const groupsBehind = async (t: Test, proxy: Proxy, { urls }: TestProcesses, chan
 }
 
 interface Trial {
-  readonly fleet: TestProcesses
+  readonly cluster: TestProcesses
   readonly groups: Groups
   readonly channel: string
-  readonly fault: (fleet: TestProcesses) => Promise<void>
+  readonly fault: (cluster: TestProcesses) => Promise<void>
 }
 
 /** Publishes to the nodes themselves, with keys, while `fault` runs. Returns what was published. */
-const publishDuring = async ({ fleet, groups, channel, fault }: Trial): Promise<readonly string[]> => {
-  const bus = connect({ servers: fleet.urls })
+const publishDuring = async ({ cluster, groups, channel, fault }: Trial): Promise<readonly string[]> => {
+  const bus = connect({ servers: cluster.urls })
   const all = [...groups.values()].flat()
   const published: string[] = []
   const publish = async (n: string): Promise<void> => {
@@ -61,7 +61,7 @@ const publishDuring = async ({ fleet, groups, channel, fault }: Trial): Promise<
   })
   await publish('first')
   let isOver = false
-  const running = fault(fleet).finally(() => {
+  const running = fault(cluster).finally(() => {
     isOver = true
   })
   while (!isOver) {
@@ -76,40 +76,40 @@ const publishDuring = async ({ fleet, groups, channel, fault }: Trial): Promise<
   return published
 }
 
-const restart = async (ship: TestProcess): Promise<void> => {
-  await ship.stop()
-  ship.start()
+const restart = async (node: TestProcess): Promise<void> => {
+  await node.stop()
+  node.start()
 }
 
-const faults: { readonly [name: string]: (fleet: TestProcesses) => Promise<void> } = {
-  'a rolling restart': async (fleet) => {
-    for (const ship of fleet.ships) {
-      await restart(ship)
-      await fleet.joined()
+const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<void> } = {
+  'a rolling restart': async (cluster) => {
+    for (const node of cluster.nodes) {
+      await restart(node)
+      await cluster.joined()
     }
   },
-  'a second node stops while the first one starts': async (fleet) => {
-    for (const ship of fleet.ships.slice(0, 2)) await restart(ship)
-    await fleet.joined()
+  'a second node stops while the first one starts': async (cluster) => {
+    for (const node of cluster.nodes.slice(0, 2)) await restart(node)
+    await cluster.joined()
   },
-  'a node that dies and stays away': async ({ ships }) => {
-    await ships[0]?.kill()
-    await until('the others go on without it', () => ships[1]?.joined(2))
+  'a node that dies and stays away': async ({ nodes }) => {
+    await nodes[0]?.kill()
+    await until('the others go on without it', () => nodes[1]?.joined(2))
     await new Promise((resolve) => setTimeout(resolve, 5000))
   },
 }
 
 for (const proxy of ['nginx', 'haproxy'] as const) {
   test(`plain clients behind ${proxy}`, { skip: whyNot(undefined, [packages[proxy]]) }, async (t) => {
-    const fleet = await TestProcesses.launch(3, ['--retention-count', '100000'])
+    const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
     t.teardown(async () => {
       hangUp()
-      await fleet.sink()
+      await cluster.stop()
     })
     for (const [channel, fault] of Object.entries(faults)) {
       await t.test(channel, async (t) => {
-        const groups = await groupsBehind(t, proxy, fleet, channel)
-        const published = await publishDuring({ fleet, groups, channel, fault })
+        const groups = await groupsBehind(t, proxy, cluster, channel)
+        const published = await publishDuring({ cluster, groups, channel, fault })
         for (const [kind, clients] of groups) {
           const errors = clients.flatMap((client) => client.errors)
           t.same([errors.length, errors.slice(0, 3)], [0, []], `${kind}: no error`)

@@ -7,7 +7,7 @@ import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { whyNot } from '../debian.js'
 import { authorization, login } from './login.js'
-import { Puppet } from './python-script.js'
+import { PythonScript } from './python-script.js'
 import { database, Site } from './site.js'
 
 tap.setTimeout(300_000)
@@ -116,7 +116,7 @@ const measure = async (t: Test, { name, url, trytond, pids }: Trial): Promise<Re
     for (const [i, pid] of pids.entries()) most[i] = Math.max(most[i] ?? 0, threadsOf(pid) - (before[i] ?? 0))
   }
   const all = Array.from({ length: clients }, () => new Client(url, session))
-  const notifier = new Puppet('notifier.py', [trytond.file, database])
+  const notifier = new PythonScript('notifier.py', [trytond.file, database])
   t.teardown(() => notifier.kill())
   const titles = Array.from({ length: bursts * burst }, (_, n) => `${name} ${n}`)
   let over = false
@@ -176,13 +176,13 @@ test('100 clients get bursts of notifications once, in the order of the commits'
   const ownBus = { name: 'trytond', url: own.url, trytond: own, pids: [own.service.pid] }
   const ownResults = compares ? [await measure(t, ownBus)] : []
   const flags = ['--auth', `trytond=${own.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
-  const fleet = await TestProcesses.launch(3, [...flags, '--long-poll-timeout', `${quietSeconds}`])
+  const cluster = await TestProcesses.launch(3, [...flags, '--long-poll-timeout', `${quietSeconds}`])
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  const url = await site.nginx(fleet.urls, own.url)
-  const ours = await measure(t, { name: 'Carillon', url, trytond: own, pids: fleet.ships.map(({ pid }) => pid) })
+  const url = await site.nginx(cluster.urls, own.url)
+  const ours = await measure(t, { name: 'Carillon', url, trytond: own, pids: cluster.nodes.map(({ pid }) => pid) })
   t.match(ours, { lost: 0, twice: 0, disordered: 0 })
   if (compares) writeTable(t, [...ownResults, ours])
 })

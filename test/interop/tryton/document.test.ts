@@ -6,7 +6,7 @@ import { until } from '../../support/until.js'
 import { whyNot } from '../debian.js'
 import { argumentsOf, blockWith } from '../docs/markdown.js'
 import { login } from './login.js'
-import { Puppet } from './python-script.js'
+import { PythonScript } from './python-script.js'
 import { database, Site } from './site.js'
 
 tap.setTimeout(400_000)
@@ -24,7 +24,7 @@ test('the commands of the five steps bring a notification to a client', { skip: 
   t.equal(doctor.code, 0, 'the doctor finds nothing wrong', doctor)
 
   const home = { HOME: site.folder, XDG_CONFIG_HOME: site.folder }
-  const client = new Puppet('desktop.py', [`${proxy}/${database}`, await login(proxy)], home)
+  const client = new PythonScript('desktop.py', [`${proxy}/${database}`, await login(proxy)], home)
   t.teardown(() => client.kill())
   const options = {
     input: blockWith(document, 'It rings'),

@@ -4,7 +4,7 @@ import { fromRoot } from '../../support/paths.js'
 import { python } from '../debian.js'
 
 /** A Python script beside this file. It talks in lines of JSON. */
-export class Puppet {
+export class PythonScript {
   readonly process: ChildProcess
   readonly lines: unknown[] = []
   stderr = ''

@@ -14,8 +14,8 @@ tap.setTimeout(300_000)
 const token = 'a-token-for-tests'
 
 /** Publishes each line of its input. */
-const publisher = (t: Test, fleet: TestProcesses, channel: string): ((message: object) => void) => {
-  const args = ['publish', channel, '--database', database, '--server', fleet.urls.join(',')]
+const publisher = (t: Test, cluster: TestProcesses, channel: string): ((message: object) => void) => {
+  const args = ['publish', channel, '--database', database, '--server', cluster.urls.join(',')]
   const cli = new Cli(args, { CARILLON_TOKEN: token })
   t.teardown(() => cli.kill())
   return (message) => cli.process.stdin?.write(`${JSON.stringify(message)}\n`)
@@ -26,7 +26,7 @@ const notification = (title: string): object => ({ type: 'notification', title, 
 test('the web client of Tryton 8, with its cookie', { skip: whyNot() || whyNo8() }, async (t) => {
   const trytond = await FakeTrytond.start(t, 8, pages8)
   const site = Site.bare(t)
-  const fleet = await TestProcesses.launch(3, [
+  const cluster = await TestProcesses.launch(3, [
     '--auth',
     `trytond=${trytond.url}`,
     '--token-file',
@@ -34,28 +34,28 @@ test('the web client of Tryton 8, with its cookie', { skip: whyNot() || whyNo8()
   ])
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  const nginx = await site.nginx(fleet.urls, trytond.url)
+  const nginx = await site.nginx(cluster.urls, trytond.url)
   const web = await WebClient.open(nginx)
   t.teardown(() => web.close())
   await web.login()
-  const waiters = async (): Promise<number> => {
-    const all = await Promise.all(fleet.ships.map((ship) => ship.status()))
-    return all.reduce((sum, status) => sum + (status?.gauges['waiters'] ?? 0), 0)
+  const subscribers = async (): Promise<number> => {
+    const all = await Promise.all(cluster.nodes.map((node) => node.status()))
+    return all.reduce((sum, status) => sum + (status?.gauges['subscribers'] ?? 0), 0)
   }
-  await until('it waits', async () => (await waiters()) === 1, 30_000)
+  await until('it waits', async () => (await subscribers()) === 1, 30_000)
   const checks = trytond.asked.filter(({ body }) => body.includes('session_check'))
   t.ok(
     checks.some(({ headers }) => headers.cookie?.startsWith('tryton_session=admin:1:')),
     'trytond was asked about its cookie',
   )
 
-  const publish = publisher(t, fleet, `client:${await web.busId()}`)
+  const publish = publisher(t, cluster, `client:${await web.busId()}`)
   const titles = Array.from({ length: 100 }, (_, n) => `notification ${n}`)
   for (const title of titles.slice(0, 50)) publish(notification(title))
   await web.shows('notification 25')
-  await fleet.ships[0]?.kill()
+  await cluster.nodes[0]?.kill()
   for (const title of titles.slice(50)) publish(notification(title))
   await web.shows('notification 99')
   t.same(
@@ -64,7 +64,7 @@ test('the web client of Tryton 8, with its cookie', { skip: whyNot() || whyNo8()
     'all, once, in order, while a node is killed',
   )
 
-  const ring = publisher(t, fleet, 'notification:1')
+  const ring = publisher(t, cluster, 'notification:1')
   ring({ type: 'user-notification', count: 7, content: [] })
   await until('the bell shows it', async () => (await web.bell()) === '7', 30_000)
   t.comment(`a picture of the web client: ${await web.photograph('tryton-web-client-8')}`)

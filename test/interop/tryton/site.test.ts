@@ -4,7 +4,7 @@ import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { whyNot } from '../debian.js'
 import { authorization, login, logout } from './login.js'
-import { Puppet } from './python-script.js'
+import { PythonScript } from './python-script.js'
 import { classFolder, database, Site } from './site.js'
 import { WebClient } from './web.js'
 
@@ -15,7 +15,7 @@ const admin = 1
 
 interface Stage {
   readonly site: Site
-  readonly fleet: TestProcesses
+  readonly cluster: TestProcesses
   readonly trytond: { readonly url: string; readonly file: string }
 }
 
@@ -24,22 +24,22 @@ const stage = async (t: Test): Promise<Stage> => {
   const site = await Site.found(t)
   const trytond = await site.trytond('trytond', {})
   const flags = ['--auth', `trytond=${trytond.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
-  const fleet = await TestProcesses.launch(3, [...flags, '--token-file', site.write('token', token)])
+  const cluster = await TestProcesses.launch(3, [...flags, '--token-file', site.write('token', token)])
   t.teardown(async () => {
     hangUp()
-    await fleet.sink()
+    await cluster.stop()
   })
-  return { site, fleet, trytond }
+  return { site, cluster, trytond }
 }
 
-const waiters = async (fleet: TestProcesses): Promise<number> => {
-  const all = await Promise.all(fleet.ships.map((ship) => ship.status()))
-  return all.reduce((sum, status) => sum + (status?.gauges['waiters'] ?? 0), 0)
+const subscribers = async (cluster: TestProcesses): Promise<number> => {
+  const all = await Promise.all(cluster.nodes.map((node) => node.status()))
+  return all.reduce((sum, status) => sum + (status?.gauges['subscribers'] ?? 0), 0)
 }
 
-const desktop = async (t: Test, site: Site, url: string): Promise<Puppet> => {
+const desktop = async (t: Test, site: Site, url: string): Promise<PythonScript> => {
   const home = { HOME: site.folder, XDG_CONFIG_HOME: site.folder }
-  const client = new Puppet('desktop.py', [`${url}/${database}`, await login(url)], home)
+  const client = new PythonScript('desktop.py', [`${url}/${database}`, await login(url)], home)
   t.teardown(() => client.kill())
   return client
 }
@@ -54,23 +54,23 @@ const series = (word: string, count: number): readonly string[] =>
  * Waits until the client shows the last message of a series. Returns all that it showed. New clients also get
  * messages that are a few seconds old.
  */
-const shownOf = async (client: Puppet, titles: readonly string[]): Promise<readonly string[]> => {
+const shownOf = async (client: PythonScript, titles: readonly string[]): Promise<readonly string[]> => {
   const shown = (): readonly string[] => titlesOf(client.lines).filter((title) => titles.includes(title))
   await until(`the client shows ${titles.at(-1)}`, () => shown().includes(titles.at(-1) ?? ''), 60_000)
   return shown()
 }
 
 test('a site with Carillon beside its trytond', { skip: whyNot() }, async (t) => {
-  const { site, fleet, trytond } = await stage(t)
-  const nginx = await site.nginx(fleet.urls, trytond.url)
+  const { site, cluster, trytond } = await stage(t)
+  const nginx = await site.nginx(cluster.urls, trytond.url)
 
   await t.test('all that is committed comes, once, in order, to both clients, while a node is killed', async (t) => {
     const gtk = await desktop(t, site, nginx)
     const web = await WebClient.open(nginx)
     t.teardown(() => web.close())
     await web.login()
-    await until('both wait', async () => (await waiters(fleet)) === 2, 30_000)
-    const notifier = new Puppet('notifier.py', [trytond.file, database])
+    await until('both wait', async () => (await subscribers(cluster)) === 2, 30_000)
+    const notifier = new PythonScript('notifier.py', [trytond.file, database])
     t.teardown(() => notifier.kill())
     const total = 100
     const expected = [...series('notification', total), 'the last', 'of one transaction']
@@ -79,7 +79,7 @@ test('a site with Carillon beside its trytond', { skip: whyNot() }, async (t) =>
       if (n % 5 === 0) notifier.tell({ titles: [`rolled back ${n}`], user: admin, rollback: true })
       if (n !== total / 2) continue
       await gtk.says(n / 2)
-      await fleet.ships[0]?.kill()
+      await cluster.nodes[0]?.kill()
     }
     await gtk.says(total)
     await web.shows(`notification ${total - 1}`)
@@ -91,22 +91,22 @@ test('a site with Carillon beside its trytond', { skip: whyNot() }, async (t) =>
     t.equal(await notifier.end(), 0)
     t.comment(`a picture of the web client: ${await web.photograph('tryton-web-client')}`)
     t.notMatch(gtk.stderr, /Traceback/)
-    fleet.ships[0]?.start()
-    await fleet.joined()
+    cluster.nodes[0]?.start()
+    await cluster.joined()
   })
 
   await t.test('the bus class of trytond: after the commit, whatever the size, never after a rollback', async (t) => {
     const bus = {
       class: 'carillon_bus.CarillonBus',
-      carillon_servers: fleet.urls.join(','),
+      carillon_servers: cluster.urls.join(','),
       carillon_token_file: site.write('class-token', token),
       allow_subscribe: true,
     }
     const other = await site.trytond('trytond-class', bus)
     const gtk = await desktop(t, site, nginx)
     const unrouted = await desktop(t, site, other.url)
-    await until('both wait', async () => (await waiters(fleet)) >= 2, 30_000)
-    const notifier = new Puppet('notifier.py', [other.file, database], { PYTHONPATH: classFolder })
+    await until('both wait', async () => (await subscribers(cluster)) >= 2, 30_000)
+    const notifier = new PythonScript('notifier.py', [other.file, database], { PYTHONPATH: classFolder })
     t.teardown(() => notifier.kill())
     const body = 'x'.repeat(20_000)
     const titles = series('large', 20)
@@ -120,27 +120,27 @@ test('a site with Carillon beside its trytond', { skip: whyNot() }, async (t) =>
   })
 
   await t.test('HAProxy does what nginx does', async (t) => {
-    const url = await site.haproxy(fleet.urls, trytond.url)
+    const url = await site.haproxy(cluster.urls, trytond.url)
     const gtk = await desktop(t, site, url)
-    await until('it waits', async () => (await waiters(fleet)) >= 1, 30_000)
-    const notifier = new Puppet('notifier.py', [trytond.file, database])
+    await until('it waits', async () => (await subscribers(cluster)) >= 1, 30_000)
+    const notifier = new PythonScript('notifier.py', [trytond.file, database])
     t.teardown(() => notifier.kill())
     const titles = series('by HAProxy', 20)
     for (const title of titles.slice(0, 10)) notifier.tell({ titles: [title], user: admin })
     await shownOf(gtk, titles.slice(0, 10))
-    await fleet.ships[1]?.kill()
+    await cluster.nodes[1]?.kill()
     for (const title of titles.slice(10)) notifier.tell({ titles: [title], user: admin })
     t.same(await shownOf(gtk, titles), titles)
     t.match(await (await fetch(`${url}/`)).text(), /<title>Tryton/, 'the rest is trytond’s')
-    fleet.ships[1]?.start()
-    await fleet.joined()
+    cluster.nodes[1]?.start()
+    await cluster.joined()
   })
 
   await t.test('without a proxy, trytond sends the desktop client to a node: url_host', async (t) => {
-    const other = await site.trytond('trytond-url-host', { allow_subscribe: true, url_host: `${fleet.urls[2]}/` })
+    const other = await site.trytond('trytond-url-host', { allow_subscribe: true, url_host: `${cluster.urls[2]}/` })
     const gtk = await desktop(t, site, other.url)
-    await until('it waits', async () => (await fleet.ships[2]?.status())?.gauges['waiters'] === 1, 30_000)
-    const notifier = new Puppet('notifier.py', [trytond.file, database])
+    await until('it waits', async () => (await cluster.nodes[2]?.status())?.gauges['subscribers'] === 1, 30_000)
+    const notifier = new PythonScript('notifier.py', [trytond.file, database])
     t.teardown(() => notifier.kill())
     const titles = series('sent on', 10)
     for (const title of titles) notifier.tell({ titles: [title], user: admin })

@@ -2,7 +2,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort, host } from '../../support/free-port.js'
-import { Leash } from '../../support/kill-on-exit.js'
+import { KillOnExit } from '../../support/kill-on-exit.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
 import { isRoot, postgresBin } from '../debian.js'
@@ -37,7 +37,7 @@ const asPostgres = (file: string, args: readonly string[]): { file: string; args
 export class Site {
   readonly folder = mkdtempSync(join(tmpdir(), 'carillon-tryton-'))
   readonly #services: Service[] = []
-  readonly #leash = new Leash(this.folder)
+  readonly #killOnExit = new KillOnExit(this.folder)
   #postgresPort = 0
   #postgres: Service | undefined
 
@@ -112,7 +112,7 @@ export class Site {
   async start(command: ConstructorParameters<typeof Service>[0], port: number): Promise<Service> {
     const service = new Service(command)
     this.#services.push(service)
-    this.#leash.hold(service.pid)
+    this.#killOnExit.hold(service.pid)
     return await service.listens(port)
   }
 
@@ -123,7 +123,7 @@ export class Site {
 
   async close(): Promise<void> {
     for (const service of this.#services.reverse()) await service.end()
-    this.#leash.drop()
+    this.#killOnExit.drop()
     rmSync(this.folder, { recursive: true, force: true })
   }
 

@@ -45,7 +45,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     warnings: ['nowhere.invalid does not resolve: check --join and DNS'],
     secretFingerprint: 'abcdef',
     limits: { connections: 10, streams: 10 },
-    counters: { http_connections: 9, limit_waiters: 3, gaps: 2 },
+    counters: { http_connections: 9, limit_subscribers: 3, gaps: 2 },
     members: [
       { ...member, url: own },
       { ...member, id: 'b', name: 'b', url: node.url, unheard: [member?.id] },

@@ -83,7 +83,7 @@ test('a history alone', async (t) => {
     await writeFile(join(dir, name), text)
     return join(dir, name)
   }
-  const story = new Story().whole().reader('r', 'a').publish('m').end('r')
+  const story = new Story().whole().subscriber('r', 'a').publish('m').end('r')
   const bad = await write('bad', story.lines.map((line) => JSON.stringify(line)).join('\n'))
   const none = await write('none', 'no history')
   const [judged, unread, gone] = await Promise.all(

@@ -11,11 +11,11 @@ import { allRules, type Rules } from '../../../src/core/rule-switches.js'
 import { Node } from '../../../src/node/node.js'
 import { clock, random } from '../../../src/runtime/clock.js'
 
-/** One in this many results is wrong. Faults that few readers notice are more frequent. */
+/** One in this many results is wrong. Faults that few subscribers notice are more frequent. */
 const every = 15
 const often = 4
 
-/** A reader that misses the last messages waits this long. */
+/** A subscriber that misses the last messages waits this long. */
 const isLast = ({ tail }: Pick<NewMessage, 'tail'>): boolean => tail.toString().includes('"last of')
 
 /** An engine that does one thing wrong now and then, like a bug. */
@@ -32,7 +32,7 @@ abstract class Faulty extends Engine {
   }
 
   protected spoil(effect: Effect): Effect {
-    if ((effect.type !== 'answer' && effect.type !== 'tell') || effect.answer.messages.length === 0) return effect
+    if ((effect.type !== 'answer' && effect.type !== 'push') || effect.answer.messages.length === 0) return effect
     return { ...effect, answer: this.answer(effect.answer) }
   }
 
@@ -87,8 +87,8 @@ class Denying extends Faulty {
 /** Drops a message and reports success. */
 class Swallowing extends Faulty {
   override step(input: Input, now: Now): readonly Effect[] {
-    if (input.type !== 'publish' || input.drafts.some(isLast) || !this.isDue()) return super.step(input, now)
-    const ids = input.drafts.map((_, i) => `swallowed-${now.ms}-${i}`)
+    if (input.type !== 'publish' || input.messages.some(isLast) || !this.isDue()) return super.step(input, now)
+    const ids = input.messages.map((_, i) => `swallowed-${now.ms}-${i}`)
     const outcome = { ok: true, ids, copies: 1, duplicates: ids.map(() => false) } as const
     return [{ type: 'published', publisher: input.publisher, outcome }]
   }

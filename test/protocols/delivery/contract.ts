@@ -106,8 +106,8 @@ export const delivers = (ground: Ground): void => {
 
       await t.test('a cursor from nodes that nobody knows', async (t) => {
         // The other nodes may not know the new ones yet.
-        const quick = { suspectTimeout: 0.2, heartbeat: 0.1 }
-        const [elsewhere, node] = await Promise.all([alone(t), alone(t, quick)])
+        const fastPath = { suspectTimeout: 0.2, heartbeat: 0.1 }
+        const [elsewhere, node] = await Promise.all([alone(t), alone(t, fastPath)])
         const foreign = await sent(elsewhere, 'a', 'elsewhere')
         const reading = open(t, transport, { node, channels: ['a'], from: foreign })
         const gap = (): Item | undefined => reading.items.items.find(({ is }) => is === 'gap')
@@ -174,7 +174,7 @@ export const delivers = (ground: Ground): void => {
         const many = open(t, transport, { node, channels: ['a', 'b', 'c'], from: 'earliest' })
         t.match(await many.items.find(({ is }) => is === 'refused'), { code: 'bad_request' })
         open(t, transport, { node, channels: ['a'], from: 'earliest' })
-        await until('it waits', () => node.status().gauges['waiters'] === 1)
+        await until('it waits', () => node.status().gauges['subscribers'] === 1)
         const second = open(t, transport, { node, channels: ['a'], from: 'earliest' })
         t.match(await second.items.find(({ is }) => is !== 'at'), { is: 'refused', code: 'overloaded' })
       })

@@ -36,14 +36,14 @@ export interface Transport {
   read(from: From): Reading
 }
 
-interface Shown {
+interface DeliveredMessage {
   readonly channel: string
   readonly message: { readonly message_id: string; readonly n: unknown }
   readonly late?: boolean
 }
 
 interface Page {
-  readonly messages: readonly Shown[]
+  readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: boolean
   readonly reason?: string
@@ -51,7 +51,7 @@ interface Page {
   readonly error?: { readonly code: string }
 }
 
-const itemOf = ({ channel, message, late = false }: Shown): Item => ({
+const itemOf = ({ channel, message, late = false }: DeliveredMessage): Item => ({
   is: 'message',
   channel,
   id: message.message_id,
@@ -118,7 +118,7 @@ const socket: Transport = {
     const reader = new SocketReader(portOf(node), '/main/bus/socket')
     reader.frames.each(({ type, ...told }) => {
       if (type === 'subscribed') items.put({ is: 'at', cursor: String(told['cursor']) })
-      else if (type === 'message') items.put(itemOf(told as unknown as Shown))
+      else if (type === 'message') items.put(itemOf(told as unknown as DeliveredMessage))
       else if (type === 'gap') items.put({ is: 'gap', reason: told['reason'], oldest: told['oldest'] })
       else if (type === 'error' && told['id'] === 1)
         items.put({ is: 'refused', code: (told['error'] as { code: string }).code })
@@ -129,7 +129,7 @@ const socket: Transport = {
   },
 }
 
-interface Single extends Partial<Shown> {
+interface Single extends Partial<DeliveredMessage> {
   readonly gap?: boolean
   readonly error?: { readonly code: string }
 }

@@ -22,7 +22,7 @@ class KeptRequest implements ApiRequest {
   }
 }
 
-/** Returns what the action hands to the core for a request with this body. Throws EngineError if it refuses the request. */
+/** Returns what the action hands to the core for a request with this body. Throws BusError if it refuses the request. */
 export const commandOf = <Command extends PollCommand | PublishCommand>(
   action: Action,
   body: string | Uint8Array,

@@ -160,10 +160,10 @@ test('a closed stream leaves nothing behind', async (t) => {
   const stage = await StreamingNode.set(t)
   const readers = Array.from({ length: 3 }, () => stage.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
-  t.same([await stage.count('streams'), await stage.count('waiters')], [3, 3])
+  t.same([await stage.count('streams'), await stage.count('subscribers')], [3, 3])
   for (const reader of readers) reader.close()
   await until('all are gone', async () => (await stage.count('streams')) === 0)
-  t.equal(await stage.count('waiters'), 0)
+  t.equal(await stage.count('subscribers'), 0)
 })
 
 test('a stopping node ends the stream with a retry time', async (t) => {

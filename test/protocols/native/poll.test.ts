@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { poll, pollForTryton } from '../../../src/api/poll.js'
 import type { Action, PollCommand } from '../../../src/api/request.js'
-import { EngineError } from '../../../src/core/errors.js'
+import { BusError } from '../../../src/core/errors.js'
 import { commandOf } from './actions.js'
 
 const read = (action: Action, body: string, prefer?: string): PollCommand =>
@@ -12,7 +12,7 @@ const refused = (action: Action, body: string): string => {
     read(action, body)
     return 'accepted'
   } catch (error) {
-    if (error instanceof EngineError) return error.code
+    if (error instanceof BusError) return error.code
     throw error
   }
 }

@@ -4,7 +4,7 @@ import { test } from 'tap'
 import { notify } from '../../../src/api/notify.js'
 import { publish } from '../../../src/api/publish.js'
 import type { Action, PublishCommand } from '../../../src/api/request.js'
-import { EngineError } from '../../../src/core/errors.js'
+import { BusError } from '../../../src/core/errors.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { detachMessage } from '../../../src/core/log/store/entry.js'
 import { messageText } from '../../support/single-node.js'
@@ -15,8 +15,8 @@ const headersOf = (key?: string): IncomingHttpHeaders =>
 
 const read = (body: string, key?: string): PublishCommand => commandOf(publish, body, headersOf(key))
 
-const draft = (body: string, key?: string): NewMessage => {
-  const [first, ...rest] = read(body, key).drafts
+const parsed = (body: string, key?: string): NewMessage => {
+  const [first, ...rest] = read(body, key).messages
   if (!first || rest.length > 0) throw new Error('not one draft')
   return first
 }
@@ -29,7 +29,7 @@ const refused = (action: Action, body: string, headers?: IncomingHttpHeaders): s
     commandOf(action, body, headers)
     return 'accepted'
   } catch (error) {
-    if (error instanceof EngineError) return error.code
+    if (error instanceof BusError) return error.code
     throw error
   }
 }
@@ -48,7 +48,7 @@ test('the bytes of a message stay, with the id in their midst', (t) => {
     ['{"a":1 , "message_id" : "m" , "b":2}', '{"a":1 , "message_id":"ID" , "b":2}'],
     ['{"\\u006dessage_id":null,"b":"\\ud800"}', '{"message_id":"ID","b":"\\ud800"}'],
   ]
-  for (const [message, shown] of cases) t.equal(filled(draft(one(message)), 'ID'), shown)
+  for (const [message, shown] of cases) t.equal(filled(parsed(one(message)), 'ID'), shown)
   t.end()
 })
 
@@ -59,7 +59,7 @@ test('whatever the object, only its id is set', (t) => {
     fc.property(objects, ids, fc.nat(2), (object, ownId, indent) => {
       const { message_id: _, ...plain } = object
       const sent = JSON.stringify(ownId === undefined ? plain : { ...plain, message_id: ownId }, null, indent)
-      const accepted = draft(one(sent))
+      const accepted = parsed(one(sent))
       const shown = filled(accepted, 'the id')
       t.ok(accepted.head === '' || accepted.head.endsWith('"message_id":'))
       t.strictSame(JSON.parse(shown), { ...JSON.parse(sent), message_id: 'the id' })
@@ -71,25 +71,25 @@ test('whatever the object, only its id is set', (t) => {
 })
 
 test('the key is the header, the field, or the id that the message brings', (t) => {
-  t.equal(draft(one('{}')).key, undefined)
-  t.equal(draft(one('{}')).digest, undefined)
-  t.equal(draft(one('{}'), 'h').key, 'h')
-  t.equal(draft(one('{}', ',"key":"k"')).key, 'k')
-  t.equal(draft(one('{}', ',"key":"k"'), 'k').key, 'k')
-  t.equal(draft(one('{"message_id":"m"}')).key, 'm')
-  t.equal(draft(one('{"message_id":"m"}', ',"key":"k"')).key, 'k')
-  t.equal(draft(one('{}'), 'clé').key, draft(one('{}', ',"key":"clé"')).key, 'a header is UTF-8 as a body is')
-  t.equal(draft(one('{}'), '__proto__').key, '__proto__')
+  t.equal(parsed(one('{}')).key, undefined)
+  t.equal(parsed(one('{}')).digest, undefined)
+  t.equal(parsed(one('{}'), 'h').key, 'h')
+  t.equal(parsed(one('{}', ',"key":"k"')).key, 'k')
+  t.equal(parsed(one('{}', ',"key":"k"'), 'k').key, 'k')
+  t.equal(parsed(one('{"message_id":"m"}')).key, 'm')
+  t.equal(parsed(one('{"message_id":"m"}', ',"key":"k"')).key, 'k')
+  t.equal(parsed(one('{}'), 'clé').key, parsed(one('{}', ',"key":"clé"')).key, 'a header is UTF-8 as a body is')
+  t.equal(parsed(one('{}'), '__proto__').key, '__proto__')
   t.end()
 })
 
 test('the digest differs for another body or channel only', (t) => {
-  const { digest } = draft(one('{"a":1}'), 'k')
+  const { digest } = parsed(one('{"a":1}'), 'k')
   t.equal(digest?.length, 16)
-  t.equal(draft(one('{"a":1}'), 'other').digest, digest)
-  t.equal(draft('{ "message":{"a":1}, "channel":"\\u0061" }', 'k').digest, digest)
-  t.not(draft(one('{"a":2}'), 'k').digest, digest)
-  t.not(draft('{"channel":"b","message":{"a":1}}', 'k').digest, digest)
+  t.equal(parsed(one('{"a":1}'), 'other').digest, digest)
+  t.equal(parsed('{ "message":{"a":1}, "channel":"\\u0061" }', 'k').digest, digest)
+  t.not(parsed(one('{"a":2}'), 'k').digest, digest)
+  t.not(parsed('{"channel":"b","message":{"a":1}}', 'k').digest, digest)
   t.end()
 })
 
@@ -100,11 +100,11 @@ test('terms of one publish and of many', (t) => {
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_copies":2}`)
   t.match(many, { ack: 'all', minCopies: 2, format: 'many' })
   t.same(
-    many.drafts.map((each) => each.key),
+    many.messages.map((each) => each.key),
     ['k1', undefined],
   )
   t.same(
-    many.drafts.map((each) => filled(each, 'i')),
+    many.messages.map((each) => filled(each, 'i')),
     ['{"message_id":"i","n":1}', '{"message_id":"i","n":2}'],
   )
   t.equal(read(`{"messages":[${one('{}')}]}`).format, 'many')
@@ -154,19 +154,19 @@ test('invalid publishes are refused', (t) => {
 })
 
 test('notify makes the message that Tryton shows', (t) => {
-  const draftOf = (body: string, key?: string): NewMessage => {
-    const [first] = commandOf<PublishCommand>(notify, body, headersOf(key)).drafts
+  const toNewMessage = (body: string, key?: string): NewMessage => {
+    const [first] = commandOf<PublishCommand>(notify, body, headersOf(key)).messages
     if (!first) throw new Error('no draft')
     return first
   }
-  const full = draftOf('{"title":"T \\u00e9\\ud800","body":"B","priority":3,"user":7,"client":"c-1"}', 'k')
+  const full = toNewMessage('{"title":"T \\u00e9\\ud800","body":"B","priority":3,"user":7,"client":"c-1"}', 'k')
   t.equal(full.channel, 'client:c-1', 'client wins over user')
   t.equal(
     filled(full, 'i'),
     '{"message_id":"i","type":"notification","title":"T \\u00e9\\ud800","body":"B","priority":3}',
   )
   t.equal(full.key, 'k')
-  const least = draftOf('{"title":"","user":"7","client":null,"body":null,"priority":null}')
+  const least = toNewMessage('{"title":"","user":"7","client":null,"body":null,"priority":null}')
   t.equal(least.channel, 'user:7')
   t.equal(filled(least, 'i'), '{"message_id":"i","type":"notification","title":"","body":null,"priority":1}')
   // biome-ignore format: a list

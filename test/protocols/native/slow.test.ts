@@ -61,13 +61,13 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
     retentionCount: 10_000,
   })
   const slow = stage.events('channel=a&channel=b')
-  const quick = stage.events('channel=a&channel=b')
-  await Promise.all([slow.events.first(1), quick.events.first(1)])
+  const fastPath = stage.events('channel=a&channel=b')
+  await Promise.all([slow.events.first(1), fastPath.events.first(1)])
   slow.socket.pause()
   const ids: string[] = []
   // More bytes than the system buffers for a connection that nobody reads.
   for (let n = 0; n < 400; n++) ids.push(await stage.publish(n % 2 ? 'a' : 'b', { n, filler }))
-  await quick.events.first(401)
+  await fastPath.events.first(401)
   slow.socket.resume()
   for (let n = 0; n < 3; n++) ids.push(await stage.publish('a', { n }))
   const got = await slow.events.first(404)

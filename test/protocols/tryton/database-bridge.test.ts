@@ -11,7 +11,7 @@ import { FakeBus } from '../../support/fake-bus.js'
 import { until } from '../../support/until.js'
 import { FakePostgres } from './fake-postgres.js'
 
-const quick: DatabaseBridgeOptions = {
+const fastPath: DatabaseBridgeOptions = {
   ...databaseBridgeDefaults,
   listener: { ...databaseBridgeDefaults.listener, checkMs: 20, answerMs: 200, connectMs: 200 },
   reconnectMs: { first: 5, max: 20 },
@@ -24,7 +24,7 @@ interface Scene {
   readonly reports: Report[]
 }
 
-const scene = async (t: Test, options: DatabaseBridgeOptions = quick): Promise<Scene> => {
+const scene = async (t: Test, options: DatabaseBridgeOptions = fastPath): Promise<Scene> => {
   const postgres = await FakePostgres.start(t)
   const bus = new FakeBus()
   const reports: Report[] = []
@@ -46,7 +46,7 @@ test('without the package pg, the error says what to install', async (t) => {
 })
 
 const keysOf = ({ bus }: Scene): readonly unknown[] =>
-  bus.publishes.flatMap(({ drafts }) => drafts.map(({ key }) => key))
+  bus.publishes.flatMap(({ messages }) => messages.map(({ key }) => key))
 
 const listening = (all: Scene): Promise<boolean> =>
   until('it listens', () => all.feed.status.state === 'listening' && all.postgres.listeners === 1)
@@ -61,9 +61,9 @@ test('a notification is published byte for byte, with its id as the key', async 
     '{"channel": "user:1", "message": {"type":"notification","title":"\\u00e9","message_id":"m-1","n":1.0}}',
   )
   await until('published', () => bus.publishes.length === 1)
-  const [draft] = bus.publishes[0]?.drafts ?? []
-  t.match(draft, { database: 'my site', channel: 'user:1', key: 'm-1' })
-  t.match(draft, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
+  const [message] = bus.publishes[0]?.messages ?? []
+  t.match(message, { database: 'my site', channel: 'user:1', key: 'm-1' })
+  t.match(message, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
   t.match(bus.publishes[0], { ack: 'all', minCopies: 1 })
   t.match(feed.status, { state: 'listening', heard: 1, published: 1, losses: 0 })
 })
@@ -118,7 +118,7 @@ test('a silent database connection is replaced', async (t) => {
 })
 
 test('after a long silence nothing is believed to be new', async (t) => {
-  const all = await scene(t, { ...quick, listener: { ...quick.listener, checkMs: 60_000, staleMs: -1 } })
+  const all = await scene(t, { ...fastPath, listener: { ...fastPath.listener, checkMs: 60_000, staleMs: -1 } })
   const { postgres, feed } = all
   feed.start()
   await listening(all)

@@ -6,7 +6,7 @@ import {
   publishQueueDefaults,
 } from '../../../src/protocols/tryton/publish-queue.js'
 import { FakeBus } from '../../support/fake-bus.js'
-import { draft } from '../../support/single-node.js'
+import { message } from '../../support/single-node.js'
 import { until } from '../../support/until.js'
 
 const failed = (code: Extract<Outcome, { ok: false }>['code']): Outcome => ({
@@ -34,7 +34,7 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
   const all = { ...publishQueueDefaults, retryMs: { first: 0, max: 0 }, ...options }
   const pump = new PublishQueue({ bus, report: (each) => reports.push(each), now: () => time.ms, options: all })
   const add = (...texts: readonly string[]): void => {
-    for (const key of texts) pump.add(draft('a', key, { key, digest: key }))
+    for (const key of texts) pump.add(message('a', key, { key, digest: key }))
   }
   const answer = (outcome: (publish: Publish) => Outcome | undefined = accept): void => {
     const publish = bus.publishes.at(-1)
@@ -45,7 +45,7 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
 }
 
 const batches = ({ bus }: Scene): readonly string[] =>
-  bus.publishes.map(({ drafts }) => drafts.map(({ key }) => key).join(' '))
+  bus.publishes.map(({ messages }) => messages.map(({ key }) => key).join(' '))
 
 test('sends one publish at a time, with all messages that arrived meanwhile', (t) => {
   const all = scene({ batch: 3 })
@@ -64,7 +64,7 @@ test('sends one publish at a time, with all messages that arrived meanwhile', (t
 test('messages that others have published count as duplicates', (t) => {
   const all = scene()
   all.add('1')
-  all.answer(({ drafts }) => ({ ok: true, copies: 3, ids: drafts.map(() => 'id'), duplicates: [true] }))
+  all.answer(({ messages }) => ({ ok: true, copies: 3, ids: messages.map(() => 'id'), duplicates: [true] }))
   t.match(all.pump, { published: 0, duplicates: 1 })
   t.end()
 })
@@ -87,10 +87,10 @@ test('a message that is always refused delays no other', (t) => {
   const all = scene()
   all.add('0', '1', 'bad', '2', '3')
   all.answer()
-  const judge = ({ drafts }: Publish): Outcome => {
-    const ids = drafts.map(() => 'id')
-    const duplicates = drafts.map(() => false)
-    return drafts.some(({ key }) => key === 'bad') ? failed('key_conflict') : { ok: true, copies: 1, ids, duplicates }
+  const judge = ({ messages }: Publish): Outcome => {
+    const ids = messages.map(() => 'id')
+    const duplicates = messages.map(() => false)
+    return messages.some(({ key }) => key === 'bad') ? failed('key_conflict') : { ok: true, copies: 1, ids, duplicates }
   }
   for (let i = 0; i < 5; i++) all.answer(judge)
   all.add('4')

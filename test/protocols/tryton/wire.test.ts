@@ -88,7 +88,7 @@ class Meeting {
   }
 
   waiting(count: number): Promise<boolean> {
-    return until(`${count} wait`, () => this.node.status().gauges['waiters'] === count)
+    return until(`${count} wait`, () => this.node.status().gauges['subscribers'] === count)
   }
 }
 

@@ -15,7 +15,7 @@ const slackRegions = 4
 /** Limit of texts that are checked and moved when another one is released. */
 const movesMost = 256
 
-/** Texts below this length are copied for each reader. Longer copies are shared. */
+/** Texts below this length are copied for each subscriber. Longer copies are shared. */
 const sharedBytes = 2048
 
 /** A block of memory with many texts. */
@@ -40,7 +40,7 @@ const spare: Region[] = []
  * Texts lie in regions. A region is reused once all its texts are released. Usually the oldest texts go first, and so
  * do the regions. Otherwise the texts of the emptiest region are moved, a few at a time. So all regions together are at
  * most half again as large as their texts, plus a few regions.
- * Readers get copies, so a reused region harms no one. Readers of a long text in the same step share one copy.
+ * Subscribers get copies, so a reused region harms no one. Subscribers of a long text in the same step share one copy.
  */
 export class Arena {
   readonly #regions: (Region | undefined)[] = []

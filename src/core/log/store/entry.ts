@@ -47,7 +47,7 @@ const setExtra = (slab: Slab, index: number, extra: Extra): void => {
 
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
 
-/** Returns a copy of the content. Readers of a long text in the same step share one copy. */
+/** Returns a copy of the content. Subscribers of a long text in the same step share one copy. */
 const textOf = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.slabs.arena.read(entry.slab, entry.index)
 
@@ -213,20 +213,20 @@ export const entryOf = (
   origin: OriginLog,
   seq: number,
   time: number,
-  draft: NewMessage & Terms,
+  message: NewMessage & Terms,
   bornMs: number,
-  home: ChannelRef = { database: draft.database, name: draft.channel },
+  home: ChannelRef = { database: message.database, name: message.channel },
 ): Entry => {
   const entry = origin.slabs.take(origin)
   const { slab, index } = entry
   slab.seqs[index] = seq
   slab.times[index] = time
   slab.bornMs[index] = Math.floor(bornMs)
-  slab.sizes[index] = sizeOf(draft)
+  slab.sizes[index] = sizeOf(message)
   slab.homes[index] = home
-  const { key, head, tail, traceparent, more } = draft
+  const { key, head, tail, traceparent, more } = message
   slab.headLengths[index] = head.length
-  if (key !== undefined || traceparent !== undefined || more !== undefined) setExtra(slab, index, extraOf(draft))
+  if (key !== undefined || traceparent !== undefined || more !== undefined) setExtra(slab, index, extraOf(message))
   if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
   return entry
 }
@@ -243,19 +243,19 @@ const bytesApart = (text: string): string =>
   text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
 
 /** Returns a message that is valid after the current step. Its content may still be in the buffer of its request. */
-export const detachMessage = (draft: NewMessage): OwnedMessage => {
-  const { head, tail } = draft
-  return { ...draft, head: bytesApart(head), tail: typeof tail === 'string' ? bytesApart(tail) : tail.toString() }
+export const detachMessage = (message: NewMessage): OwnedMessage => {
+  const { head, tail } = message
+  return { ...message, head: bytesApart(head), tail: typeof tail === 'string' ? bytesApart(tail) : tail.toString() }
 }
 
 const overhead = 200
 
 /** Returns the memory that a record needs: its content, and an estimate for the rest. */
-export const sizeOf = (draft: Pick<NewMessage, 'head' | 'tail' | 'channel'>): number =>
-  draft.head.length + draft.tail.length + draft.channel.length + overhead
+export const sizeOf = (message: Pick<NewMessage, 'head' | 'tail' | 'channel'>): number =>
+  message.head.length + message.tail.length + message.channel.length + overhead
 
-export const sizeOfAll = (drafts: readonly NewMessage[]): number => {
+export const sizeOfAll = (messages: readonly NewMessage[]): number => {
   let sum = 0
-  for (const draft of drafts) sum += sizeOf(draft)
+  for (const message of messages) sum += sizeOf(message)
   return sum
 }

@@ -104,7 +104,7 @@ export class Ring {
 
   /** Returns the index of the first record with at least this time. */
   since(time: number): number {
-    // Most readers are near the end.
+    // Most subscribers are near the end.
     const { length } = this
     for (let index = length; index > 0 && index > length - nearby; index--)
       if ((this.at(index - 1)?.time ?? 0) < time) return index
