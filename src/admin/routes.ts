@@ -10,7 +10,6 @@ import type { ObserverStatus, Status } from '../core/protocol.js'
 import { json } from '../http/response.js'
 import { bodyOf } from '../json/latin1.js'
 import { version } from '../runtime/version.js'
-import { ChannelLists, parseChannelQuery } from './channel-lists.js'
 import type { Snapshot } from './metrics/families.js'
 import { Metrics } from './metrics/metrics.js'
 import { Rates } from './rates.js'
@@ -63,7 +62,6 @@ export class AdminRoutes {
   lacksWorkers = false
   readonly #rates = new Rates()
   readonly metrics: Metrics
-  readonly #channelLists: ChannelLists
 
   /** `look` returns the state of the node, which may consist of several processes. */
   constructor(
@@ -71,7 +69,6 @@ export class AdminRoutes {
     private readonly options: HttpOptions,
     private readonly look: () => Snapshot,
   ) {
-    this.#channelLists = new ChannelLists(bus)
     this.metrics = new Metrics(look)
   }
 
@@ -130,8 +127,8 @@ export class AdminRoutes {
     return bodyOf(JSON.stringify({ ...status, version, limits: { connections, streams }, rates }))
   }
 
-  async #channels(query: string): Promise<ViewResponse> {
-    const list = await this.#channelLists.list(parseChannelQuery(query, this.options))
+  #channels(query: string): ViewResponse {
+    const list = this.bus.listChannels(new URLSearchParams(query).get('match') ?? '')
     return { headers: json, body: bodyOf(JSON.stringify(list)) }
   }
 

@@ -116,8 +116,6 @@ export const httpDefaults = {
   fastPath: true,
   /** Use only documented functions of Node.js for client connections. */
   standardSockets: false,
-  /** Channels in one answer to `/channels`. */
-  channelsListed: 100,
   /** Origins whose pages may use this node (`https://example.org`), or `*` for all. */
   corsOrigins: [] as readonly string[],
   /** Host names for which a node answers without a token; `*` for any. 421 */

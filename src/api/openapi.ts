@@ -70,13 +70,9 @@ const described: { readonly [path: string]: Described } = {
   '/readyz': { summary: 'Is the node ready?', answer: ok('Health'), statuses: [503] },
   '/cluster': { summary: 'The state of the cluster', answer: ok('Cluster'), statuses: [401, 421, 503] },
   '/channels': {
-    summary: 'The channels with the most messages kept, or the most a second',
+    summary: 'The first 100 matching channels',
     answer: ok('ChannelList'),
-    parameters: [
-      query('top', { type: 'integer', minimum: 1 }, 'So many at the most.'),
-      query('by', { enum: ['depth', 'rate'], default: 'depth' }, 'Messages kept, or messages a second.'),
-      query('match', { type: 'string' }, 'What the name has in it, whatever the case.'),
-    ],
+    parameters: [query('match', { type: 'string' }, 'What the name has in it, whatever the case.')],
     statuses: [401, 403, 421, 503],
   },
   '/metrics': { summary: 'The state of the node, for Prometheus', answer: plain, statuses: [401, 403, 421, 503] },

@@ -157,8 +157,8 @@ export const schemasFor = (options: HttpOptions): { readonly [name: string]: Sch
     Health: closedRecord({ status: text }),
     ChannelList: closedRecord({
       total: { type: 'integer' },
-      matched: { type: 'integer' },
-      channels: { type: 'array', items: ref('ListedChannel'), maxItems: options.channelsListed },
+      truncated: { type: 'boolean' },
+      channels: { type: 'array', items: ref('ListedChannel') },
     }),
     ListedChannel: closedRecord(
       {

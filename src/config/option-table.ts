@@ -29,8 +29,6 @@ const node = {
     advanced: true, help: 'Maximum bytes of lines that wait for a slow reader of standard error, or for the disk of --audit-log; further lines are dropped.' },
   reportInterval: { kind: 'seconds', default: http.reportMs / 1000, min: 0, max: 86_400, http: 'reportMs', peer: 'reportMs',
     advanced: true, help: 'Logs repeated errors from one address at most once per interval.' },
-  maxChannelsListed: { kind: 'count', reload: true, default: http.channelsListed, min: 1, max: 10_000, http: 'channelsListed',
-    advanced: true, help: 'Maximum channels in one response of /channels.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option

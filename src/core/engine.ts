@@ -1,8 +1,8 @@
-import { ChannelScanner } from './channels/channel-scan.js'
+import { listChannels } from './channels/channel-list.js'
 import { Usage } from './channels/usage.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
-import type { ChannelQuery, Effect, Input, Now, Status } from './protocol.js'
+import type { ChannelList, Effect, Input, Now, Status } from './protocol.js'
 import { stopping } from './publishing.js'
 import type { LogOptions, ReplicatedLog } from './replicated-log.js'
 import { Results } from './results.js'
@@ -159,10 +159,9 @@ export class Engine {
     return gauges
   }
 
-  /** Returns a scan of the channels, to be run in small steps. */
-  listChannels(query: ChannelQuery, now: Now): ChannelScanner {
-    const channels = this.#log.stores.map((store) => store.channels)
-    return new ChannelScanner(channels, query, now.ms, this.#options.retentionCount)
+  listChannels(match: string, now: Now): ChannelList {
+    const stores = this.#log.stores.map(({ channels }) => channels)
+    return listChannels(stores, match, now.ms)
   }
 
   /** Returns the invariants that are broken, in words. It is slow: for the simulator and on demand. */

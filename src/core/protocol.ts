@@ -7,7 +7,6 @@ import type { Message } from './mesh/message.js'
 import type { KnownMember, ObserverState } from './observer/message.js'
 import type { Resubscribe, Subscriber } from './reader.js'
 
-export type { ChannelQuery, ListedChannel } from './bus.js'
 export type { Account, Resubscribe, Subscriber } from './reader.js'
 
 /** The time of a step, in milliseconds. `ms` is monotonic. `wall` is the calendar time, which may jump. */
@@ -297,4 +296,26 @@ export interface MemberStatus extends KnownMember {
   readonly heardMs: number
   /** Living nodes that it does not hear over its own links. */
   readonly unheard: readonly NodeId[]
+}
+
+/** The response to `/channels`. */
+export interface ChannelList {
+  /** Number of all channels with messages. */
+  readonly total: number
+  /** True if the search ended early, so more channels may match. */
+  readonly truncated: boolean
+  readonly channels: readonly ListedChannel[]
+}
+
+export interface ListedChannel {
+  readonly database: string
+  readonly channel: string
+  /** Number of messages that are kept. */
+  readonly depth: number
+  /** Messages per second, lately. */
+  readonly rate: number
+  /** Subscribers on this node. */
+  readonly subscribers: number
+  /** Time since the newest message was accepted. */
+  readonly quietMs?: number
 }

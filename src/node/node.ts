@@ -4,12 +4,12 @@ import { createAuthenticator } from '../auth/create-authenticator.js'
 import type { Backend, CreateBackend, Self } from '../backend/backend.js'
 import { addressOf, httpLimitsFor, limitsFor, type Options } from '../config/options.js'
 import { reloadOf } from '../config/reload.js'
-import type { Bus, ChannelScan } from '../core/bus.js'
+import type { Bus } from '../core/bus.js'
 import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { coreDefaults } from '../core/options.js'
-import type { ChannelQuery, Effect, Input, Report } from '../core/protocol.js'
+import type { ChannelList, Effect, Input, Report } from '../core/protocol.js'
 import { HttpServer } from '../http/server.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, parseAddress } from '../runtime/address.js'
@@ -130,9 +130,9 @@ export class Node implements Bus {
     return feeds.length > 0 ? { ...status, feeds } : status
   }
 
-  listChannels(query: ChannelQuery): ChannelScan {
+  listChannels(match: string): ChannelList {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
-    return this.#engine.listChannels(query, clock.now())
+    return this.#engine.listChannels(match, clock.now())
   }
 
   report(report: Report): void {

@@ -1,9 +1,9 @@
-import type { Bus, ChannelScan, ResultHandler } from '../../src/core/bus.js'
+import type { Bus, ResultHandler } from '../../src/core/bus.js'
 import type { Code } from '../../src/core/errors.js'
 import { Histogram } from '../../src/core/log/histogram.js'
 import type {
   Answer,
-  ChannelQuery,
+  ChannelList,
   Effect,
   Input,
   Outcome,
@@ -38,9 +38,8 @@ export class FakeBus implements Bus {
   draining = false
   readonly inputs: Input[] = []
   readonly reports: Report[] = []
-  /** The number of channels of each search. */
-  readonly queries: ChannelQuery[] = []
-  channels = 1
+  /** The text of each search for channels. */
+  readonly matches: string[] = []
   members: Status['members'] = []
   readonly waiting = new Set<Subscriber>()
 
@@ -92,15 +91,10 @@ export class FakeBus implements Bus {
     return { ...status, members: this.members }
   }
 
-  listChannels(query: ChannelQuery): ChannelScan {
-    this.queries.push(query)
-    let left = this.channels
-    const listed = [{ database: 'main', channel: 'a', depth: 3, rate: 0.5, subscribers: 1, quietMs: 7 }]
-    const walk = (count: number): boolean => {
-      left -= count
-      return left > 0
-    }
-    return { matched: left, listed, walk }
+  listChannels(match: string): ChannelList {
+    this.matches.push(match)
+    const channels = [{ database: 'main', channel: 'a', depth: 3, rate: 0.5, subscribers: 1, quietMs: 7 }]
+    return { total: 1, truncated: false, channels }
   }
 
   report(report: Report): void {

@@ -1,13 +1,6 @@
-import type { ListedChannel } from '../../core/protocol.js'
+import type { ChannelList, ListedChannel } from '../../core/protocol.js'
 import { el, elementById, Keyed, setCells, setMessage, setText } from './dom.js'
 import { duration, perSecond, visible, whole } from './format.js'
-
-/** The response of `/channels`. */
-interface ChannelList {
-  readonly total: number
-  readonly matched: number
-  readonly channels: readonly ListedChannel[]
-}
 
 type Order = 'name' | 'depth' | 'rate' | 'subscribers' | 'quiet'
 
@@ -17,8 +10,6 @@ interface ChannelTableDependencies {
   readonly choose: (database: string, channel: string) => void
 }
 
-const channelsMax = 25
-
 const sorters: { readonly [O in Order]: (a: ListedChannel, b: ListedChannel) => number } = {
   name: (a, b) => a.channel.localeCompare(b.channel, 'en', { numeric: true }),
   depth: (a, b) => b.depth - a.depth,
@@ -27,7 +18,7 @@ const sorters: { readonly [O in Order]: (a: ListedChannel, b: ListedChannel) => 
   quiet: (a, b) => (a.quietMs ?? Number.POSITIVE_INFINITY) - (b.quietMs ?? Number.POSITIVE_INFINITY),
 }
 
-/** The table of the top channels. The node selects them, and this class sorts them. */
+/** The table of channels. The node lists the first matches, and this class sorts them. */
 export class ChannelTable {
   readonly #dependencies: ChannelTableDependencies
   readonly #rows = new Keyed(elementById('channel-rows'), (channel: ListedChannel) => this.#makeRow(channel))
@@ -52,10 +43,9 @@ export class ChannelTable {
   }
 
   async refresh(): Promise<void> {
-    const by = this.#order === 'rate' ? 'rate' : 'depth'
     const match = encodeURIComponent(this.#filter.value)
     const asked = ++this.#requested
-    const path = `/channels?top=${channelsMax}&by=${by}&match=${match}`
+    const path = `/channels?match=${match}`
     const answer = await this.#dependencies.ask(path).catch((error: Error) => error)
     // Ignore this response if a later request was sent.
     if (asked !== this.#requested) return
@@ -70,7 +60,6 @@ export class ChannelTable {
     this.#order = order
     this.#markColumn()
     if (this.#list) this.#show(this.#list)
-    void this.refresh()
   }
 
   #markColumn(): void {
@@ -90,14 +79,14 @@ export class ChannelTable {
 
   #show(list: ChannelList): void {
     this.#list = list
-    const { total, matched, channels } = list
+    const { total, truncated, channels } = list
     const sorted = [...channels].sort(sorters[this.#order])
     if (this.#isReversed) sorted.reverse()
     this.#showRows(sorted)
-    const shown = matched > channels.length ? `${whole(channels.length)} of ${whole(matched)}` : whole(matched)
-    const isFiltered = this.#filter.value !== ''
-    const all = `${shown} ${total === 1 ? 'channel' : 'channels'}`
-    setMessage(elementById('channel-news'), isFiltered ? `${shown} matches in ${whole(total)} channels` : all)
+    const count = truncated ? `the first ${whole(channels.length)}` : whole(channels.length)
+    const all = `${whole(total)} ${total === 1 ? 'channel' : 'channels'}`
+    const unfiltered = truncated ? `${count} of ${all}` : `${count} ${channels.length === 1 ? 'channel' : 'channels'}`
+    setMessage(elementById('channel-news'), this.#filter.value === '' ? unfiltered : `${count} matches in ${all}`)
   }
 
   #showRows(channels: readonly ListedChannel[]): void {

@@ -15,7 +15,7 @@ const span = { leastMs: 5000, mostMs: 180_000 }
 /** With more nodes than this, colours repeat too often for a legend. */
 const legendMax = 16
 const channelsMs = 2000
-/** Time limit for the list of channels, which is slow with a million of them. */
+/** Time limit for the list of channels. */
 const listMs = 15_000
 
 /** Base URL of the node that served this page. A proxy may add a path. */
