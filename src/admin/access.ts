@@ -1,13 +1,13 @@
-import type { Authenticator, AuthRequest } from '../api/authenticator.js'
-import { errorResponseFor } from '../api/error-response.js'
 import type { TicketRoute, View, ViewRoute } from '../api/routes.js'
-import { isSameOrigin } from '../api/same-origin.js'
 import { BusError } from '../core/errors.js'
-import type { AllowedHosts } from '../http/allowed-hosts.js'
+import type { AllowedHosts } from '../http/access/allowed-hosts.js'
+import type { Authenticator, AuthRequest } from '../http/access/authenticator.js'
+import { isSameOrigin } from '../http/access/cors.js'
+import { errorResponseFor } from '../http/errors.js'
 import { json } from '../http/response.js'
 import { isLoopback } from '../runtime/address.js'
+import { page, trialExample } from './assets.js'
 import { type AccessLevel, type AdminRoutes, privateViews, type ViewResponse } from './routes.js'
-import { page, trialExample } from './status-page.js'
 
 const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
 
@@ -41,7 +41,7 @@ export class AdminAccess {
     private readonly allowedHosts: AllowedHosts,
   ) {}
 
-  /** Rejects with an BusError if the client has no access. */
+  /** Rejects with a BusError if the client has no access. */
   async answer(route: ViewRoute | TicketRoute, caller: AuthRequest): Promise<ViewResponse> {
     if (!('view' in route)) return this.#issue(caller)
     const { view, query } = route

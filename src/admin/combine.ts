@@ -1,6 +1,6 @@
-import type { SecretUse } from '../api/authenticator.js'
 import type { HistogramData } from '../core/log/histogram.js'
-import type { Snapshot, Traffic } from './metrics/families.js'
+import type { SecretUse } from '../http/access/authenticator.js'
+import type { Snapshot, Traffic } from './metrics.js'
 import type { Numbers } from './rates.js'
 
 /** Counters of the log. The member counts each message once, and each worker counts it again. */

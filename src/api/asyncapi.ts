@@ -1,5 +1,5 @@
+import type { HttpOptions } from '../http/limits.js'
 import { closeCodes } from './close-codes.js'
-import type { HttpOptions } from './limits.js'
 import { closedRecord, duplicates, ref, type Schema, schemasFor, shown } from './schemas.js'
 
 const id: Schema = {

@@ -1,5 +1,5 @@
-import { statuses } from './error-response.js'
-import type { HttpOptions } from './limits.js'
+import { statuses } from '../http/errors.js'
+import type { HttpOptions } from '../http/limits.js'
 import { routes } from './routes.js'
 import { ref, type Schema, schemasFor } from './schemas.js'
 

@@ -1,5 +1,7 @@
 import { BusError } from '../core/errors.js'
 import type { Answer, DeliveredMessage, From } from '../core/protocol.js'
+import type { Identity } from '../http/access/authenticator.js'
+import type { HttpOptions } from '../http/limits.js'
 import {
   checkChannel,
   Fields,
@@ -14,8 +16,6 @@ import {
 import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { type Body, RopeBuilder } from '../runtime/rope.js'
-import type { Identity } from './authenticator.js'
-import type { HttpOptions } from './limits.js'
 import type { Action, PollCommand, PollFormat } from './request.js'
 
 export const channelsOf = (reader: JsonReader, options: HttpOptions): readonly string[] => {

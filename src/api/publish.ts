@@ -6,6 +6,7 @@ import type { NewMessage, Unfinished } from '../core/log/record.js'
 import { detachString } from '../core/log/store/entry.js'
 import { traceparentOf } from '../core/log/traceparent.js'
 import type { Outcome } from '../core/protocol.js'
+import type { HttpOptions } from '../http/limits.js'
 import {
   checkChannel,
   checkKey,
@@ -18,7 +19,6 @@ import {
   wrongType,
 } from '../json/fields.js'
 import { JsonReader } from '../json/reader.js'
-import type { HttpOptions } from './limits.js'
 import type { Action, ApiRequest, PublishFormat } from './request.js'
 
 const copiesMax = 1024

@@ -1,8 +1,8 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Poll, Publish } from '../core/protocol.js'
+import type { Identity } from '../http/access/authenticator.js'
+import type { HttpOptions } from '../http/limits.js'
 import type { JsonReader } from '../json/reader.js'
-import type { Identity } from './authenticator.js'
-import type { HttpOptions } from './limits.js'
 
 /** One message or many. */
 export type PublishFormat = 'one' | 'many'

@@ -1,6 +1,6 @@
+import type { Kind } from '../http/access/authenticator.js'
+import type { HttpOptions } from '../http/limits.js'
 import { checkDatabase, refuse } from '../json/fields.js'
-import type { Kind } from './authenticator.js'
-import type { HttpOptions } from './limits.js'
 import { notify } from './notify.js'
 import { poll, pollForTryton } from './poll.js'
 import { publish } from './publish.js'

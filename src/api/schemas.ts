@@ -1,4 +1,4 @@
-import type { HttpOptions } from './limits.js'
+import type { HttpOptions } from '../http/limits.js'
 
 /** JSON Schema 2020-12. */
 export interface Schema {

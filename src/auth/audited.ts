@@ -1,8 +1,8 @@
-import type { Authenticator, AuthRequest, Identity, Ticket } from '../api/authenticator.js'
-import type { Secrets } from '../api/secrets.js'
-import { ApiKeyAuthenticator } from './api-key-authenticator.js'
+import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
+import { ApiKeyAuthenticator } from './api-keys.js'
 import type { AuditEntry, AuditLog } from './audit-log.js'
-import { refusedBy } from './challenge.js'
+import { refusedBy } from './bearer.js'
+import type { Secrets } from './secrets.js'
 
 type Decision = Pick<AuditEntry, 'action' | 'channels'>
 

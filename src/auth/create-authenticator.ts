@@ -1,12 +1,11 @@
-import type { Authenticator } from '../api/authenticator.js'
-import type { Secrets } from '../api/secrets.js'
 import type { Report } from '../core/protocol.js'
-import { TrytondAuthenticator } from '../protocols/tryton/trytond.js'
-import { ApiKeyAuthenticator } from './api-key-authenticator.js'
+import type { Authenticator } from '../http/access/authenticator.js'
+import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticator.js'
+import { ApiKeyAuthenticator } from './api-keys.js'
 import { AuditLog } from './audit-log.js'
 import { AuditedAuthenticator } from './audited.js'
+import type { Secrets } from './secrets.js'
 import { TokenAuthenticator } from './token-authenticator.js'
-import { trytondOf } from './trytond-option.js'
 
 /** The options for access control. `src/config` documents them. Times are in seconds. */
 export interface AuthOptions {

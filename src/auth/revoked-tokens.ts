@@ -1,5 +1,5 @@
-import type { RevokedTokens, TokenClaims } from '../api/secrets.js'
 import { BusError } from '../core/errors.js'
+import type { RevokedTokens, TokenClaims } from './secrets.js'
 
 const forms =
   '"jti ID", "sub SUBJECT", "sub SUBJECT before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'

@@ -1,7 +1,7 @@
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { jwtVerify, SignJWT } from 'jose'
-import type { Ticket } from '../api/authenticator.js'
-import { fingerprintOf } from './jwt-keys.js'
+import type { Ticket } from '../http/access/authenticator.js'
+import { fingerprintOf } from './keys.js'
 import { TokenPermissions, type TokenSource } from './permissions.js'
 
 const typ = 'carillon-ticket'

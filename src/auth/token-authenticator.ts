@@ -1,15 +1,23 @@
 import { createHash } from 'node:crypto'
 import { decodeProtectedHeader, errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose'
-import type { Authenticator, AuthRequest, Identity, SecretUse, Ticket } from '../api/authenticator.js'
-import type { Key, KeySource, RevokedTokens, Secrets } from '../api/secrets.js'
 import { BusError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
-import { bearerOf, cookiesOf, foreignCookie, ticketOf, withOwnCookies } from './bearer.js'
-import { insufficient, invalidToken, refusing, tokenNeeded } from './challenge.js'
+import type { Authenticator, AuthRequest, Identity, SecretUse, Ticket } from '../http/access/authenticator.js'
+import {
+  bearerOf,
+  cookiesOf,
+  foreignCookie,
+  insufficient,
+  invalidToken,
+  refusing,
+  ticketOf,
+  tokenNeeded,
+  withOwnCookies,
+} from './bearer.js'
 import type { AuthOptions } from './create-authenticator.js'
-import { fingerprintOf } from './jwt-keys.js'
+import { fingerprintOf, KeysUnavailable } from './keys.js'
 import { idOf, TokenPermissions } from './permissions.js'
-import { KeysUnavailable } from './remote-keys.js'
+import type { Key, KeySource, RevokedTokens, Secrets } from './secrets.js'
 import { clockMs, Tickets } from './tickets.js'
 
 /** Maximum tokens whose permissions are cached. */

@@ -1,6 +1,6 @@
-import type { HttpOptions } from '../api/limits.js'
 import type { PeerOptions } from '../backend/mesh/limits.js'
 import type { CoreOptions } from '../core/options.js'
+import type { HttpOptions } from '../http/limits.js'
 import type { Kinds } from './option-types.js'
 
 /** One option of a node. The type, default, checks, flag, variable and documentation come from it. */

@@ -1,5 +1,5 @@
-import { httpDefaults as http } from '../api/limits.js'
 import { coreDefaults as core } from '../core/options.js'
+import { httpDefaults as http } from '../http/limits.js'
 import { jetstream } from './jetstream-options.js'
 import type { Specs } from './option-spec.js'
 import { peers } from './peer-options.js'

@@ -1,7 +1,6 @@
-import { trytondOf } from '../auth/trytond-option.js'
-import { isOrigin } from '../http/origins.js'
-import { parseAddress } from '../runtime/address.js'
-import { isNetwork } from '../runtime/cidr.js'
+import { isOrigin } from '../http/access/cors.js'
+import { trytondOf } from '../protocols/tryton/authenticator.js'
+import { isNetwork, parseAddress } from '../runtime/address.js'
 import type { Spec } from './option-spec.js'
 
 /** The type in `Options` of each kind of option. */

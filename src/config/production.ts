@@ -1,8 +1,8 @@
 import { statSync } from 'node:fs'
-import { trytondOf } from '../auth/trytond-option.js'
+import { trytondOf } from '../protocols/tryton/authenticator.js'
 import { isLoopback, parseAddress } from '../runtime/address.js'
-import { certificateEnds, certificateWarnings } from '../runtime/certificates.js'
 import { readTextSync } from '../runtime/text-file.js'
+import { certificateEnds, certificateWarnings } from '../runtime/tls.js'
 import type { Options } from './options.js'
 
 interface Check {

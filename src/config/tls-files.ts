@@ -1,9 +1,9 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { BusError } from '../core/errors.js'
-import { certificatesIn } from '../runtime/certificates.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { Tls } from '../runtime/tls.js'
+import { certificatesIn } from '../runtime/tls.js'
 import type { Options } from './options.js'
 
 /** Returns the text of a file. */

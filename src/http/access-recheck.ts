@@ -1,9 +1,9 @@
-import type { Identity } from '../api/authenticator.js'
-import { errorResponseFor } from '../api/error-response.js'
 import { BusError } from '../core/errors.js'
+import type { Identity } from './access/authenticator.js'
 import { BusRequest } from './bus-request.js'
 import type { PendingRequest } from './connection.js'
 import type { ServerContext } from './context.js'
+import { errorResponseFor } from './errors.js'
 
 /** A poll that waits, or a request whose body is still being received. */
 const isHeld = (request: PendingRequest): request is PendingRequest & BusRequest =>

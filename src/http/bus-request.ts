@@ -1,15 +1,15 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import { type AuthRequest, anonymous, type Identity, type Kind } from '../api/authenticator.js'
-import { type ErrorResponse, errorResponseFor, errorResponseOf } from '../api/error-response.js'
 import { publishedBody } from '../api/publish.js'
 import type { Action, ApiRequest, PollCommand, PollFormat, PublishCommand, PublishFormat } from '../api/request.js'
 import type { ResultHandler } from '../core/bus.js'
 import { BusError } from '../core/errors.js'
 import type { Answer, Effect } from '../core/protocol.js'
 import { JsonReader } from '../json/reader.js'
+import { type AuthRequest, anonymous, type Identity, type Kind } from './access/authenticator.js'
 import { Body, mustWait } from './body.js'
 import type { Connection } from './connection.js'
 import type { ServerContext } from './context.js'
+import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
 import { senderOf } from './inbound.js'
 
 /**
@@ -65,7 +65,7 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
   }
 
-  /** Returns the identity of the client, or throws or rejects with an BusError. */
+  /** Returns the identity of the client, or throws or rejects with a BusError. */
   protected authenticate(kind: Kind): Identity | Promise<Identity> {
     const { authenticator } = this.context
     return authenticator ? authenticator.admit(this.authRequest(kind)) : anonymous
@@ -172,7 +172,7 @@ export abstract class BusRequest implements ApiRequest, ResultHandler {
     }
   }
 
-  /** Answers with an error. Anything but an BusError is a bug, which is logged. */
+  /** Answers with an error. Anything but a BusError is a bug, which is logged. */
   fail(error: unknown): void {
     this.isPolling = false
     if (!(error instanceof BusError)) this.context.counters.internalError(error)

@@ -1,10 +1,10 @@
 import type { Socket } from 'node:net'
-import type { HttpOptions } from '../api/limits.js'
 import type { Limit } from '../core/errors.js'
-import { plainAddress } from '../runtime/cidr.js'
+import { plainAddress } from '../runtime/address.js'
 import { endsOf } from '../runtime/tls.js'
-import { customerOf } from './client-id.js'
-import type { TrustedProxies } from './trusted-proxies.js'
+import type { TrustedProxies } from './access/client-address.js'
+import { customerOf } from './access/client-address.js'
+import type { HttpOptions } from './limits.js'
 
 type Options = Pick<HttpOptions, 'connectionsMax' | 'connectionsPerAddressMax'>
 

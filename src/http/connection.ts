@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import type { Identity } from '../api/authenticator.js'
 import type { Account } from '../core/protocol.js'
 import { DirectSocket } from '../runtime/node-internals/write-socket.js'
+import type { Identity } from './access/authenticator.js'
 import type { Connections } from './connections.js'
 import type { FastConnection } from './fast-path/connection.js'
 

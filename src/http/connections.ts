@@ -1,17 +1,17 @@
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { errorResponseOf } from '../api/error-response.js'
-import type { HttpOptions } from '../api/limits.js'
 import type { Limit } from '../core/errors.js'
-import { plainAddress } from '../runtime/cidr.js'
+import { plainAddress } from '../runtime/address.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
+import type { TrustedProxies } from './access/client-address.js'
 import { Connection } from './connection.js'
 import { ConnectionLimits, EarlyConnections } from './connection-limits.js'
 import type { Counters } from './counters.js'
+import { errorResponseOf } from './errors.js'
+import type { HttpOptions } from './limits.js'
 import { rawRefusal } from './raw-response.js'
 import { RequestMemory } from './request-memory.js'
 import { deadlineOf } from './slow-readers.js'
-import type { TrustedProxies } from './trusted-proxies.js'
 
 const ignore = (): void => {}
 

@@ -1,6 +1,6 @@
-import type { ErrorResponse } from '../api/error-response.js'
 import type { Limit } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
+import type { ErrorResponse } from './errors.js'
 
 /** Reports that are remembered, by address and error. Errors of further addresses are only counted. */
 const reportsMax = 1024

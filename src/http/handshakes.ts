@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
-import { plainAddress } from '../runtime/cidr.js'
+import { plainAddress } from '../runtime/address.js'
 import { Queue } from '../runtime/queue.js'
-import { customerOf } from './client-id.js'
+import { customerOf } from './access/client-address.js'
 
 interface HandshakesOptions {
   /** A connection is closed if its handshake has not begun after this time. */

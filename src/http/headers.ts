@@ -1,9 +1,9 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
-import { type ErrorResponse, errorResponseOf } from '../api/error-response.js'
-import type { HttpOptions } from '../api/limits.js'
 import { BusError } from '../core/errors.js'
 import { refuse } from '../json/fields.js'
 import type { Connection } from './connection.js'
+import { type ErrorResponse, errorResponseOf } from './errors.js'
+import type { HttpOptions } from './limits.js'
 
 /** Returns the size of the request line and the headers, in bytes. */
 export const headBytesOf = ({ url = '', rawHeaders }: IncomingMessage): number =>

@@ -1,8 +1,8 @@
-import type { Identity } from '../api/authenticator.js'
-import type { HttpOptions } from '../api/limits.js'
 import { Quota } from '../core/channels/usage.js'
 import { shareHint } from '../core/errors.js'
-import { customerOf } from './client-id.js'
+import type { Identity } from './access/authenticator.js'
+import { customerOf } from './access/client-address.js'
+import type { HttpOptions } from './limits.js'
 
 /** The owner of a quota: a database and a subject in it, or an address. */
 export interface Sender {

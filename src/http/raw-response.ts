@@ -1,7 +1,7 @@
 import { type IncomingHttpHeaders, STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
-import type { ErrorResponse } from '../api/error-response.js'
 import type { ServerContext } from './context.js'
+import type { ErrorResponse } from './errors.js'
 import { json } from './response.js'
 
 /** Returns a response as bytes, for where node:http has no response object. The connection closes after it. */

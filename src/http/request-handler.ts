@@ -1,6 +1,4 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { anonymous, type Identity } from '../api/authenticator.js'
-import { checkReady, type ErrorResponse, methodNotAllowed } from '../api/error-response.js'
 import type { PollFormat } from '../api/request.js'
 import {
   allMethods,
@@ -14,9 +12,11 @@ import {
 import { BusError } from '../core/errors.js'
 import type { Answer } from '../core/protocol.js'
 import { plain, type Rope } from '../runtime/rope.js'
+import { anonymous, type Identity } from './access/authenticator.js'
 import { BusRequest } from './bus-request.js'
 import type { Connection, PendingRequest } from './connection.js'
 import type { ServerContext } from './context.js'
+import { checkReady, type ErrorResponse, methodNotAllowed } from './errors.js'
 import { bodyMax, checkHeaders, checkPayload, checkPlace, headBytesOf, restOf } from './headers.js'
 import { rawRefusal } from './raw-response.js'
 import { eventHeaders, json } from './response.js'

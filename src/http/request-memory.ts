@@ -1,9 +1,9 @@
 import type { IncomingMessage } from 'node:http'
-import type { HttpOptions } from '../api/limits.js'
 import { SharedLimit } from '../core/channels/usage.js'
-import { customerOf } from './client-id.js'
+import { customerOf } from './access/client-address.js'
 import type { Connection } from './connection.js'
 import { headBytesOf } from './headers.js'
+import type { HttpOptions } from './limits.js'
 
 /** Heap in bytes: the objects of a request in node:http, and of each name and value in its head. */
 const requestBytes = 2500

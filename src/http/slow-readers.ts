@@ -1,5 +1,5 @@
 import type { Duplex } from 'node:stream'
-import type { HttpOptions } from '../api/limits.js'
+import type { HttpOptions } from './limits.js'
 
 /** Returns the time that a client gets to read these bytes at the lowest accepted speed. */
 const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): number => (bytes / writeBytesPerSecond) * 1000

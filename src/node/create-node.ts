@@ -3,7 +3,7 @@ import { Mesh } from '../backend/mesh/mesh.js'
 import { meshOptionsFor, type Options, resolveOptions } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { BusError } from '../core/errors.js'
-import { loadPg } from '../protocols/tryton/pg.js'
+import { loadPg } from '../protocols/tryton/pg-listener.js'
 import { Node } from './node.js'
 import type { ProcessRole } from './process-role.js'
 

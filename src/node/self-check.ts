@@ -1,7 +1,7 @@
-import type { Secrets } from '../api/secrets.js'
-import { fingerprintOf } from '../auth/jwt-keys.js'
+import { fingerprintOf } from '../auth/keys.js'
+import type { Secrets } from '../auth/secrets.js'
 import type { Status } from '../core/protocol.js'
-import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/certificates.js'
+import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
 
 /** The status of an engine, with what its node knows about its own configuration. */
 export interface NodeStatus extends Status {

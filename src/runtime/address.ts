@@ -1,4 +1,4 @@
-import { isIPv4 } from 'node:net'
+import { BlockList, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 
 export interface Address {
   readonly host: string
@@ -23,4 +23,59 @@ export const formatAddress = ({ host, port }: Address): string =>
 export const isLoopback = (host: string): boolean => {
   const v4 = host.replace(/^::ffff:/i, '')
   return host === 'localhost' || host === '::1' || (isIPv4(v4) && v4.startsWith('127.'))
+}
+
+/** Returns an IPv4-mapped IPv6 address such as `::ffff:192.0.2.1` as IPv4. Other text is returned unchanged. */
+export const plainAddress = (address: string): string => {
+  const v4 = address.replace(/^::ffff:/i, '')
+  return isIPv4(v4) ? v4 : address
+}
+
+/** Removes the port, brackets and quotes that proxies add to an address. */
+const unwrapped = (text: string): string => {
+  const bare = text.replace(/^"(.*)"$/, '$1')
+  if (isIP(bare) > 0) return bare
+  return bare.replace(/:\d{0,5}$/, '').replace(/^\[(.*)\]$/, '$1')
+}
+
+/** Returns an address in canonical form, without port, brackets and zone. Other text is returned unchanged. */
+export const bareAddress = (text: string): string => {
+  const trimmed = text.trim()
+  if (isIPv4(trimmed)) return trimmed
+  const address = unwrapped(trimmed)
+  if (!isIPv6(address)) return isIPv4(address) ? address : trimmed
+  const [withoutZone = ''] = address.split('%')
+  return plainAddress(new SocketAddress({ address: withoutZone, family: 'ipv6' }).address)
+}
+
+const familyOf = (address: string): 'ipv4' | 'ipv6' => (isIPv4(address) ? 'ipv4' : 'ipv6')
+
+/** True for an address or a network such as 10.0.0.0/8. */
+export const isNetwork = (text: string): boolean => {
+  const [address = '', prefix, ...more] = text.split('/')
+  const bits = isIPv4(address) ? 32 : 128
+  return (
+    isIP(address) > 0 && more.length === 0 && (prefix === undefined || (/^\d{1,3}$/.test(prefix) && +prefix <= bits))
+  )
+}
+
+export class Networks {
+  readonly #list = new BlockList()
+  readonly isEmpty: boolean
+
+  constructor(networks: readonly string[]) {
+    this.isEmpty = networks.length === 0
+    for (const each of networks) {
+      const [written = '', prefix] = each.split('/')
+      const address = prefix === undefined ? bareAddress(written) : written
+      if (prefix === undefined) this.#list.addAddress(address, familyOf(address))
+      else this.#list.addSubnet(address, Number(prefix), familyOf(address))
+    }
+  }
+
+  /** False if the text is no address. */
+  has(address: string): boolean {
+    const plain = plainAddress(address)
+    return !this.isEmpty && isIP(plain) > 0 && this.#list.check(plain, familyOf(plain))
+  }
 }

@@ -1,7 +1,6 @@
 import { test } from 'tap'
 import { parse } from 'yaml'
-import { families, type Snapshot } from '../../src/admin/metrics/families.js'
-import { Metrics } from '../../src/admin/metrics/metrics.js'
+import { families, Metrics, type Snapshot } from '../../src/admin/metrics.js'
 import { Histogram } from '../../src/core/log/histogram.js'
 import type { Answer, Status } from '../../src/core/protocol.js'
 import { readText } from '../support/paths.js'

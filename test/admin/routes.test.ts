@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { Rates } from '../../src/admin/rates.js'
-import { httpDefaults } from '../../src/api/limits.js'
+import { httpDefaults } from '../../src/http/limits.js'
 import { HttpServer } from '../../src/http/server.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { RemoteKeys } from '../../src/auth/remote-keys.js'
+import { RemoteKeys } from '../../src/auth/keys.js'
 import { bearer, ec, mint, startAuthServer } from '../support/auth-server.js'
 import { FakeServer } from '../support/fake-server.js'
 import { codeOf } from '../support/raw-connection.js'

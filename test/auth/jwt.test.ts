@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { fileKeys, secretKeys } from '../../src/auth/jwt-keys.js'
+import { fileKeys, secretKeys } from '../../src/auth/keys.js'
 import { bearer, ec, mint, pemOf, rsa, secret, startAuthServer } from '../support/auth-server.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import type { TestServer } from '../support/test-server.js'

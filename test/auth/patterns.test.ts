@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { isLike, Patterns } from '../../src/auth/patterns.js'
+import { isLike, Patterns } from '../../src/auth/permissions.js'
 
 const asRegExp = (pattern: string): RegExp =>
   new RegExp(`^${[...pattern].map((letter) => (letter === '*' ? '[^]*' : letter)).join('')}$`)

@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { statuses } from '../../src/api/error-response.js'
 import { isNodeCode } from '../../src/client/core/codes.js'
+import { statuses } from '../../src/http/errors.js'
 
 test('the client knows every error code of a node', (t) => {
   for (const code of [...Object.keys(statuses), 'internal']) t.ok(isNodeCode(code), code)

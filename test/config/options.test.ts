@@ -1,6 +1,5 @@
 import { Command } from 'commander'
 import { test } from 'tap'
-import { httpDefaults } from '../../src/api/limits.js'
 import { peerDefaults } from '../../src/backend/mesh/limits.js'
 import { addNodeFlags, asArguments, asVariables, variableOf } from '../../src/cli/flags.js'
 import { givenOptions } from '../../src/cli/option-sources.js'
@@ -16,6 +15,7 @@ import {
   specOf,
 } from '../../src/config/options.js'
 import { coreDefaults } from '../../src/core/options.js'
+import { httpDefaults } from '../../src/http/limits.js'
 import { formatAddress, parseAddress } from '../../src/runtime/address.js'
 
 const refusal = (given: { readonly [name: string]: unknown }): string => {

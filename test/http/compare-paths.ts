@@ -1,4 +1,4 @@
-import type { HttpOptions } from '../../src/api/limits.js'
+import type { HttpOptions } from '../../src/http/limits.js'
 import { empty } from '../support/fake-bus.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'

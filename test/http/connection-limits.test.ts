@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { httpDefaults } from '../../src/api/limits.js'
+import { TrustedProxies } from '../../src/http/access/client-address.js'
 import { ConnectionLimits } from '../../src/http/connection-limits.js'
-import { TrustedProxies } from '../../src/http/trusted-proxies.js'
+import { httpDefaults } from '../../src/http/limits.js'
 
 test('an IPv6 client counts by its first 64 bits, and a trusted proxy has no limit of its own', (t) => {
   const options = { ...httpDefaults, connectionsMax: 6, connectionsPerAddressMax: 2, trustedProxies: ['10.0.0.0/8'] }

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { statuses } from '../../src/api/error-response.js'
+import { statuses } from '../../src/http/errors.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { fuzz, must } from '../support/fuzz.js'
 import { mutated, pieces } from '../support/mutate.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { certificateWarnings } from '../../src/runtime/certificates.js'
+import { certificateWarnings } from '../../src/runtime/tls.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { startNode } from '../support/test-nodes.js'

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { test } from 'tap'
-import { httpDefaults } from '../../src/api/limits.js'
+import { httpDefaults } from '../../src/http/limits.js'
 import { throttleAccept } from '../../src/runtime/node-internals/accept-queue.js'
 import { createBufferedSocket, SocketReader } from '../../src/runtime/node-internals/socket-reader.js'
 import { DirectSocket, isClear, put } from '../../src/runtime/node-internals/write-socket.js'

@@ -1,11 +1,11 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto'
 import { SignJWT } from 'jose'
-import type { HttpOptions } from '../../src/api/limits.js'
-import type { KeySource } from '../../src/api/secrets.js'
 import { createAuthenticator } from '../../src/auth/create-authenticator.js'
-import { secretKeys } from '../../src/auth/jwt-keys.js'
+import { secretKeys } from '../../src/auth/keys.js'
+import type { KeySource } from '../../src/auth/secrets.js'
 import { defaults, type Options } from '../../src/config/options.js'
 import type { Report } from '../../src/core/protocol.js'
+import type { HttpOptions } from '../../src/http/limits.js'
 import { TestServer } from './test-server.js'
 
 export const secret = 's'.repeat(32)

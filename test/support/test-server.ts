@@ -1,5 +1,5 @@
-import type { Authenticator } from '../../src/api/authenticator.js'
-import { type HttpOptions, httpDefaults } from '../../src/api/limits.js'
+import type { Authenticator } from '../../src/http/access/authenticator.js'
+import { type HttpOptions, httpDefaults } from '../../src/http/limits.js'
 import { HttpServer } from '../../src/http/server.js'
 import { FakeBus } from './fake-bus.js'
 import { RawConnection, type Reply } from './raw-connection.js'

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { HttpOptions } from '../../api/limits.js'
 import { type BusRoute, routeOf } from '../../api/routes.js'
 import { isJson, tracingHeaders } from '../headers.js'
+import type { HttpOptions } from '../limits.js'
 
 /** Request line and headers of a request that the fast path knows. */
 export interface RequestHead {

@@ -1,8 +1,8 @@
-import type { HttpOptions } from '../../api/limits.js'
 import { fromText } from '../../api/poll.js'
 import { decoded } from '../../api/routes.js'
 import type { From } from '../../core/protocol.js'
 import { checkChannel, refuse } from '../../json/fields.js'
+import type { HttpOptions } from '../limits.js'
 
 export interface Wanted {
   readonly channels: readonly string[]

@@ -1,9 +1,9 @@
 import type { IncomingMessage } from 'node:http'
-import type { HttpOptions } from '../../api/limits.js'
 import { endText, headText } from '../../api/poll.js'
 import type { Answer } from '../../core/protocol.js'
 import { bodyOf } from '../../json/latin1.js'
 import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
+import type { HttpOptions } from '../limits.js'
 import { LastResult } from '../response.js'
 import type { Format } from './stream.js'
 

@@ -1,10 +1,10 @@
 import type { Socket } from 'node:net'
-import type { Identity } from '../../api/authenticator.js'
-import { type ErrorResponse, errorResponseOf } from '../../api/error-response.js'
 import type { ResultHandler } from '../../core/bus.js'
 import type { Account, Answer, Effect, From } from '../../core/protocol.js'
 import { isClear, isFull, put } from '../../runtime/node-internals/write-socket.js'
 import type { Body } from '../../runtime/rope.js'
+import type { Identity } from '../access/authenticator.js'
+import { type ErrorResponse, errorResponseOf } from '../errors.js'
 import type { Streams } from './streams.js'
 
 /** Why the node ends a stream: an error, or a client that reads too slowly. */
@@ -33,7 +33,7 @@ export interface StreamTransport {
   /** The stream has these new channels, from this cursor on. */
   started(cursor: string, channels: readonly string[]): void
   end(why: End): void
-  /** Checks the client again. Throws or rejects with an BusError if it may not stay. */
+  /** Checks the client again. Throws or rejects with a BusError if it may not stay. */
   recheck(): Identity | Promise<Identity>
   /** Checks whether the client is still connected. */
   checkClient(): void

@@ -1,9 +1,9 @@
 import type { Readable } from 'node:stream'
 import type { WebSocket } from 'ws'
-import { type ErrorResponse, errorResponseOf } from '../../api/error-response.js'
 import { mustWait } from '../body.js'
 import type { Connection } from '../connection.js'
 import type { ServerContext } from '../context.js'
+import { type ErrorResponse, errorResponseOf } from '../errors.js'
 import { type Client, inboundFull, senderOf } from '../inbound.js'
 
 /** Heap of one Buffer, whatever its length. */

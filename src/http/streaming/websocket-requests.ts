@@ -1,11 +1,11 @@
-import type { AuthRequest, Identity, Kind } from '../../api/authenticator.js'
-import type { ErrorResponse } from '../../api/error-response.js'
 import { channelsOf, fromOf } from '../../api/poll.js'
 import { publish } from '../../api/publish.js'
 import { BusError } from '../../core/errors.js'
 import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
 import { JsonReader } from '../../json/reader.js'
+import type { AuthRequest, Identity, Kind } from '../access/authenticator.js'
 import { BusRequest } from '../bus-request.js'
+import type { ErrorResponse } from '../errors.js'
 import type { WebSocketSession } from './websocket.js'
 
 const idMax = 256

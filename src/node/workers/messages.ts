@@ -1,4 +1,4 @@
-import type { Snapshot } from '../../admin/metrics/families.js'
+import type { Snapshot } from '../../admin/metrics.js'
 
 /** How often processes of a node report to each other. */
 export const reportMs = 1000

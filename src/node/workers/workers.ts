@@ -1,6 +1,6 @@
 import { availableParallelism } from 'node:os'
 import { connectionsToMove, endedWorker, plusWorker } from '../../admin/combine.js'
-import type { Snapshot } from '../../admin/metrics/families.js'
+import type { Snapshot } from '../../admin/metrics.js'
 import { say } from '../../cli/terminal.js'
 import { addressOf, isWildcard, type Options, resolveOptions, specOf } from '../../config/options.js'
 import { reloadOf } from '../../config/reload.js'

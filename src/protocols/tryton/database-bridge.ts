@@ -1,9 +1,9 @@
-import type { HttpOptions } from '../../api/limits.js'
 import { readNewMessage } from '../../api/publish.js'
 import type { Bus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
 import { detachMessage } from '../../core/log/store/entry.js'
 import type { FeedStatus, Report } from '../../core/protocol.js'
+import type { HttpOptions } from '../../http/limits.js'
 import { PgListener, pgListenerDefaults } from './pg-listener.js'
 import { PublishQueue, publishQueueDefaults } from './publish-queue.js'
 

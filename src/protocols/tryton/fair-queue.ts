@@ -52,7 +52,7 @@ export class FairQueue {
     this.#all = new Places(tasksMax)
   }
 
-  /** Rejects with an BusError if too many tasks wait, and with the signal's reason if it aborts. */
+  /** Rejects with a BusError if too many tasks wait, and with the signal's reason if it aborts. */
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
     if (!this.#all.take(groups)) {
       // Answer 429, not 503: a proxy would consider the node broken and stop using it for all clients.

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import { anonymous } from '../../../src/api/authenticator.js'
-import { httpDefaults as options } from '../../../src/api/limits.js'
 import type { Action, ApiRequest, PollCommand, PublishCommand } from '../../../src/api/request.js'
+import { anonymous } from '../../../src/http/access/authenticator.js'
+import { httpDefaults as options } from '../../../src/http/limits.js'
 import { JsonReader } from '../../../src/json/reader.js'
 
 /** A request that keeps what its action hands to the core. */

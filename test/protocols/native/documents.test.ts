@@ -1,14 +1,14 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { test } from 'tap'
 import { asyncapi, eventData, replyFrames, requestFrames } from '../../../src/api/asyncapi.js'
-import { statuses } from '../../../src/api/error-response.js'
-import { httpDefaults } from '../../../src/api/limits.js'
 import { notifyFields } from '../../../src/api/notify.js'
 import { openapi } from '../../../src/api/openapi.js'
 import { pollFields, trytonFields } from '../../../src/api/poll.js'
 import { itemFields, publishFields } from '../../../src/api/publish.js'
 import { routeOf, routes, unknownPath } from '../../../src/api/routes.js'
 import type { Schema } from '../../../src/api/schemas.js'
+import { statuses } from '../../../src/http/errors.js'
+import { httpDefaults } from '../../../src/http/limits.js'
 import { channelFields, requestFields } from '../../../src/http/streaming/websocket-requests.js'
 
 const at = (document: unknown, ...path: readonly string[]): Schema =>

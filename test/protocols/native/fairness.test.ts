@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { httpDefaults } from '../../../src/api/limits.js'
 import type { Bus } from '../../../src/core/bus.js'
 import type { Counters } from '../../../src/http/counters.js'
+import { httpDefaults } from '../../../src/http/limits.js'
 import type { Stream } from '../../../src/http/streaming/stream.js'
 import { Streams } from '../../../src/http/streaming/streams.js'
 import { WorkQueue } from '../../../src/runtime/work-queue.js'

@@ -1,12 +1,12 @@
 import { type Test, test } from 'tap'
-import { httpDefaults } from '../../../src/api/limits.js'
 import type { Report } from '../../../src/core/protocol.js'
+import { httpDefaults } from '../../../src/http/limits.js'
 import {
   DatabaseBridge,
   type DatabaseBridgeOptions,
   databaseBridgeDefaults,
 } from '../../../src/protocols/tryton/database-bridge.js'
-import { loadPg } from '../../../src/protocols/tryton/pg.js'
+import { loadPg } from '../../../src/protocols/tryton/pg-listener.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { until } from '../../support/until.js'
 import { FakePostgres } from './fake-postgres.js'

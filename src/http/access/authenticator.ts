@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Secrets } from './secrets.js'
+import type { Secrets } from '../../auth/secrets.js'
 
 /** What a request is for. `node`: the state of the node itself, without a database. */
 export type Kind = 'bus' | 'poll' | 'events' | 'socket' | 'publish' | 'notify' | 'ticket' | 'node'
@@ -54,7 +54,7 @@ export interface Authenticator {
   /** Replaces secrets, tokens and keys. */
   renew?(keys: Secrets): void
   /**
-   * Returns the identity of the client. Throws, or rejects with, an BusError if it has no access. Known clients get
+   * Returns the identity of the client. Throws, or rejects with, a BusError if it has no access. Known clients get
    * no promise, because that would cost memory for each waiting poll.
    */
   admit(caller: AuthRequest): Identity | Promise<Identity>
@@ -65,7 +65,7 @@ export interface Authenticator {
   confirm?(identity: Identity): void | Promise<void>
   /** Calls back when rights may have been taken away. Then `confirm` is asked about each connected client. */
   watch?(changed: () => void): void
-  /** Exchanges a token for a ticket. Rejects with an BusError. */
+  /** Exchanges a token for a ticket. Rejects with a BusError. */
   ticketFor?(visitor: Identity): Promise<Ticket>
   /** Records a request for the state of the node at `--admin-listen`, which needs no token. `error`: it was refused. */
   recordAdminPort?(clientAddress: string, error?: Error): void

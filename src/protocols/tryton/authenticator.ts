@@ -1,18 +1,19 @@
 import { createHash } from 'node:crypto'
-import type { Authenticator, AuthRequest, Identity, Kind } from '../../api/authenticator.js'
-import { ErrorWithHeaders } from '../../api/error-response.js'
-import { withOwnCookies } from '../../auth/bearer.js'
-import { tokenNeeded } from '../../auth/challenge.js'
+import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
 import type { AuthOptions } from '../../auth/create-authenticator.js'
 import { BusError } from '../../core/errors.js'
 import type { Report } from '../../core/protocol.js'
-import { bareAddress } from '../../runtime/cidr.js'
+import type { Authenticator, AuthRequest, Identity, Kind } from '../../http/access/authenticator.js'
+import { ErrorWithHeaders } from '../../http/errors.js'
+import { bareAddress } from '../../runtime/address.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { FairQueue } from './fair-queue.js'
 import { SessionCache, type Verdict } from './session-cache.js'
 import { SessionCheck } from './session-check.js'
-import { type Question, Trytond } from './trytond-client.js'
-import { type Credentials, readCredentials } from './trytond-credentials.js'
+import { type Credentials, type Question, readCredentials, Trytond } from './trytond-client.js'
+
+/** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
+export const trytondOf = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
 
 const reading: ReadonlySet<Kind> = new Set<Kind>(['bus', 'poll', 'events', 'socket'])
 

@@ -1,9 +1,70 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import { isSameOrigin } from '../api/same-origin.js'
-import type { Bus } from '../core/bus.js'
-import { BusError } from '../core/errors.js'
-import { tracingHeaders } from './headers.js'
-import { Origins } from './origins.js'
+import type { Bus } from '../../core/bus.js'
+import { BusError } from '../../core/errors.js'
+import { tracingHeaders } from '../headers.js'
+
+const anyPort = /:\*$/
+
+/**
+ * Origins whose pages may use this node. `*` stands for every origin, and `http://localhost:*` for every port of that
+ * host. Browsers send `null` for pages without an origin, such as local files; only `*` allows them.
+ */
+export class Origins {
+  readonly isEmpty: boolean
+  readonly all: boolean
+  readonly #names: ReadonlySet<string>
+
+  constructor(names: readonly string[]) {
+    this.isEmpty = names.length === 0
+    this.all = names.includes('*')
+    this.#names = new Set(names)
+  }
+
+  has(origin: string): boolean {
+    return this.all || this.#names.has(origin) || this.#names.has(`${origin.replace(/:\d+$/, '')}:*`)
+  }
+}
+
+/** The form of an entry, as browsers send origins: without a path or a default port, in lower case. */
+export const isOrigin = (value: string): boolean => {
+  if (value === '*') return true
+  const origin = value.replace(anyPort, '')
+  if (/^https?:/i.test(origin)) return URL.canParse(origin) && new URL(origin).origin === origin
+  // Apps have schemes of their own.
+  return /^[a-z][a-z0-9+.-]*:\/\/[^/?#\s]+$/.test(origin)
+}
+
+/**
+ * Returns host and port in the form in which they are compared (RFC 9110, section 4.2.3): in lower case, without a
+ * final dot and without a default port. A proxy that ends TLS may name either default port. Returns undefined if the
+ * text is no host.
+ */
+const placeOf = (host: string): string | undefined => {
+  if (!URL.canParse(`http://${host}`)) return undefined
+  const { hostname, port } = new URL(`http://${host}`)
+  return `${hostname.replace(/\.$/, '')}:${port === '443' ? '' : port}`
+}
+
+/** Returns the hosts that the client requested, as its proxy reports them. */
+const forwardedHosts = (headers: IncomingHttpHeaders): readonly string[] => {
+  const names = String(headers['x-forwarded-host'] ?? '').split(',')
+  const standard = [...String(headers.forwarded ?? '').matchAll(/(?:^|[;,\s])host="?([^";,\s]+)/gi)]
+  const { host = '', 'x-forwarded-port': port } = headers
+  // Many proxies pass the name on without its port.
+  const ported = port === undefined ? [] : [`${host.replace(/:\d*$/, '')}:${port}`]
+  return [...names.map((name) => name.trim()), ...standard.map(([, name = '']) => name), ...ported]
+}
+
+/**
+ * True if a page of this origin comes from the requested host. `isBehindProxy`: a trusted proxy sent the request, so
+ * its X-Forwarded-Host, X-Forwarded-Port and Forwarded count, too.
+ */
+export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBehindProxy: boolean): boolean => {
+  if (!/^https?:\/\//i.test(origin)) return false
+  const place = placeOf(origin.replace(/^https?:\/\//i, ''))
+  const hosts = [headers.host ?? '', ...(isBehindProxy ? forwardedHosts(headers) : [])]
+  return place !== undefined && hosts.some((host) => host !== '' && placeOf(host) === place)
+}
 
 const none: readonly string[] = []
 const exposed = 'Retry-After'

@@ -87,7 +87,7 @@ export const errorResponseOf = (code: Code, message: string, more: More = {}): E
 }
 
 /**
- * Creates the response for a caught error. Anything but an BusError is a bug, whose details the client does not
+ * Creates the response for a caught error. Anything but a BusError is a bug, whose details the client does not
  * get.
  */
 export const errorResponseFor = (error: unknown): ErrorResponse => {

@@ -1,4 +1,6 @@
+import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:crypto'
 import {
+  type CryptoKey,
   createLocalJWKSet,
   createRemoteJWKSet,
   errors,
@@ -6,9 +8,88 @@ import {
   type JWTHeaderParameters,
   jwksCache,
 } from 'jose'
-import type { Key, KeySource } from '../api/secrets.js'
+import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
-import { asymmetric, matchingKeys } from './jwt-keys.js'
+import type { Key, KeySource } from './secrets.js'
+
+export const asymmetric = ['RS256', 'ES256']
+const rsaBitsMin = 2048
+
+export const secretKeys = (secrets: readonly string[]): KeySource => {
+  const keys = secrets.map((secret) => Buffer.from(secret))
+  return { algorithms: ['HS256'], keysFor: async () => keys, inFile: keys }
+}
+
+const fingerprints = new WeakMap<Key, string>()
+
+/** Names a key without revealing it. Equal keys have equal names, also after a reload and on other nodes. */
+export const fingerprintOf = (key: Key): string => {
+  const known = fingerprints.get(key)
+  if (known !== undefined) return known
+  const publicKey =
+    key instanceof Uint8Array || key instanceof KeyObject ? key : KeyObject.from(key as webcrypto.CryptoKey)
+  const bytes = publicKey instanceof KeyObject ? publicKey.export({ type: 'spki', format: 'der' }) : publicKey
+  const name = createHash('sha256').update('carillon-key\0').update(bytes).digest('base64url').slice(0, 22)
+  fingerprints.set(key, name)
+  return name
+}
+
+type KeySet = (header: JWTHeaderParameters) => Promise<CryptoKey>
+
+/** Returns all keys that match the header. Without a `kid` there may be several. */
+export const matchingKeys = async (set: KeySet, header: JWTHeaderParameters): Promise<readonly Key[]> => {
+  try {
+    return [await set(header)]
+  } catch (error) {
+    if (!(error instanceof errors.JWKSMultipleMatchingKeys)) throw error
+    const keys: Key[] = []
+    for await (const key of error) keys.push(key)
+    return keys
+  }
+}
+
+const algorithmOf = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject): string | undefined => {
+  const { modulusLength = 0, namedCurve } = asymmetricKeyDetails
+  if (asymmetricKeyType === 'rsa' && modulusLength >= rsaBitsMin) return 'RS256'
+  return asymmetricKeyType === 'ec' && namedCurve === 'prime256v1' ? 'ES256' : undefined
+}
+
+const badFile = (file: string, why: string): BusError => new BusError('bad_option', `the key file ${file} ${why}`)
+
+const pemKeys = (text: string, file: string): KeySource => {
+  const blocks = text.match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g) ?? []
+  if (blocks.length === 0) throw badFile(file, 'holds neither PEM nor a JSON Web Key Set')
+  const keys = blocks.map((block) => {
+    if (block.includes('PRIVATE KEY')) throw badFile(file, 'holds a private key: nodes need the public one only')
+    const key = createPublicKey(block)
+    const algorithm = algorithmOf(key)
+    if (!algorithm) throw badFile(file, `holds a key that is neither RSA of ${rsaBitsMin} bits at least nor EC P-256`)
+    return { key, algorithm }
+  })
+  return {
+    algorithms: [...new Set(keys.map(({ algorithm }) => algorithm))],
+    keysFor: async ({ alg }) => keys.filter(({ algorithm }) => algorithm === alg).map(({ key }) => key),
+    inFile: keys.map(({ key }) => key),
+  }
+}
+
+const keySetIn = (text: string): ReturnType<typeof createLocalJWKSet> | undefined => {
+  try {
+    return createLocalJWKSet(JSON.parse(text))
+  } catch {
+    return undefined
+  }
+}
+
+/** Reads public keys or certificates as PEM, or a JSON Web Key Set. Throws BusError `bad_option`. */
+export const fileKeys = (text: string, file: string): KeySource => {
+  if (!text.trimStart().startsWith('{')) return pemKeys(text, file)
+  const set = keySetIn(text)
+  if (!set) throw badFile(file, 'holds no JSON Web Key Set')
+  // Without a key, every token would be refused.
+  if (set.jwks().keys.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
+  return { algorithms: asymmetric, keysFor: (header) => matchingKeys(set, header) }
+}
 
 export interface RemoteOptions {
   readonly url: string

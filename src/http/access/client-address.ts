@@ -1,6 +1,8 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { HttpOptions } from '../api/limits.js'
-import { bareAddress, Networks } from '../runtime/cidr.js'
+import { isIPv6 } from 'node:net'
+import { bareAddress, Networks } from '../../runtime/address.js'
+import type { HttpOptions } from '../limits.js'
+import type { Identity } from './authenticator.js'
 
 /** Where a request comes from. */
 export interface Origin {
@@ -44,3 +46,17 @@ export class TrustedProxies {
     return client
   }
 }
+
+/** Returns the first 64 bits of an IPv6 address: one customer has all addresses that begin so, and can change among them. */
+export const customerOf = (address: string): string => {
+  if (!address.includes(':') || !isIPv6(address)) return address
+  const [head = '', tail] = address.split('::')
+  const groups = head === '' ? [] : head.split(':')
+  const missing = tail === undefined ? 0 : 8 - groups.length - (tail === '' ? 0 : tail.split(':').length)
+  const all = [...groups, ...new Array<string>(Math.max(0, missing)).fill('0'), ...(tail ? tail.split(':') : [])]
+  return all.slice(0, 4).join(':')
+}
+
+/** Returns the name of a client in the rate limit: the subject of its token, or else its address. */
+export const clientNameOf = ({ subject }: Identity, address: string): string =>
+  subject === undefined ? customerOf(address) : `subject ${subject}`

@@ -1,6 +1,6 @@
 import { isIP } from 'node:net'
-import type { HttpOptions } from '../api/limits.js'
-import { BusError } from '../core/errors.js'
+import { BusError } from '../../core/errors.js'
+import type { HttpOptions } from '../limits.js'
 
 /** Top-level names that nobody can register. Kubernetes and Docker use the last two. */
 const privateNames = /\.(?:localhost|local|internal)$/

@@ -1,9 +1,8 @@
-import type { Identity } from '../api/authenticator.js'
-import type { ErrorResponse } from '../api/error-response.js'
-import type { HttpOptions } from '../api/limits.js'
-import { BusError } from '../core/errors.js'
-import { clientNameOf } from './client-id.js'
-import type { TrustedProxies } from './trusted-proxies.js'
+import { BusError } from '../../core/errors.js'
+import type { ErrorResponse } from '../errors.js'
+import type { HttpOptions } from '../limits.js'
+import type { Identity } from './authenticator.js'
+import { clientNameOf, type TrustedProxies } from './client-address.js'
 
 /** The number of messages that a client may publish at once, and the time for which it holds. */
 interface Bucket {
