@@ -17,6 +17,7 @@ FROM node:24-bookworm-slim
 ENV NODE_ENV=production NODE_OPTIONS=--max-semi-space-size=2
 WORKDIR /opt/carillon
 COPY LICENSE package.json ./
+COPY docs/openapi.yaml docs/
 COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 RUN ln -s /opt/carillon/dist/bin/carillon.js /usr/local/bin/carillon

@@ -153,3 +153,7 @@ export const client = once(() => new Asset(read('client/carillon.js'), scriptHea
 
 /** One stream for all tabs of a page, beside the client library. */
 export const tabs = once(() => new Asset(read('client/tabs.js'), scriptHeaders))
+
+const yamlHeaders = ['Content-Type', 'application/yaml', 'Cache-Control', 'no-cache', 'Vary', 'Accept-Encoding']
+
+export const openapi = once(() => new Asset(read('../docs/openapi.yaml'), yamlHeaders))

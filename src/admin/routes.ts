@@ -1,6 +1,4 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import { asyncapi } from '../api/asyncapi.js'
-import { openapi } from '../api/openapi.js'
 import type { View, ViewRoute } from '../api/routes.js'
 import type { Bus } from '../core/bus.js'
 import { BusError } from '../core/errors.js'
@@ -10,7 +8,7 @@ import type { HttpOptions } from '../http/limits.js'
 import { json } from '../http/response.js'
 import { bodyOf } from '../json/latin1.js'
 import { version } from '../runtime/version.js'
-import { client, example, page, tabs } from './assets.js'
+import { client, example, openapi, page, tabs } from './assets.js'
 import type { Snapshot } from './metrics.js'
 import { Metrics } from './metrics.js'
 import { Rates } from './rates.js'
@@ -100,9 +98,7 @@ export class AdminRoutes {
       case 'channels':
         return this.#channels(query)
       case 'openapi':
-        return { headers: json, body: bodyOf(JSON.stringify(openapi(this.options))) }
-      case 'asyncapi':
-        return { headers: json, body: bodyOf(JSON.stringify(asyncapi(this.options))) }
+        return openapi().answer(headers)
     }
   }
 

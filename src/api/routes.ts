@@ -57,8 +57,7 @@ const viewPaths = {
   '/cluster': 'cluster',
   '/channels': 'channels',
   '/metrics': 'metrics',
-  '/openapi.json': 'openapi',
-  '/asyncapi.json': 'asyncapi',
+  '/openapi.yaml': 'openapi',
 } as const
 
 export type View = (typeof viewPaths)[keyof typeof viewPaths] | 'stop'
@@ -82,7 +81,7 @@ export const allMethods = 'GET, HEAD, POST, OPTIONS'
 
 const busPath = (name: string | undefined): string => `/{database}/bus${name === undefined ? '' : `/${name}`}`
 
-/** All routes, for the OpenAPI document. */
+/** All routes. A test compares them with docs/openapi.yaml. */
 export const routes: readonly { readonly path: string; readonly methods: readonly string[] }[] = [
   ...[...views.keys()].map((path) => ({ path, methods: viewing.methods })),
   ...[...operations.keys()].map((name) => ({ path: busPath(name), methods: asking.methods })),

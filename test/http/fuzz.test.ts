@@ -67,7 +67,7 @@ const targets = [
   '/main/bus/notify',
   '/livez',
   '/readyz',
-  '/openapi.json',
+  '/openapi.yaml',
   '*',
 ]
 const more = [

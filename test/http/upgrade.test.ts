@@ -29,7 +29,7 @@ const chunked = (headers: readonly string[]): string =>
   )
 
 const requests: readonly ((headers: readonly string[]) => string)[] = [
-  ...['/livez', '/readyz', '/openapi.json', '/nowhere', '/main/bus', '/main/bus/events', '/main/bus/socket'].map(
+  ...['/livez', '/readyz', '/openapi.yaml', '/nowhere', '/main/bus', '/main/bus/events', '/main/bus/socket'].map(
     (target) => (headers: readonly string[]) => get(target, headers),
   ),
   (headers) => get('/main/bus/publish', headers, 'OPTIONS'),

@@ -1,66 +1,110 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { test } from 'tap'
+import { parse } from 'yaml'
+import { statuses } from '../../../src/http/error-response.js'
+import { notifyFields } from '../../../src/api/notify.js'
+import { pollFields, trytonFields } from '../../../src/api/poll.js'
+import { itemFields, publishFields } from '../../../src/api/publish.js'
+import { routes, unknownPath } from '../../../src/api/routes.js'
+import { channelFields, requestFields } from '../../../src/http/streaming/websocket-requests.js'
+import { readText } from '../../support/paths.js'
 import { ask } from '../../support/request.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 
-interface Document {
-  readonly paths: { readonly [path: string]: { readonly [method: string]: Operation } }
-  readonly channels: {
-    readonly [name: string]: { readonly messages: { readonly [type: string]: { readonly payload: object } } }
-  }
-  readonly components: object
+interface Part {
+  readonly [name: string]: Part | undefined
 }
 
-interface Operation {
-  readonly requestBody?: { readonly content: { readonly [type: string]: { readonly schema: object } } }
-  readonly responses: {
-    readonly [status: string]: { readonly content?: { readonly [type: string]: { readonly schema: object } } }
-  }
+const text = readText('docs/openapi.yaml')
+const document: Part = parse(text)
+
+/** Returns a part of the document. It follows a reference to a shared response. */
+const at = (...path: readonly string[]): Part | undefined =>
+  path.reduce<Part | undefined>((part, name) => {
+    const next = part?.[name]
+    const ref = String(next?.['$ref'])
+    return ref.startsWith('#/components/responses/') ? at(...ref.split('/').slice(1)) : next
+  }, document)
+
+const keysAt = (...path: readonly string[]): string[] => Object.keys(at(...path) ?? {})
+
+const ajv = new Ajv2020({ strict: true, strictRequired: false, allowUnionTypes: true })
+ajv.addVocabulary(Object.keys(document)).addSchema(document, 'openapi')
+
+/** Returns the schema errors, or null if there are none. */
+const schemaErrors = (ref: unknown, value: unknown): unknown => {
+  const validate = ajv.getSchema(`openapi${ref}`)
+  if (!validate) return `${ref} is not described`
+  return validate(value) ? null : { errors: validate.errors, value }
 }
 
-const json = 'application/json'
+const bodySchema = (body: Part | undefined): unknown => body?.['content']?.['application/json']?.['schema']?.['$ref']
 
-/** Checks values against the documents that a node serves. */
-class Judge {
-  readonly #ajv = new Ajv2020({ strict: false })
+const requestErrors = (path: string, value: unknown): unknown =>
+  schemaErrors(bodySchema(at('paths', path, 'post', 'requestBody')), value)
 
-  constructor(
-    readonly openapi: Document,
-    readonly asyncapi: Document,
-  ) {}
-
-  static async of({ node }: StreamingNode): Promise<Judge> {
-    const get = async (path: string): Promise<Document> => (await (await fetch(node.url + path)).json()) as Document
-    return new Judge(await get('/openapi.json'), await get('/asyncapi.json'))
-  }
-
-  /** The schema errors; null if there are none. */
-  wrong(schema: object, value: unknown): unknown {
-    const validate = this.#ajv.compile({ ...schema, components: this.openapi.components })
-    return validate(value) ? null : { errors: validate.errors, value }
-  }
-
-  told(channel: 'events' | 'socket', type: string, value: unknown): unknown {
-    const message = this.asyncapi.channels[channel]?.messages[type]
-    return message ? this.wrong(message.payload, value) : `${type} is not described`
-  }
-
-  answer(path: string, method: string, status: number, text: string): unknown {
-    const response = this.openapi.paths[path]?.[method]?.responses[`${status}`]
-    if (!response) return `${method} ${path} does not say ${status}`
-    const schema = response.content?.[json]?.schema
-    return schema ? this.wrong(schema, JSON.parse(text)) : null
-  }
-
-  request(path: string, value: unknown): unknown {
-    const schema = this.openapi.paths[path]?.['post']?.requestBody?.content[json]?.schema
-    return schema ? this.wrong(schema, value) : `${path} takes no body`
-  }
+const responseErrors = (path: string, method: string, status: number, body: string): unknown => {
+  const response = at('paths', path, method, 'responses', status >= 400 && status < 500 ? '4XX' : `${status}`)
+  if (!response) return `${method} ${path} does not list ${status}`
+  return bodySchema(response) ? schemaErrors(bodySchema(response), JSON.parse(body)) : null
 }
+
+/** The schema of the event type `gap` is `GapEvent`. */
+const streamErrors = (kind: 'Event' | 'Frame', type: string, value: unknown): unknown =>
+  schemaErrors(`#/components/schemas/${type.charAt(0).toUpperCase()}${type.slice(1)}${kind}`, value)
+
+test('every route is described, and nothing else', (t) => {
+  const described = keysAt('paths').flatMap((path) => keysAt('paths', path).map((method) => `${method} ${path}`))
+  const served = routes.map(({ path, methods }) => `${methods[0]?.toLowerCase()} ${path}`)
+  t.same(described.sort(), served.sort())
+  t.end()
+})
+
+test('every reference is valid, and every schema compiles', (t) => {
+  const refs = new Set(Array.from(text.matchAll(/\$ref: '#\/(.*?)'/g), ([, ref = '']) => ref))
+  t.same(
+    [...refs].filter((ref) => !at(...ref.split('/'))),
+    [],
+  )
+  for (const name of keysAt('components', 'schemas')) t.ok(ajv.getSchema(`openapi#/components/schemas/${name}`), name)
+  t.end()
+})
+
+test('every error code is listed with its status', (t) => {
+  for (const [code, status] of Object.entries(statuses))
+    if (status !== 500) t.match(text, new RegExp(`- ${status}: .*\\b${code}\\b`), code)
+  t.end()
+})
+
+test('every field of a request is described, and nothing else', (t) => {
+  const cases: readonly (readonly [schemas: readonly string[], fields: readonly string[]])[] = [
+    [['NewMessage'], itemFields.names],
+    [['NewMessage', 'Batch', 'Publish'], publishFields.names],
+    [['Poll'], pollFields.names],
+    [['TrytonPoll'], trytonFields.names],
+    [['Notify'], notifyFields.names],
+    [['SubscribeFrame'], [...requestFields.names, ...channelFields.names]],
+  ]
+  for (const [schemas, fields] of cases) {
+    const described = schemas.flatMap((name) => keysAt('components', 'schemas', name, 'properties'))
+    t.same(described.sort(), [...fields].sort(), schemas.join())
+  }
+  t.end()
+})
+
+test('an unknown path that ends like a known one names it', (t) => {
+  for (const [target, words] of [
+    ['/bus/publish', /^there is nothing at this path; use \/main\/bus\/publish,/],
+    ['/events?channel=a', /use \/main\/bus\/events,/],
+    ['/nowhere', /^there is nothing at this path$/],
+    ['/', /^there is nothing at this path$/],
+  ] as const)
+    t.match(unknownPath(target), words, target)
+  t.end()
+})
 
 test('HTTP requests and responses match the OpenAPI document', async (t) => {
   const stage = await StreamingNode.set(t, { retentionCount: 2 })
-  const judge = await Judge.of(stage)
   const first = await stage.publish('old', { n: 0 })
   for (let n = 0; n < 5; n++) await stage.publish('old', { n })
   const message = { n: 1, deep: [{}] }
@@ -93,28 +137,19 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     const name = `${action} ${JSON.stringify(body)}`
     const reply = await ask(stage.node.url, 'POST', `/main/bus${action}`, body)
     t.equal(reply.status, status, `${name}: ${reply.text}`)
-    t.equal(judge.answer(path, 'post', status, reply.text), null, name)
-    t.equal(judge.request(path, body) === null, status !== 400, `${name}: taken if it is as described`)
+    t.equal(responseErrors(path, 'post', status, reply.text), null, name)
+    t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
-  for (const path of [
-    '/livez',
-    '/readyz',
-    '/cluster',
-    '/metrics',
-    '/openapi.json',
-    '/asyncapi.json',
-    '/',
-    '/example',
-  ]) {
+  for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}'))) {
     const reply = await ask(stage.node.url, 'GET', path)
     t.equal(reply.status, 200, path)
-    t.equal(judge.answer(path, 'get', 200, /^[<#]/.test(reply.text) ? 'null' : reply.text), null, path)
+    t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }
+  t.equal((await ask(stage.node.url, 'GET', '/openapi.yaml')).text, text)
 })
 
-test('events and frames match the AsyncAPI document', async (t) => {
+test('events and frames match the OpenAPI document', async (t) => {
   const stage = await StreamingNode.set(t, { retentionCount: 2, streamHeartbeat: 2 })
-  const judge = await Judge.of(stage)
   const first = await stage.publish('a', { n: 0 })
   for (let n = 0; n < 5; n++) await stage.publish('a', { n })
   const reader = stage.events(`channel=a&from=${first}`)
@@ -129,15 +164,16 @@ test('events and frames match the AsyncAPI document', async (t) => {
     { type: 'unsubscribe', id: 3, channels: ['b'] },
   ]
   for (const request of requests) {
-    t.equal(judge.told('socket', request.type, request), null, JSON.stringify(request))
+    t.equal(streamErrors('Frame', request.type, request), null, JSON.stringify(request))
     await client.send(request)
   }
   await client.frames.find(({ type }) => type === 'heartbeat')
   await reader.events.find(({ type }) => type === 'heartbeat')
   await stage.node.close()
   await Promise.all([client.closed, reader.closed])
-  for (const frame of client.frames.items) t.equal(judge.told('socket', frame.type, frame), null, JSON.stringify(frame))
-  for (const { type, data } of reader.events.items) t.equal(judge.told('events', type, JSON.parse(data)), null, data)
+  for (const frame of client.frames.items)
+    t.equal(streamErrors('Frame', frame.type, frame), null, JSON.stringify(frame))
+  for (const { type, data } of reader.events.items) t.equal(streamErrors('Event', type, JSON.parse(data)), null, data)
   const types = (items: readonly { readonly type: string }[]): string[] =>
     [...new Set(items.map(({ type }) => type))].sort()
   t.same(types(client.frames.items), [

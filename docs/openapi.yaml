@@ -1,0 +1,518 @@
+# Kept by hand. test/protocols/native/traffic.test.ts checks real requests, responses, events and frames against it.
+openapi: 3.1.0
+info:
+  title: Carillon
+  version: '1'
+  description: >-
+    A clustered, in-memory pub/sub engine. docs/http.md explains this interface.
+    The limits named here are the defaults. Every GET path but the WebSocket also answers HEAD.
+    Requests may have unknown members; responses have none.
+
+paths:
+  /{database}/bus/publish:
+    post:
+      summary: Publish one message, or a batch that is accepted or refused as a whole
+      parameters:
+        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/idempotencyKey'
+        - $ref: '#/components/parameters/traceparent'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/Publish' } } }
+      responses:
+        '200':
+          description: The messages are in the memory of `copies` nodes.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Published' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{database}/bus/poll:
+    post:
+      summary: Wait for messages after a cursor
+      parameters:
+        - $ref: '#/components/parameters/database'
+        - { name: Prefer, in: header, schema: { type: string }, description: '`wait=N` is the same as `timeout`.' }
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/Poll' } } }
+      responses:
+        '200':
+          description: The next messages, or none if the time ran out.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Page' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{database}/bus/events:
+    get:
+      summary: Subscribe with server-sent events
+      parameters:
+        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/channel'
+        - $ref: '#/components/parameters/from'
+        - $ref: '#/components/parameters/lastEventId'
+        - name: Last-Event-ID
+          in: header
+          schema: { $ref: '#/components/schemas/From' }
+          description: Takes precedence over the query.
+      responses:
+        '200':
+          description: >-
+            The events `position`, `message`, `gap`, `heartbeat` and `end`. The id of an event is the cursor after it.
+            The schemas `PositionEvent` to `EndEvent` describe their data.
+          content: { text/event-stream: {} }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{database}/bus/socket:
+    get:
+      summary: Subscribe and publish over a WebSocket
+      parameters:
+        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/channel'
+        - $ref: '#/components/parameters/from'
+        - $ref: '#/components/parameters/lastEventId'
+      responses:
+        '101':
+          description: >-
+            A WebSocket with the subprotocol `carillon.v1` and JSON in text frames.
+            The schemas `SubscribeFrame` to `ErrorFrame` describe them.
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{database}/bus/ticket:
+    post:
+      summary: Exchange a token for a short-lived ticket that may go into a URL
+      parameters:
+        - $ref: '#/components/parameters/database'
+      responses:
+        '200':
+          description: The ticket.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Ticket' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{database}/bus:
+    post:
+      summary: Wait for one message, as Tryton's clients do
+      parameters:
+        - $ref: '#/components/parameters/database'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/TrytonPoll' } } }
+      responses:
+        '200':
+          description: The next message, or nulls if the time ran out.
+          content: { application/json: { schema: { $ref: '#/components/schemas/TrytonMessage' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{database}/bus/notify:
+    post:
+      summary: Send a notification to a Tryton user or client
+      parameters:
+        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/idempotencyKey'
+        - $ref: '#/components/parameters/traceparent'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/Notify' } } }
+      responses:
+        '200':
+          description: The notification is published.
+          content: { application/json: { schema: { $ref: '#/components/schemas/PublishedOne' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /livez:
+    get:
+      summary: Check that the process runs
+      responses:
+        '200': { $ref: '#/components/responses/Health' }
+
+  /readyz:
+    get:
+      summary: Check that the node can serve
+      responses:
+        '200': { $ref: '#/components/responses/Health' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /cluster:
+    get:
+      summary: The state of the cluster
+      responses:
+        '200':
+          description: What this node knows about itself and the others.
+          content: { application/json: { schema: { type: object } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /channels:
+    get:
+      summary: List the first 100 matching channels
+      parameters:
+        - { name: match, in: query, schema: { type: string }, description: 'A part of the name, in any case.' }
+      responses:
+        '200':
+          description: The channels.
+          content: { application/json: { schema: { $ref: '#/components/schemas/ChannelList' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /metrics:
+    get:
+      summary: Metrics for Prometheus
+      responses:
+        '200': { description: The metrics of this node., content: { text/plain: {} } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /:
+    get:
+      summary: The status page
+      responses:
+        '200': { description: A page., content: { text/html: {} } }
+        4XX: { $ref: '#/components/responses/Refused' }
+
+  /example:
+    get:
+      summary: A chat in one page
+      responses:
+        '200': { description: A page., content: { text/html: {} } }
+
+  /carillon.js:
+    get:
+      summary: The client library for browsers
+      responses:
+        '200': { description: An ES module., content: { text/javascript: {} } }
+
+  /openapi.yaml:
+    get:
+      summary: This document
+      responses:
+        '200': { description: This document., content: { application/yaml: {} } }
+
+components:
+  parameters:
+    database:
+      { name: database, in: path, required: true, schema: { $ref: '#/components/schemas/Name' }, description: The tenant. }
+    channel:
+      { name: channel, in: query, schema: { $ref: '#/components/schemas/Channels' }, description: Once for each channel. }
+    from:
+      { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where to start. }
+    lastEventId:
+      { name: lastEventId, in: query, schema: { $ref: '#/components/schemas/From' }, description: Takes precedence over `from`. }
+    idempotencyKey:
+      { name: Idempotency-Key, in: header, schema: { $ref: '#/components/schemas/Key' }, description: The same as `key`. }
+    traceparent:
+      { name: traceparent, in: header, schema: { type: string }, description: Used for each message that has none of its own. }
+
+  responses:
+    Health:
+      description: The check passed.
+      content: { application/json: { schema: { $ref: '#/components/schemas/Health' } } }
+    Refused:
+      description: |
+        The request changed nothing. The codes for each status:
+        - 400: bad_request, bad_json, bad_channel, bad_cursor, bad_key
+        - 401: unauthorized
+        - 403: forbidden
+        - 404: not_found
+        - 405: method_not_allowed
+        - 408: timeout
+        - 409: key_conflict
+        - 413: too_large
+        - 415: unsupported_media_type, unsupported_encoding
+        - 417: expectation_failed
+        - 421: wrong_host
+        - 426: upgrade_required
+        - 429: too_many_requests
+        - 431: headers_too_large
+      content: { application/json: { schema: { $ref: '#/components/schemas/Error' } } }
+    Unavailable:
+      description: |
+        Try another node, or try again after `Retry-After`. The codes:
+        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_copies, outcome_unknown
+      content: { application/json: { schema: { $ref: '#/components/schemas/Error' } } }
+
+  schemas:
+    Name:
+      description: The name of a channel or a database. 1 to 256 bytes of UTF-8 without control characters.
+      type: string
+      minLength: 1
+      maxLength: 256
+    Channels: { type: array, items: { $ref: '#/components/schemas/Name' }, minItems: 1, maxItems: 1000 }
+    Cursor: { type: string, description: A position in the order of a database. It is valid on every node. }
+    From: { anyOf: [{ enum: [now, earliest] }, { $ref: '#/components/schemas/Cursor' }] }
+    Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
+    Copies: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
+    GapReason: { enum: [evicted, unknown_origin, other_log] }
+
+    # Publishing
+    NewMessage:
+      type: object
+      required: [channel, message]
+      properties:
+        channel: { $ref: '#/components/schemas/Name' }
+        message: { type: object, description: At most 1 MiB. }
+        key: { $ref: '#/components/schemas/Key' }
+        traceparent: { type: string, description: W3C Trace Context. }
+    Batch:
+      type: object
+      required: [messages]
+      properties:
+        messages: { type: array, items: { $ref: '#/components/schemas/NewMessage' }, minItems: 1, maxItems: 1000 }
+    Publish:
+      type: object
+      anyOf: [{ $ref: '#/components/schemas/NewMessage' }, { $ref: '#/components/schemas/Batch' }]
+      properties:
+        ack: { enum: [all, local], default: all }
+        min_copies: { $ref: '#/components/schemas/Copies', default: 1 }
+    PublishedOne:
+      type: object
+      additionalProperties: false
+      required: [message_id, copies]
+      properties:
+        message_id: { $ref: '#/components/schemas/Cursor' }
+        copies: { $ref: '#/components/schemas/Copies' }
+        duplicate: { const: true, description: The key was used before. }
+    PublishedBatch:
+      type: object
+      additionalProperties: false
+      required: [message_ids, copies]
+      properties:
+        message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
+        copies: { $ref: '#/components/schemas/Copies' }
+        duplicates: { $ref: '#/components/schemas/Duplicates' }
+    Duplicates:
+      description: The indexes of the messages whose key was used before.
+      type: array
+      items: { type: integer, minimum: 0 }
+      minItems: 1
+    Published:
+      anyOf: [{ $ref: '#/components/schemas/PublishedOne' }, { $ref: '#/components/schemas/PublishedBatch' }]
+
+    # Subscribing
+    Message:
+      description: The bytes that were published, with `message_id` set by the bus.
+      type: object
+      required: [message_id]
+      properties:
+        message_id: { $ref: '#/components/schemas/Cursor' }
+    Traceparent: { type: string, pattern: '^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$' }
+    Delivery:
+      type: object
+      additionalProperties: false
+      required: [channel, message]
+      properties:
+        channel: { $ref: '#/components/schemas/Name' }
+        message: { $ref: '#/components/schemas/Message' }
+        late: { const: true, description: The message comes from the other side of a healed partition. }
+        traceparent: { $ref: '#/components/schemas/Traceparent' }
+    Poll:
+      type: object
+      required: [channels]
+      properties:
+        channels: { $ref: '#/components/schemas/Channels' }
+        cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
+        limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
+        timeout: { type: number, minimum: 0, default: 30, description: Seconds. The node waits 300 at most. }
+    Page:
+      type: object
+      additionalProperties: false
+      required: [messages, cursor]
+      properties:
+        messages: { type: array, items: { $ref: '#/components/schemas/Delivery' } }
+        cursor: { $ref: '#/components/schemas/Cursor' }
+        gap: { const: true, description: Messages before these may be lost. }
+        reason: { $ref: '#/components/schemas/GapReason' }
+        oldest: { $ref: '#/components/schemas/Cursor' }
+
+    # The data of server-sent events
+    PositionEvent:
+      type: object
+      additionalProperties: false
+      required: [cursor]
+      properties:
+        cursor: { $ref: '#/components/schemas/Cursor' }
+    MessageEvent: { $ref: '#/components/schemas/Delivery' }
+    GapEvent:
+      type: object
+      additionalProperties: false
+      required: [gap, reason]
+      properties:
+        gap: { const: true }
+        reason: { $ref: '#/components/schemas/GapReason' }
+        oldest: { $ref: '#/components/schemas/Cursor' }
+    HeartbeatEvent: { $ref: '#/components/schemas/PositionEvent' }
+    EndEvent: { $ref: '#/components/schemas/Error' }
+
+    # WebSocket frames that a client sends
+    RequestId:
+      description: The client chooses it, and the reply repeats it.
+      anyOf: [{ type: string, maxLength: 256 }, { type: integer, minimum: 0 }]
+    SubscribeFrame:
+      type: object
+      required: [type, id, channels]
+      properties:
+        type: { const: subscribe }
+        id: { $ref: '#/components/schemas/RequestId' }
+        channels: { $ref: '#/components/schemas/Channels' }
+        from: { $ref: '#/components/schemas/From' }
+    UnsubscribeFrame:
+      type: object
+      required: [type, id, channels]
+      properties:
+        type: { const: unsubscribe }
+        id: { $ref: '#/components/schemas/RequestId' }
+        channels: { $ref: '#/components/schemas/Channels' }
+    PublishFrame:
+      $ref: '#/components/schemas/Publish'
+      type: object
+      required: [type, id]
+      properties:
+        type: { const: publish }
+        id: { $ref: '#/components/schemas/RequestId' }
+
+    # WebSocket frames that a node sends
+    SubscribedFrame:
+      type: object
+      additionalProperties: false
+      required: [type, channels, cursor]
+      properties:
+        type: { const: subscribed }
+        id: { $ref: '#/components/schemas/RequestId' }
+        channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+        cursor: { $ref: '#/components/schemas/Cursor' }
+    UnsubscribedFrame:
+      type: object
+      additionalProperties: false
+      required: [type, id, channels]
+      properties:
+        type: { const: unsubscribed }
+        id: { $ref: '#/components/schemas/RequestId' }
+        channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+    PublishedFrame:
+      type: object
+      additionalProperties: false
+      required: [type, id, copies]
+      properties:
+        type: { const: published }
+        id: { $ref: '#/components/schemas/RequestId' }
+        message_id: { $ref: '#/components/schemas/Cursor' }
+        message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
+        copies: { $ref: '#/components/schemas/Copies' }
+        duplicate: { const: true }
+        duplicates: { $ref: '#/components/schemas/Duplicates' }
+    MessageFrame:
+      type: object
+      additionalProperties: false
+      required: [type, channel, message]
+      properties:
+        type: { const: message }
+        channel: { $ref: '#/components/schemas/Name' }
+        message: { $ref: '#/components/schemas/Message' }
+        late: { const: true }
+        traceparent: { $ref: '#/components/schemas/Traceparent' }
+    GapFrame:
+      type: object
+      additionalProperties: false
+      required: [type, reason, cursor]
+      properties:
+        type: { const: gap }
+        reason: { $ref: '#/components/schemas/GapReason' }
+        oldest: { $ref: '#/components/schemas/Cursor' }
+        cursor: { $ref: '#/components/schemas/Cursor' }
+    HeartbeatFrame:
+      type: object
+      additionalProperties: false
+      required: [type, cursor]
+      properties:
+        type: { const: heartbeat }
+        cursor: { $ref: '#/components/schemas/Cursor' }
+    ErrorFrame:
+      type: object
+      additionalProperties: false
+      required: [type, error]
+      properties:
+        type: { const: error }
+        id: { $ref: '#/components/schemas/RequestId' }
+        error: { $ref: '#/components/schemas/Error/properties/error' }
+        outcome: { const: unknown }
+        retry_after: { type: number }
+
+    # Tryton
+    TrytonPoll:
+      type: object
+      required: [channels]
+      properties:
+        channels: { anyOf: [{ $ref: '#/components/schemas/Channels' }, { $ref: '#/components/schemas/Name' }] }
+        last_message: { type: [string, 'null'] }
+    TrytonMessage:
+      type: object
+      additionalProperties: false
+      required: [channel, message]
+      properties:
+        channel: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: 'null' }] }
+        message: { anyOf: [{ $ref: '#/components/schemas/Message' }, { type: 'null' }] }
+        gap: { const: true }
+    Notify:
+      description: Name a user or a client. If both are named, only the client is notified.
+      type: object
+      required: [title]
+      properties:
+        title: { type: string }
+        body: { type: [string, 'null'] }
+        priority: { type: [integer, 'null'], minimum: 0, maximum: 3, default: 1 }
+        user: { type: [string, integer, 'null'] }
+        client: { type: [string, integer, 'null'] }
+
+    # Other responses
+    Error:
+      type: object
+      additionalProperties: false
+      required: [error]
+      properties:
+        error:
+          type: object
+          additionalProperties: false
+          required: [code, message]
+          properties:
+            code: { type: string }
+            message: { type: string }
+            limit: { type: string, description: The limit that was reached. }
+        outcome: { const: unknown, description: The message may still be delivered. Retry with the same key. }
+        retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`.' }
+    Ticket:
+      type: object
+      additionalProperties: false
+      required: [ticket, expires_in]
+      properties:
+        ticket: { type: string }
+        expires_in: { type: number, description: Seconds. }
+    Health:
+      type: object
+      additionalProperties: false
+      required: [status]
+      properties:
+        status: { type: string }
+    ChannelList:
+      type: object
+      additionalProperties: false
+      required: [total, truncated, channels]
+      properties:
+        total: { type: integer }
+        truncated: { type: boolean }
+        channels:
+          type: array
+          maxItems: 100
+          items:
+            type: object
+            additionalProperties: false
+            required: [database, channel, depth, rate, subscribers]
+            properties:
+              database: { $ref: '#/components/schemas/Name' }
+              channel: { $ref: '#/components/schemas/Name' }
+              depth: { type: integer, description: Messages kept. }
+              rate: { type: number, description: Recent messages a second. }
+              subscribers: { type: integer, description: Subscribers at this node. }
+              quietMs: { type: integer, description: The age of the newest message. }
