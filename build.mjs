@@ -46,7 +46,7 @@ const compile = async (folders) => {
 
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
-  const client = { carillon: 'src/client/browser.ts', tabs: 'src/client/tabs.ts' }
+  const client = { carillon: 'src/client/browser.ts' }
   await emit({ ...options, entryPoints: client, format: 'esm', outdir: 'dist/client' })
   const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
   const entryPoints = names.map((name) => join(pages, name))
@@ -62,10 +62,7 @@ const declareTypes = () => {
 /** Makes dist/client a package of its own, for pages that need no server. */
 const packageClient = () => {
   const { version, license, author, engines } = JSON.parse(readFileSync('package.json', 'utf8'))
-  const exports = {
-    '.': { types: './types/browser.d.ts', default: './carillon.js' },
-    './tabs': { types: './types/tabs.d.ts', default: './tabs.js' },
-  }
+  const exports = { '.': { types: './types/browser.d.ts', default: './carillon.js' } }
   const description = 'Client of Carillon for browsers and Node.js, without dependencies'
   const manifest = { name: 'carillon-client', version, description, license, author, type: 'module', engines, exports }
   replace('dist/client/package.json', `${JSON.stringify(manifest, null, 2)}\n`)

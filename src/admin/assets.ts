@@ -151,9 +151,6 @@ const scriptHeaders = [
 /** The client library for pages. */
 export const client = once(() => new Asset(read('client/carillon.js'), scriptHeaders))
 
-/** One stream for all tabs of a page, beside the client library. */
-export const tabs = once(() => new Asset(read('client/tabs.js'), scriptHeaders))
-
 const yamlHeaders = ['Content-Type', 'application/yaml', 'Cache-Control', 'no-cache', 'Vary', 'Accept-Encoding']
 
 export const openapi = once(() => new Asset(read('../docs/openapi.yaml'), yamlHeaders))

@@ -8,7 +8,7 @@ import type { HttpOptions } from '../http/limits.js'
 import { json } from '../http/response.js'
 import { bodyOf } from '../json/latin1.js'
 import { version } from '../runtime/version.js'
-import { client, example, openapi, page, tabs } from './assets.js'
+import { client, example, openapi, page } from './assets.js'
 import type { Snapshot } from './metrics.js'
 import { Metrics } from './metrics.js'
 import { Rates } from './rates.js'
@@ -89,8 +89,6 @@ export class AdminRoutes {
         return page().answer(headers)
       case 'client':
         return client().answer(headers)
-      case 'tabs':
-        return tabs().answer(headers)
       case 'example':
         return example().answer(headers)
       case 'stop':

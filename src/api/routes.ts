@@ -51,7 +51,6 @@ const viewPaths = {
   '/': 'page',
   '/example': 'example',
   '/carillon.js': 'client',
-  '/tabs.js': 'tabs',
   '/livez': 'livez',
   '/readyz': 'readyz',
   '/cluster': 'cluster',

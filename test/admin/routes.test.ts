@@ -27,15 +27,13 @@ test('live, ready, cluster, page', async (t) => {
 test('every node serves the client library to pages of all origins', async (t) => {
   for (const options of [{}, { corsOrigins: ['https://a.example'] }, { corsOrigins: ['*'] }]) {
     const stage = await TestServer.set(t, options)
-    for (const path of ['/carillon.js', '/tabs.js']) {
-      const script = await stage.ask('GET', path, undefined, ['Origin: https://b.example'])
-      t.equal(script.status, 200)
-      t.match(script.headers.get('content-type'), /^text\/javascript/)
-      t.equal(script.headers.get('access-control-allow-origin'), '*')
-      t.match(script.body, /export\s*\{/)
-      const again = await stage.ask('GET', path, undefined, [`If-None-Match: ${script.headers.get('etag')}`])
-      t.equal(again.status, 304)
-    }
+    const script = await stage.ask('GET', '/carillon.js', undefined, ['Origin: https://b.example'])
+    t.equal(script.status, 200)
+    t.match(script.headers.get('content-type'), /^text\/javascript/)
+    t.equal(script.headers.get('access-control-allow-origin'), '*')
+    t.match(script.body, /export\s*\{/)
+    const again = await stage.ask('GET', '/carillon.js', undefined, [`If-None-Match: ${script.headers.get('etag')}`])
+    t.equal(again.status, 304)
   }
 })
 

@@ -13,14 +13,12 @@ const sizeMax = 12 * 1024
 
 test('the browser build is one small file without Node.js modules', async (t) => {
   const folder = fromRoot('dist/client')
-  for (const name of ['carillon.js', 'tabs.js']) {
-    const text = readFileSync(join(folder, name), 'utf8')
-    const size = gzipSync(text).length
-    t.comment(`${name}: ${size} bytes gzipped`)
-    t.ok(size < sizeMax, `${size} bytes`)
-    t.same(ts.preProcessFile(text, true, true).importedFiles, [])
-    t.notMatch(text, /\b(process|Buffer|require|global)\b[.([]/)
-  }
+  const text = readFileSync(join(folder, 'carillon.js'), 'utf8')
+  const size = gzipSync(text).length
+  t.comment(`${size} bytes gzipped`)
+  t.ok(size < sizeMax, `${size} bytes`)
+  t.same(ts.preProcessFile(text, true, true).importedFiles, [])
+  t.notMatch(text, /\b(process|Buffer|require|global)\b[.([]/)
   const { href } = pathToFileURL(join(folder, 'carillon.js'))
   const { connect, RefusedError }: typeof import('../../../src/client/browser.js') = await import(href)
   t.throws(() => connect({ servers: [] }), TypeError)
@@ -29,6 +27,5 @@ test('the browser build is one small file without Node.js modules', async (t) =>
   const { name, dependencies } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
   t.same([name, dependencies], ['carillon-client', undefined], 'a package of its own, without dependencies')
   t.match(execSync('npm pack --silent', { cwd: folder, encoding: 'utf8' }), /^carillon-client-[\d.]+\.tgz$/m)
-  for (const name of ['./client', './client/tabs'])
-    t.same(Object.keys(manifest.exports[name] ?? {}), ['types', 'browser', 'default'])
+  t.same(Object.keys(manifest.exports['./client'] ?? {}), ['types', 'browser', 'default'])
 })

@@ -15,7 +15,7 @@ tap.setTimeout(180_000)
 const allowed = [
   /^dist\/(src|bin)\/[\w/-]+\.js$/,
   /^dist\/src\/[\w/-]+\.d\.ts$/,
-  /^dist\/client\/(carillon|tabs)\.js$/,
+  /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
   /^src\/(http\/admin\/metrics\/(alerts\.yml|grafana\.json)|tryton\/carillon_bus\.py)$/,
   /^bin\/carillon\.service$/,
@@ -36,12 +36,11 @@ const sourcesIn = (folder: string): readonly string[] =>
 const program = `
 import { createNode, defaults } from 'carillon'
 import { connect, RefusedError } from 'carillon/client'
-import { shareTabs } from 'carillon/client/tabs'
 const node = await createNode({ listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent' })
 const bus = connect({ servers: [node.url] })
 await bus.publish('a', { n: 1 })
 for await (const event of bus.subscribe('a', { from: 'earliest' })) {
-  console.log(JSON.stringify([event.message.n, defaults.maxMembers, typeof shareTabs, typeof RefusedError]))
+  console.log(JSON.stringify([event.message.n, defaults.maxMembers, typeof RefusedError]))
   break
 }
 await bus.close()
@@ -126,7 +125,7 @@ test('the package, as it would be published', async (t) => {
   await t.test('is imported, as a library and as a client', (t) => {
     writeFileSync(join(folder, 'main.mjs'), program)
     const { status, stdout, stderr } = spawnSync(process.execPath, ['main.mjs'], { cwd: folder, encoding: 'utf8' })
-    t.match({ status, stdout, stderr }, { status: 0, stdout: '[1,64,"function","function"]\n', stderr: '' })
+    t.match({ status, stdout, stderr }, { status: 0, stdout: '[1,64,"function"]\n', stderr: '' })
     t.end()
   })
 
