@@ -46,8 +46,14 @@ const compile = async (folders) => {
 
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
-  const client = { carillon: 'src/client/browser.ts' }
-  await emit({ ...options, entryPoints: client, format: 'esm', outdir: 'dist/client' })
+  const banner = { js: '/*! Contains eventsource-parser. Copyright (c) Espen Hovlandsdal, MIT License. */' }
+  await emit({
+    ...options,
+    entryPoints: ['src/client/browser.ts'],
+    format: 'esm',
+    banner,
+    outfile: 'dist/client/carillon.js',
+  })
   const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
   const entryPoints = names.map((name) => join(pages, name))
   await emit({ ...options, entryPoints, loader: { '.html': 'copy' }, outdir: 'dist/page' })

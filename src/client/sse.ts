@@ -1,44 +1,56 @@
+import { createParser, type EventSourceMessage } from 'eventsource-parser'
 import { type Entry, readGap, readMessage } from './core/event.js'
-import { EventStream, type StreamEvent } from './core/event-stream.js'
 import { type ByteStream, Limit } from './ports.js'
 import { foreignResponse } from './reply-error.js'
 import { RetryableError, streamError, toClientError } from './retryable-error.js'
 import type { StreamRequest, Transport } from './transport.js'
 
-/** Maximum characters of one message. */
-const messageMax = 32 * 2 ** 20
+/** Maximum characters of one event. */
+const eventMax = 32 * 2 ** 20
 
 /** Reads `GET /{database}/bus/events` with `fetch`. Unlike an EventSource, it can send a token and pause. */
-export const sse: Transport = async function* (line) {
-  const limit = new Limit(line.ports, line.signal)
+export const sse: Transport = async function* (request) {
+  const limit = new Limit(request.ports, request.signal)
   try {
-    yield* read(line, limit)
-    throw new RetryableError(line.server, 'the stream ended')
+    yield* read(request, limit)
+    throw new RetryableError(request.server, 'the stream ended')
   } catch (error) {
-    line.signal.throwIfAborted()
-    throw toClientError(line.server, error)
+    request.signal.throwIfAborted()
+    throw toClientError(request.server, error)
   } finally {
     limit.abort()
   }
 }
 
-async function* read(line: StreamRequest, limit: Limit): AsyncGenerator<readonly Entry[], void, void> {
-  const { options, server, withText } = line
+async function* read(request: StreamRequest, limit: Limit): AsyncGenerator<readonly Entry[], void, void> {
+  const { options, server } = request
   limit.set(options.attemptMs, `no answer within ${options.attemptMs / 1000} s`)
-  const body = await open(line, limit.signal)
+  const body = await open(request, limit.signal)
   const reader = body.getReader()
   const decoder = new TextDecoder()
-  const stream = new EventStream(messageMax)
+  const events: EventSourceMessage[] = []
+  let retryMs: number | undefined
+  const parser = createParser({
+    maxBufferSize: eventMax,
+    onEvent: (event) => events.push(event),
+    onRetry: (ms) => {
+      retryMs = ms
+    },
+    onError: ({ type }) => {
+      // The standard says to ignore the other errors: unknown fields and invalid delays.
+      if (type === 'max-buffer-size-exceeded') throw new RangeError('an event is too long')
+    },
+  })
   let isNode = false
   for (;;) {
     limit.set(options.silenceMs, 'the stream is silent')
     const { done, value } = await reader.read()
     // The time that the subscriber needs does not count as silence.
     limit.pause()
-    if (done) throw new RetryableError(server, 'the stream ended', { hintMs: stream.retryMs ?? 0 })
-    const events = stream.push(decoder.decode(value, { stream: true }))
+    if (done) throw new RetryableError(server, 'the stream ended', { hintMs: retryMs ?? 0 })
+    parser.feed(decoder.decode(value, { stream: true }))
     if (!isNode) isNode = checkFirst(events[0], server)
-    const entries = events.map((event) => entryOf(event, server, withText))
+    const entries = events.splice(0).map((event) => entryOf(event, request, retryMs))
     if (entries.length > 0) yield entries
   }
 }
@@ -63,15 +75,19 @@ const open = async (
 }
 
 /** Checks that a stream begins with a position or an error. Cursors of other streams would be useless. */
-const checkFirst = (first: StreamEvent | undefined, server: string): boolean => {
+const checkFirst = (first: EventSourceMessage | undefined, server: string): boolean => {
   if (first && first.event !== 'position' && first.event !== 'end')
     throw new RetryableError(server, 'this stream of events is not from a node')
   return first !== undefined
 }
 
-const entryOf = ({ event, data, id, retryMs }: StreamEvent, server: string, withText: boolean): Entry => {
+const entryOf = (
+  { event = 'message', data, id }: EventSourceMessage,
+  { server, withText }: StreamRequest,
+  retryMs: number | undefined,
+): Entry => {
   if (event === 'message') return readMessage(data, withText)
   if (event === 'gap') return readGap(data, id || undefined)
   if (event === 'end') throw streamError(server, JSON.parse(data).error ?? {}, retryMs)
-  return id === '' ? {} : { cursor: id }
+  return id ? { cursor: id } : {}
 }

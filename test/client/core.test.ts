@@ -1,9 +1,7 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { Backlog } from '../../src/client/core/backlog.js'
 import { Backoff } from '../../src/client/core/backoff.js'
 import { type Entry, readGap, readMessage, readPage } from '../../src/client/core/event.js'
-import { EventStream } from '../../src/client/core/event-stream.js'
 import { bodyOf, Outbox } from '../../src/client/core/outbox.js'
 
 test('a wait is any time of a window that doubles, up to the most', (t) => {
@@ -20,36 +18,6 @@ test('a wait is any time of a window that doubles, up to the most', (t) => {
     backoff.reset()
     t.equal(backoff.next(5000), 1000 * prng, 'but not beyond the most')
   }
-  t.end()
-})
-
-const streamText = [
-  ': hello\n\nretry: 1500\nid: c0\nevent: position\ndata: {"cursor":"c0"}\n\n',
-  'id:c1\r\ndata: {"a":\r\ndata:1}\r\n\r\n: heartbeat\r\r',
-  'event\nid: c\0x\nfoo: bar\ndata\n\nid: c2\n\ndata: last\r\r: end\n',
-].join('')
-
-const streamEvents = [
-  { event: 'position', data: '{"cursor":"c0"}', id: 'c0', retryMs: 1500 },
-  { event: 'message', data: '{"a":\n1}', id: 'c1', retryMs: 1500 },
-  { event: 'message', data: '', id: 'c1', retryMs: 1500 },
-  { event: 'message', data: 'last', id: 'c2', retryMs: 1500 },
-]
-
-test('a stream of events is the same wherever it is cut', (t) => {
-  fc.assert(
-    fc.property(fc.array(fc.nat(streamText.length)), (cuts) => {
-      const stream = new EventStream(1000)
-      const places = [0, ...cuts.sort((a, b) => a - b), streamText.length]
-      const events = places.flatMap((place, i) => stream.push(streamText.slice(places[i - 1] ?? 0, place)))
-      t.strictSame(events, streamEvents)
-      return true
-    }),
-    { numRuns: 200 },
-  )
-  t.equal(new EventStream(10).retryMs, undefined)
-  t.throws(() => new EventStream(10).push('data: 12345678901'), RangeError)
-  t.throws(() => new EventStream(10).push('data: 123456\ndata: 123456\n'), RangeError)
   t.end()
 })
 

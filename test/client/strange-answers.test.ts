@@ -77,9 +77,16 @@ const wellEvents = (): Said => {
 const other = new Stream()
 other.push('id: 7\ndata: {"channel":"a","message":{"message_id":"7"}}\n\n')
 
+const endless = new Stream()
+endless.push(`data: ${'x'.repeat(32 * 2 ** 20)}`)
+
 const cases: readonly (readonly [TransportName, () => Said, { readonly [name: string]: Said }])[] = [
   ['poll', wellPoll, strange],
-  ['sse', wellEvents, { ...strange, 'the stream of another service': { body: other } }],
+  [
+    'sse',
+    wellEvents,
+    { ...strange, 'the stream of another service': { body: other }, 'an event without end': { body: endless } },
+  ],
 ]
 
 for (const [transport, well, answers] of cases) {
