@@ -1,4 +1,4 @@
-import { onOneLine } from '../client/core/slices.js'
+import { onOneLine } from '../client/core/event.js'
 import type { Gap, Message, Status, Subscription, TransportName } from '../client/index.js'
 import { clientFor, outcomeOf } from './client.js'
 import type { ServerFlags } from './flags.js'

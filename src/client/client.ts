@@ -2,15 +2,15 @@ import { ClusterMonitor } from './cluster-monitor.js'
 import { Pool } from './core/pool.js'
 import { ClosedError } from './errors.js'
 import { Http, type Reply, type Request } from './http.js'
+import type { TransportName } from './options.js'
 import { type ConnectOptions, withDefaults } from './options.js'
-import { orPoll, poll } from './poll.js'
 import type { Ports } from './ports.js'
 import { type Published, Publisher, type PublishOptions } from './publisher.js'
 import { type RequestTerms, Retrier } from './retry.js'
 import { socket } from './socket.js'
-import { sse } from './sse.js'
 import { type Handler, type SubscribeOptions, Subscription } from './subscription.js'
-import type { ClientContext, Transport, TransportName } from './transport.js'
+import type { ClientContext, Transport } from './transport.js'
+import { orPoll, poll, sse } from './transport.js'
 
 /** A transport for one subscription. */
 const transports: { readonly [Name in TransportName]: () => Transport } = {

@@ -1,7 +1,6 @@
 import { RefusedError } from './errors.js'
 import { type FetchReply, type FetchRequest, Limit, type Ports } from './ports.js'
-import { errorFor, foreignResponse, parseJson } from './reply-error.js'
-import { RetryableError, toClientError } from './retryable-error.js'
+import { errorFor, foreignResponse, parseJson, RetryableError, toClientError } from './retryable-error.js'
 
 export type Token = string | ((refused: boolean) => string | Promise<string>)
 

@@ -1,6 +1,8 @@
 import type { BackoffOptions } from './core/backoff.js'
 import type { Token } from './http.js'
-import type { TransportName } from './transport.js'
+
+/** How messages are received: long polling, server-sent events or WebSocket. */
+export type TransportName = 'poll' | 'sse' | 'ws'
 
 /** Options of a client. Times are in milliseconds. */
 export interface ConnectOptions {

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { isNodeCode } from '../../src/client/core/codes.js'
+import { isNodeCode } from '../../src/client/retryable-error.js'
 import { statuses } from '../../src/http/errors.js'
 
 test('the client knows every error code of a node', (t) => {

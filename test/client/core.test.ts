@@ -1,8 +1,8 @@
 import { test } from 'tap'
-import { Backlog } from '../../src/client/core/backlog.js'
 import { Backoff } from '../../src/client/core/backoff.js'
 import { type Entry, readGap, readMessage, readPage } from '../../src/client/core/event.js'
-import { bodyOf, Outbox } from '../../src/client/core/outbox.js'
+import { bodyOf, Outbox } from '../../src/client/publisher.js'
+import { Backlog } from '../../src/client/subscription.js'
 
 test('a wait is any time of a window that doubles, up to the most', (t) => {
   for (const prng of [0, 0.5, 0.999]) {

@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { orPoll } from '../../src/client/poll.js'
 import type { StreamRequest } from '../../src/client/transport.js'
+import { orPoll } from '../../src/client/transport.js'
 
 /** A proxy that may hold streams back or refuse everything. The clock moves by the time that each poll waits. */
 class FilterProxy {

@@ -5,7 +5,7 @@ import tap, { type Test, test } from 'tap'
 import { parseOption } from '../../../src/cli/flags.js'
 import { program, verdictOn } from '../../../src/cli/program.js'
 import { tableOf } from '../../../src/cli/table.js'
-import { elementsOf, memberOf, onOneLine } from '../../../src/client/core/slices.js'
+import { elementsOf, memberOf, onOneLine } from '../../../src/client/core/event.js'
 import { Cli, run } from '../../support/cli.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 
