@@ -5,11 +5,11 @@ import { ProgressLine } from '../src/cli/progress.js'
 import { print, say } from '../src/cli/terminal.js'
 import { LocalCluster } from '../src/node/local-cluster.js'
 import { pageOf } from './html.js'
-import { about, costBySecond, doubts, medians, progress, table, titleOf } from './report.js'
-import { machine } from './workload/machine.js'
-import { planFor, type Wishes, type Workload, workloads } from './workload/plan.js'
-import { type Moment, type Result, run } from './workload/run.js'
-import type { Target } from './workload/usage.js'
+import { about, machine } from './machine.js'
+import { planFor, type Wishes, type Workload, workloads } from './plan.js'
+import { costBySecond, doubts, medians, progress, table, titleOf } from './report.js'
+import { type Moment, type Result, run } from './run.js'
+import type { Target } from './usage.js'
 
 export interface BenchFlags extends Omit<Wishes, 'workload'> {
   /** Cluster sizes to measure, one after the other. */

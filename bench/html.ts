@@ -1,7 +1,7 @@
 import { chart, type Line } from './chart.js'
-import { about, doubts, tableRows, titleOf } from './report.js'
-import type { Machine } from './workload/machine.js'
-import type { Moment, Result } from './workload/run.js'
+import { about, type Machine } from './machine.js'
+import { doubts, tableRows, titleOf } from './report.js'
+import type { Moment, Result } from './run.js'
 
 const escaped = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
 

@@ -1,9 +1,8 @@
 import { bar } from '../src/cli/progress.js'
 import { tableOf, whole } from '../src/cli/table.js'
-import { median, type Times } from './workload/histogram.js'
-import type { Machine } from './workload/machine.js'
-import { type Moment, type Result, sum } from './workload/run.js'
-import { tellEveryMs } from './workload/worker-messages.js'
+import { median, type Times } from './histogram.js'
+import { type Moment, type Result, sum } from './run.js'
+import { tellEveryMs } from './worker-messages.js'
 
 const digits = (value: number | undefined, places: number): string =>
   value === undefined ? '-' : value.toFixed(places)
@@ -120,9 +119,6 @@ const doubtsOf = (result: Result): readonly string[] => {
 
 /** Returns all reasons to doubt the results. */
 export const doubts = (results: readonly Result[]): readonly string[] => [...new Set(results.flatMap(doubtsOf))]
-
-export const about = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
-  `${cores} × ${cpu}, ${memoryGiB} GiB, Node ${node}, commit ${commit}, ${date}`
 
 /** Formats the progress line. */
 export const progress = (name: string, share: number, { published, delivered, times }: Moment): string => {

@@ -1,5 +1,5 @@
 import { Argument, type Command, CommanderError, Option, type OutputConfiguration } from 'commander'
-import { transports, workloads } from '../../bench/workload/plan.js'
+import { transports, workloads } from '../../bench/plan.js'
 import { version } from '../runtime/version.js'
 import { clusterCommand } from './cluster-command.js'
 import { Failure } from './failure.js'
@@ -150,7 +150,6 @@ const commands = (): readonly Command[] => [
   commandOf('bench', [
     'carillon bench',
     'carillon bench all --nodes 3 --html report.html',
-    'carillon bench --spread --transport ws',
     'carillon bench publish --nodes 1,3,5,7 --through 1 --rate 5000',
     'carillon bench publish --rate 5000 --size 200 --duration 30 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
   ])
@@ -168,7 +167,7 @@ const commands = (): readonly Command[] => [
       new Option('--observers <number>', 'observers to start; subscribers read from them')
         .default(0)
         .argParser(numberFrom(0, 15, true))
-        .conflicts(['server', 'spread']),
+        .conflicts('server'),
     )
     .option('--server <url,…>', 'URLs of running nodes to measure instead', parseServers)
     .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
@@ -195,19 +194,10 @@ const commands = (): readonly Command[] => [
         .choices([...transports])
         .default('poll'),
     )
-    .option(
-      '--spread',
-      'measure instead how evenly 3,000 clients spread over three nodes during a rolling restart',
-      false,
-    )
     .option('--workers <number>', 'processes that generate the load', numberFrom(1, 64, true))
     .option('--json', 'print all results as JSON', false)
     .option('--html <file>', 'write a page with charts')
-    .action(async (given, flags, command: Command) => {
-      const isAsked = (name: string): boolean => command.getOptionValueSource(name) !== 'default'
-      if (flags.spread) await (await import('../../bench/spread.js')).spread(flags, isAsked)
-      else await (await import('../../bench/command.js')).bench(given, flags)
-    }),
+    .action(async (given, flags) => (await import('../../bench/command.js')).bench(given, flags)),
   commandOf('verify', [
     'carillon verify',
     'carillon verify --faults all --duration 60',

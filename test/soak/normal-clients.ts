@@ -1,8 +1,8 @@
-import { clock } from '../../bench/workload/message.js'
-import type { Job, Publication, Subscription } from '../../bench/workload/plan.js'
-import { Publisher } from '../../bench/workload/publisher.js'
-import { addFaults, type Faults, noFaults } from '../../bench/workload/sequence-check.js'
-import { createSubscriber, type Subscriber } from '../../bench/workload/subscriber.js'
+import { clock } from '../../bench/message.js'
+import type { Job, Publication, Subscription } from '../../bench/plan.js'
+import { Publisher } from '../../bench/publisher.js'
+import { addFaults, type Faults, noFaults } from '../../bench/sequence-check.js'
+import { createSubscriber, type Subscriber } from '../../bench/subscriber.js'
 
 export interface Latencies {
   /** In milliseconds: until a publish is acknowledged, and until its message is read. */

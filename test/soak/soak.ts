@@ -1,7 +1,7 @@
 import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import type { Faults } from '../../bench/workload/sequence-check.js'
+import type { Faults } from '../../bench/sequence-check.js'
 import type { Status } from '../../src/core/protocol.js'
 import { freePort, host } from '../support/free-port.js'
 import { ask } from '../support/request.js'

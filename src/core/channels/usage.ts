@@ -4,7 +4,7 @@ import type { Subscriber } from '../protocol.js'
 import type { Subscription } from './subscription.js'
 
 /**
- * Heap that each of these takes, in bytes, as `bench/memory.ts` measures it. The texts of names and keys are added. A
+ * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are added. A
  * subscriber includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates: in a cluster,
  * a message may need a position of its own.
  */

@@ -14,6 +14,7 @@ tap.setTimeout(180_000)
 
 const allowed = [
   /^dist\/(src|bin)\/[\w/-]+\.js$/,
+  /^dist\/bench\/[\w-]+\.js$/,
   /^dist\/src\/[\w/-]+\.d\.ts$/,
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,

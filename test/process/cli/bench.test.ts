@@ -78,7 +78,6 @@ test('on clusters of several sizes, published through one node, read from stream
 
 test('the report names measurements that are not possible', async (t) => {
   t.match(await run(['bench', 'nothing']), { code: 2, stderr: /no workload "nothing"/ })
-  t.match(await run(['bench', '--spread', '--transport', 'bus']), { code: 2, stderr: /poll, sse or ws/ })
   t.match(await run(['bench', '--nodes', '1,0']), { code: 2, stderr: /from 1 to 15/ })
 })
 

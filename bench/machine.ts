@@ -31,3 +31,6 @@ export const machine = (): Machine => ({
   commit: commitHere(),
   date: new Date().toISOString().slice(0, 16),
 })
+
+export const about = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
+  `${cores} × ${cpu}, ${memoryGiB} GiB, Node ${node}, commit ${commit}, ${date}`

@@ -1,5 +1,5 @@
 import { fileURLToPath } from 'node:url'
-import { SupervisedProcess } from '../../src/runtime/supervised-process.js'
+import { SupervisedProcess } from '../src/runtime/supervised-process.js'
 import type { Job } from './plan.js'
 import { addFaults, type Faults, noFaults } from './sequence-check.js'
 import type { Counts, Order, Told } from './worker-messages.js'

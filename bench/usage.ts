@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import type { Status } from '../../src/core/protocol.js'
+import type { Status } from '../src/core/protocol.js'
 
 /** The measured servers. */
 export interface Target {

@@ -1,11 +1,11 @@
-import { tableOf } from '../src/cli/table.js'
-import { costs } from '../src/core/channels/usage.js'
-import { Engine } from '../src/core/engine.js'
-import { MeshLog } from '../src/core/mesh/mesh-log.js'
-import { coreDefaults } from '../src/core/options.js'
-import type { Input, Poll } from '../src/core/protocol.js'
+// Measures the constants in `src/core/channels/usage.ts`.
+import { tableOf } from '../../src/cli/table.js'
+import { costs } from '../../src/core/channels/usage.js'
+import { Engine } from '../../src/core/engine.js'
+import { MeshLog } from '../../src/core/mesh/mesh-log.js'
+import { coreDefaults } from '../../src/core/options.js'
+import type { Input, Poll } from '../../src/core/protocol.js'
 
-/** Measures the constants in `src/core/channels/usage.ts`: node --expose-gc dist/bench/memory.js */
 const count = 50_000
 const now = { ms: 1000, wall: 1.7e12 }
 
@@ -42,7 +42,7 @@ const heapOf = (make: (i: number) => Input): number => {
   const before = used()
   fill(100, count)
   const bytes = (used() - before) / (count - 100)
-  // It must still be there.
+  // This use keeps the engine from being collected before the measurement.
   engine.status(now)
   return Math.round(bytes)
 }
@@ -53,7 +53,7 @@ const rows = [
   ['channel', heapOf((i) => publish(`c${i}`)), costs.channel],
   ['message, on one node', message, costs.message],
   ['key', heapOf((i) => publish('a', `k${i}`)) - message, costs.key],
-  ['reader, without its connection', subscriber, costs.subscriber],
+  ['subscriber, without its connection', subscriber, costs.subscriber],
   ['subscription', Math.round((heapOf(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
 ] as const
 console.log(tableOf(['bytes', 'measured', 'counted'], rows).join('\n'))

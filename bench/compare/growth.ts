@@ -1,0 +1,107 @@
+// Counts the work and the traffic of simulated clusters. Unlike times, the counts are the same on every machine.
+import { Session } from 'node:inspector/promises'
+import { tableOf, whole } from '../../src/cli/table.js'
+import type { CoreOptions } from '../../src/core/options.js'
+
+// V8 counts only in functions that it compiles later, so the measured code is imported after the start.
+const profiler = new Session()
+profiler.connect()
+await profiler.post('Profiler.enable')
+await profiler.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
+const { encode } = await import('../../src/backend/wire/codec.js')
+const { SimulatedNetwork } = await import('../../test/support/simulated-network.js')
+
+/** Returns how often the code in `src` has entered a function, a branch or a loop body since the last call. */
+const takeBlocks = async (): Promise<number> => {
+  const { result } = await profiler.post('Profiler.takePreciseCoverage')
+  const scripts = result.filter(({ url }) => url.startsWith(new URL('../../src/', import.meta.url).href))
+  const ranges = scripts.flatMap(({ functions }) => functions.flatMap((each) => each.ranges))
+  return ranges.reduce((sum, { count }) => sum + count, 0)
+}
+
+/** Starts engines whose links take a millisecond. */
+const simulate = (members: number, observers: number, options: Partial<CoreOptions> = {}) => {
+  const network = new SimulatedNetwork()
+  const nodes = network.start([...'abcdefghijklmno'].slice(0, members), options)
+  for (let i = 1; i <= observers; i++) network.observe(`observer-${i}`, nodes, options)
+  network.until(() => network.boxes.every(({ engine }) => engine.ready))
+  let published = 0
+  /** Publishes messages of 200 bytes through the first node, to the channels in turn. */
+  const publish = (count: number, channels: number, perMs: number): void => {
+    for (let i = 1; i <= count; i++) {
+      const tail = `"text":"${'x'.repeat(190)}"}`
+      nodes[0]?.publish({ database: 'main', channel: `channel-${published++ % channels}`, head: '', tail })
+      if (i % perMs === 0) network.pass(1)
+    }
+    nodes[0]?.outcomes.clear()
+  }
+  return { network, nodes, publish }
+}
+
+const usual = { channels: 1000, retained: 10_000, subscribers: 0 }
+
+/** None of these amounts may change the cost of a publish. The subscribers wait on other channels. */
+const loads = [
+  usual,
+  ...[10, 1000, 100_000].map((channels) => ({ ...usual, channels, retained: 100_000 })),
+  { ...usual, retained: 1000 },
+  { ...usual, subscribers: 10_000 },
+]
+
+const countWork = async (members: number, { channels, retained, subscribers }: typeof usual) => {
+  const options = { retentionCount: retained / channels, retentionBytes: 2 ** 34, unacknowledgedBytes: 2 ** 30 }
+  const { nodes, publish } = simulate(members, 0, options)
+  const messages = 2000
+  publish(retained, channels, 16)
+  for (let i = 0; i < subscribers; i++) for (const node of nodes) node.poll('now', [`other-${i}`], { waitMs: 300_000 })
+  publish(messages, channels, 16)
+  await takeBlocks()
+  publish(messages, channels, 16)
+  return { members, channels, retained, subscribers, blocks: (await takeBlocks()) / messages }
+}
+
+/** Mean bytes of the WebSocket header of a frame. Half of the frames are masked. */
+const headerBytes = (bytes: number): number => (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + 2
+
+const countTraffic = (members: number, observers: number) => {
+  const { network, publish } = simulate(members, observers)
+  const count = (run: () => void) => {
+    const sent = { frames: 0, bytes: 0 }
+    network.lose = (_from, _to, frame) => {
+      const { length } = encode(frame)
+      sent.frames++
+      sent.bytes += length + headerBytes(length)
+      return false
+    }
+    run()
+    return sent
+  }
+  // New members exchange more than usual at first.
+  network.pass(500)
+  const idle = count(() => network.pass(1000))
+  const messages = 2500
+  const { frames, bytes } = count(() => publish(messages, 5, 5))
+  const receivers = members + observers - 1
+  return { members, observers, frames: frames / messages, bytes: bytes / messages / receivers, idleBytes: idle.bytes }
+}
+
+const work = []
+for (const members of [1, 3]) for (const load of loads) work.push(await countWork(members, load))
+await profiler.post('Profiler.stopPreciseCoverage')
+const traffic = [
+  ...[2, 3, 5, 7, 15].map((members) => countTraffic(members, 0)),
+  ...[12, 200].map((observers) => countTraffic(3, observers)),
+]
+
+const tables = [
+  tableOf(
+    ['members', 'channels', 'retained', 'other subscribers', 'blocks of code a publish'],
+    work.map((row) => Object.values(row).map(whole)),
+  ),
+  tableOf(
+    ['members', 'observers', 'frames a message', 'bytes a message and node', 'bytes a second when idle'],
+    traffic.map((row) => [row.members, row.observers, row.frames.toFixed(1), whole(row.bytes), whole(row.idleBytes)]),
+  ),
+]
+if (process.argv.includes('--json')) console.log(JSON.stringify({ work, traffic }))
+else console.log(tables.map((lines) => lines.join('\n')).join('\n\n'))

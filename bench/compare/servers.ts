@@ -1,0 +1,289 @@
+// Measures the CPU time of a message in Carillon and in other servers. It needs Linux and the Debian packages
+// libnginx-mod-nchan, nats-server and redis-server. The clients are plain sockets, so that all servers get equal load.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { connect, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Argument, Command } from 'commander'
+import { secondsFrom } from '../../src/cli/flags.js'
+import { tableOf } from '../../src/cli/table.js'
+import { LocalCluster } from '../../src/node/local-cluster.js'
+import { freePort, host } from '../../src/node/node-plans.js'
+import { about, machine } from '../machine.js'
+import { cpuMsOf } from '../usage.js'
+
+interface Running {
+  /** The port for clients. */
+  readonly port: number
+  readonly pids: readonly number[]
+  stop(): Promise<unknown>
+}
+
+type Transport = 'poll' | 'sse' | 'ws'
+
+interface Server {
+  readonly name: string
+  start(folder: string): Promise<Running>
+  /** Each publisher sends this first. */
+  readonly greeting?: string
+  publish(channel: string, message: string): string
+  /** Matches a complete acknowledgement. After a refusal, the run ends with an error. */
+  readonly acknowledgement: RegExp
+  /** Returns the request of a subscriber. A long poll continues after the `last` response. */
+  subscribe?(channel: string, transport: Transport, last: string): string
+}
+
+interface Load {
+  readonly name: string
+  readonly publishers: number
+  readonly channels: number
+  readonly subscribers: number
+  readonly transport: Transport
+  readonly size: number
+}
+
+/** Each message ends with this text. */
+const ending = '"last":true'
+
+const get = (path: string, headers = ''): string => `GET ${path} HTTP/1.1\r\nHost: ${host}\r\n${headers}\r\n`
+
+const post = (path: string, body: string): string =>
+  `POST ${path} HTTP/1.1\r\nHost: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+
+const streamHeaders = {
+  sse: 'Accept: text/event-stream\r\n',
+  ws: `Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n`,
+}
+
+/** Sends the request on new connections until the response matches. */
+const untilAnswer = async (port: number, request: string, wanted: RegExp): Promise<void> => {
+  for (let attempt = 0; attempt < 200; attempt++) {
+    let response = ''
+    const socket = connect(port, host).on('error', () => {})
+    socket.on('data', (chunk) => (response += chunk)).write(request)
+    await sleep(300)
+    socket.destroy()
+    if (wanted.test(response)) return
+  }
+  throw new Error(`the server at port ${port} did not start`)
+}
+
+/** Runs a program once for each list of arguments. Resolves when `ready` does. */
+const spawnAll = async (program: string, args: string[][], port: number, ready: () => Promise<void>) => {
+  const children = args.map((each) => spawn(program, each, { stdio: 'ignore' }))
+  const stop = () => Promise.all(children.map((child) => child.kill() && once(child, 'exit')))
+  process.once('exit', stop)
+  await Promise.all(children.map((child) => once(child, 'spawn')))
+  await ready()
+  return { port, pids: children.map(({ pid = 0 }) => pid), stop }
+}
+
+const threePorts = (): Promise<[number, number, number]> => Promise.all([freePort(0), freePort(0), freePort(0)])
+
+const carillon = (name: string, nodes: number, workers = 0): Server => ({
+  name,
+  async start() {
+    const cluster = await LocalCluster.start(nodes, { workers })
+    return { port: Number(new URL(cluster.urls[0] ?? '').port), pids: cluster.pids, stop: () => cluster.stop() }
+  },
+  publish: (channel, message) => post('/main/bus/publish', `{"channel":"${channel}","message":${message}}`),
+  acknowledgement: /^HTTP\/1\.1 200.*\}$/s,
+  subscribe(channel, transport, last) {
+    const query = `?channel=${channel}&from=earliest`
+    if (transport === 'sse') return get(`/main/bus/events${query}`, streamHeaders.sse)
+    if (transport === 'ws')
+      return get(`/main/bus/socket${query}`, `${streamHeaders.ws}Sec-WebSocket-Protocol: carillon.v1\r\n`)
+    const id = /"message_id":("[^"]+")/.exec(last)?.[1] ?? 'null'
+    return post('/main/bus', `{"channels":["${channel}"],"last_message":${id}}`)
+  },
+})
+
+const nchan: Server = {
+  name: 'nchan',
+  async start(folder) {
+    const port = await freePort(0)
+    const config = `load_module /usr/lib/nginx/modules/ngx_nchan_module.so;
+      daemon off; pid nginx.pid; events { worker_connections 4096; }
+      http {
+        access_log off; keepalive_requests 1000000000; client_body_buffer_size 64k; nchan_shared_memory_size 2048M;
+        server {
+          listen ${host}:${port} backlog=4096; nchan_channel_id $arg_channel; nchan_message_buffer_length 1000;
+          location = /publish { nchan_publisher; }
+          location = /subscribe { nchan_subscriber; }
+        }
+      }`
+    writeFileSync(join(folder, 'nginx.conf'), config)
+    const args = ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr']
+    return spawnAll('nginx', [args], port, () => untilAnswer(port, get('/'), /^HTTP/))
+  },
+  publish: (channel, message) => post(`/publish?channel=${channel}`, message),
+  acknowledgement: /^HTTP\/1\.1 20.*last message id: \S+$/s,
+  subscribe(channel, transport, last) {
+    const [, time, tag] = /Last-Modified: (.*?)\r\n.*Etag: (.*?)\r\n/is.exec(last) ?? []
+    const position = tag ? `If-Modified-Since: ${time}\r\nIf-None-Match: ${tag}\r\n` : ''
+    return get(`/subscribe?channel=${channel}`, transport === 'poll' ? position : streamHeaders[transport])
+  },
+}
+
+const natsGreeting = 'CONNECT {"verbose":false}\r\nSUB ack 1\r\n'
+const natsRequest = (subject: string, body: string): string => `PUB ${subject} ack ${body.length}\r\n${body}\r\n`
+
+/** A stream with three replicas in memory. A message is acknowledged when two of them hold it. */
+const nats: Server = {
+  name: 'NATS JetStream',
+  async start(folder) {
+    const [ports, peerPorts] = [await threePorts(), await threePorts()]
+    const routes = peerPorts.map((port) => `nats://${host}:${port}`)
+    const args = ports.map((port, i) => {
+      const cluster = `--cluster_name bench --cluster ${routes[i]} --routes ${routes}`
+      return `-a ${host} -p ${port} -n s${i} ${cluster} -js -sd`.split(' ').concat(join(folder, `${i}`))
+    })
+    const stream = { name: 'b', subjects: ['b.*'], storage: 'memory', num_replicas: 3, max_msgs_per_subject: 1000 }
+    const create = natsGreeting + natsRequest('$JS.API.STREAM.CREATE.b', JSON.stringify(stream))
+    return spawnAll('nats-server', args, ports[0], () => untilAnswer(ports[0], create, /"created"/))
+  },
+  greeting: natsGreeting,
+  publish: (channel, message) => natsRequest(`b.${channel}`, message),
+  acknowledgement: /"seq": ?[1-9]\d*\}\r\n/,
+}
+
+const redisCommand = (...words: readonly string[]): string =>
+  `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`
+
+/** A stream on a primary with two replicas. `WAIT` answers when both hold the message. */
+const redis: Server = {
+  name: 'Redis, WAIT 2',
+  async start(folder) {
+    const ports = await threePorts()
+    const args = ports.map((port, i) => {
+      const own = ['--bind', host, '--port', `${port}`, '--save', '', '--dir', folder, '--dbfilename', `${port}.rdb`]
+      return i === 0 ? own : [...own, '--replicaof', host, `${ports[0]}`]
+    })
+    const hasReplicas = () => untilAnswer(ports[0], 'INFO replication\r\n', /state=online.*state=online/s)
+    return spawnAll('redis-server', args, ports[0], hasReplicas)
+  },
+  publish: (channel, message) =>
+    redisCommand('XADD', channel, 'MAXLEN', '~', '1000', '*', 'm', message) + redisCommand('WAIT', '2', '0'),
+  acknowledgement: /^\$.*\r\n:2\r\n$/s,
+}
+
+/** A publisher sends its next message when the last one is acknowledged and all its subscribers have it. */
+const generate = (server: Server, port: number, load: Load) => {
+  const { publishers, channels, subscribers, transport, size } = load
+  const message = `{"text":"${'x'.repeat(size - 23)}",${ending}}`
+  const sockets: Socket[] = []
+  const counts = { published: 0, delivered: 0 }
+  const open = (first: string, isComplete: (text: string) => boolean, onResponse: (text: string) => string): Socket => {
+    const socket = connect({ port, host, noDelay: true }).setEncoding('latin1')
+    let received = ''
+    socket.on('data', (text: string) => {
+      received += text
+      if (!isComplete(received)) return
+      const next = onResponse(received)
+      received = ''
+      if (next !== '') socket.write(next)
+    })
+    socket.write(first)
+    sockets.push(socket)
+    return socket
+  }
+  /** Each function counts one response for its publisher. */
+  const responded = Array.from({ length: publishers }, (_, id) => {
+    let [channel, missing] = [id, 1]
+    const next = (): string => {
+      if (--missing > 0) return ''
+      channel = channel + publishers < channels ? channel + publishers : id
+      missing = 1 + subscribers / channels
+      counts.published++
+      return server.publish(`c${channel}`, message)
+    }
+    const socket = open((server.greeting ?? '') + next(), (text) => server.acknowledgement.test(text), next)
+    return (): void => {
+      const request = next()
+      if (request !== '') socket.write(request)
+    }
+  })
+  for (let i = 0; i < subscribers; i++) {
+    const request = (last: string): string => server.subscribe?.(`c${i % channels}`, transport, last) ?? ''
+    const isComplete = (text: string): boolean => text.includes(ending) && (transport !== 'poll' || text.endsWith('}'))
+    open(request(''), isComplete, (text) => {
+      counts.delivered++
+      responded[(i % channels) % publishers]?.()
+      return transport === 'poll' ? request(text) : ''
+    })
+  }
+  return { count: () => (subscribers > 0 ? counts.delivered : counts.published), sockets }
+}
+
+const withChildren = (pid: number): readonly number[] =>
+  `${pid} ${readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')}`.trim().split(' ').map(Number)
+
+interface Seconds {
+  readonly warmup: number
+  readonly duration: number
+}
+
+/** Returns the CPU time of all processes in microseconds for a delivery, or for a publish without subscribers. */
+const measure = async (server: Server, load: Load, { warmup, duration }: Seconds): Promise<number> => {
+  const folder = mkdtempSync(join(tmpdir(), 'compare-'))
+  const { port, pids, stop } = await server.start(folder)
+  const { count, sockets } = generate(server, port, load)
+  try {
+    const cpuMs = (): number => cpuMsOf(pids.flatMap(withChildren)) ?? Number.NaN
+    await sleep(warmup * 1000)
+    const before = { cpuMs: cpuMs(), count: count() }
+    await sleep(duration * 1000)
+    if (count() === before.count) throw new Error(`${server.name} passed no message on: ${load.name}`)
+    return ((cpuMs() - before.cpuMs) * 1000) / (count() - before.count)
+  } finally {
+    for (const socket of sockets) socket.destroy()
+    await stop()
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+const fanOut = { publishers: 1, channels: 1, subscribers: 1000, transport: 'poll', size: 200 } as const
+const publish = { ...fanOut, name: 'publish, 200 bytes, 32 connections', publishers: 32, channels: 100, subscribers: 0 }
+const events = { ...fanOut, name: 'server-sent events, 1,000 clients', transport: 'sse' } as const
+
+const comparisons = {
+  nchan: {
+    servers: [nchan, carillon('Carillon', 1)],
+    loads: [
+      { ...fanOut, name: 'long polls, 1,000 clients on one channel, 200 bytes' },
+      { ...fanOut, name: 'the same with 16 KiB', size: 16_384 },
+      { ...fanOut, name: '1,000 channels with one client each, with the publish', publishers: 32, channels: 1000 },
+      publish,
+      { ...publish, name: 'publish, 16 KiB, 64 connections', publishers: 64, size: 16_384 },
+      events,
+      { ...fanOut, name: 'WebSocket, 1,000 clients', transport: 'ws' as const },
+    ],
+  },
+  copies: { servers: [nats, carillon('Carillon', 3), redis], loads: [publish] },
+  workers: {
+    servers: [carillon('one process', 1), carillon('four workers', 1, 4)],
+    loads: [{ ...events, name: 'server-sent events, 4,000 clients', subscribers: 4000 }],
+  },
+}
+
+const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promise<void> => {
+  const { servers, loads } = comparisons[name]
+  const rows: string[][] = []
+  for (const load of loads) {
+    const row = [load.name]
+    for (const server of servers) row.push((await measure(server, load, seconds)).toFixed(1))
+    rows.push(row)
+  }
+  const head = ['CPU us a message', ...servers.map((server) => server.name)]
+  console.log([about(machine()), '', ...tableOf(head, rows)].join('\n'))
+}
+
+await new Command('compare')
+  .addArgument(new Argument('<comparison>').choices(Object.keys(comparisons)))
+  .option('--duration <seconds>', 'length of each run', secondsFrom(0.5, 3600), 10)
+  .option('--warmup <seconds>', 'load before each run that is not measured', secondsFrom(0, 3600), 10)
+  .action(compare)
+  .parseAsync()
