@@ -6,7 +6,6 @@ import type { ChannelList, Effect, Input, Now, Status } from './protocol.js'
 import { stopping } from './publishing.js'
 import type { LogOptions, ReplicatedLog } from './replicated-log.js'
 import { Results } from './results.js'
-import { allRules, type Rules } from './rule-switches.js'
 
 /** The effects of a step that has none. It is never written to. */
 const nothing: Effect[] = []
@@ -15,8 +14,6 @@ const nothing: Effect[] = []
 const sweepMs = 250
 
 export interface EngineOptions extends Pick<LogOptions, 'options' | 'random' | 'now'> {
-  /** Only the simulator changes them. */
-  readonly rules?: Rules
   readonly Log: new (options: LogOptions) => ReplicatedLog
 }
 
@@ -33,11 +30,11 @@ export class Engine {
   #effects: Effect[] = nothing
   #sweptMs = Number.NEGATIVE_INFINITY
 
-  constructor({ options, random, now, rules = allRules, Log }: EngineOptions) {
+  constructor({ options, random, now, Log }: EngineOptions) {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#log = new Log({ self: this.id, options, rules, random, now, results: this.#results, usage: this.#usage })
+    this.#log = new Log({ self: this.id, options, random, now, results: this.#results, usage: this.#usage })
   }
 
   /** True if this node has all messages that it should have, and takes requests. */

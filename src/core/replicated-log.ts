@@ -4,13 +4,11 @@ import type { NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
 import type { Input, Now, Poll, Publish, Resubscribe, Status, Subscriber } from './protocol.js'
 import type { Results } from './results.js'
-import type { Rules } from './rule-switches.js'
 
 /** What a log receives from the engine. */
 export interface LogOptions {
   readonly self: NodeId
   readonly options: CoreOptions
-  readonly rules: Rules
   /** Returns numbers in [0, 1). */
   readonly random: () => number
   readonly now: Now

@@ -5,10 +5,8 @@ import type { Scenario } from './scenarios.js'
 export const size = 20
 
 /** Three nodes. The third publishes a batch, of which only the first frame gets to the others. */
-export const sendHalf = (
-  rules?: Parameters<Scenario>[0],
-): { net: SimulatedNetwork; boxes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
-  const net = new SimulatedNetwork(rules)
+export const sendHalf = (): { net: SimulatedNetwork; boxes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
+  const net = new SimulatedNetwork()
   const boxes = net.start(['a', 'b', 'c'], { frameBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const [, , c] = boxes
   let first: number | undefined
@@ -23,8 +21,8 @@ export const sendHalf = (
 }
 
 /** The process of the publisher's node ends in the middle of a batch. */
-export const killInBatch: Scenario = (rules) => {
-  const { net, boxes } = sendHalf(rules)
+export const killInBatch: Scenario = () => {
+  const { net, boxes } = sendHalf()
   const [a, b, c] = boxes
   net.kill(c)
   net.until(() => a.view === 'ab' && b.view === 'ab')

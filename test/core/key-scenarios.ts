@@ -13,8 +13,8 @@ const publish = (net: SimulatedNetwork, box: SimulatedNode): boolean | undefined
 }
 
 /** A key is used again after the retention time of its node. The other node keeps messages for longer. */
-export const useKeyAgain: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const useKeyAgain: Scenario = () => {
+  const net = new SimulatedNetwork()
   const a = net.add('a', { retentionMs: 5000 })
   const b = net.add('b', { retentionMs: 60_000, founder: false })
   net.link(a, b)

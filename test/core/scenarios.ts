@@ -1,11 +1,10 @@
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../src/core/log/lamport-order.js'
-import type { Rules } from '../../src/core/rule-switches.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 import { message, textsOf } from '../support/single-node.js'
 
 /** Plays one scenario in virtual time. Returns what went wrong, in words; nothing if all went well. */
-export type Scenario = (rules?: Partial<Rules>) => string | undefined
+export type Scenario = () => string | undefined
 
 const publishEveryMs = 300
 
@@ -24,8 +23,8 @@ type Cut = 'silent' | 'one way' | 'refused'
 /** One of three cables is cut, then mended, while all publish. */
 const cutOneCable =
   (cable: readonly [number, number], how: Cut): Scenario =>
-  (rules) => {
-    const net = new SimulatedNetwork(rules)
+  () => {
+    const net = new SimulatedNetwork()
     const boxes = net.start(['a', 'b', 'c'])
     busy(net, 2000)
     const [from, to] = cable.map((i) => boxes[i]) as [SimulatedNode, SimulatedNode]
@@ -49,18 +48,18 @@ const cables = [
   [1, 2],
 ] as const
 
-export const cutCable: Scenario = (rules) => {
+export const cutCable: Scenario = () => {
   for (const cable of cables)
     for (const how of ['silent', 'one way', 'refused'] as const) {
-      const wrong = cutOneCable(cable, how)(rules)
+      const wrong = cutOneCable(cable, how)()
       if (wrong) return `cable ${cable}, ${how}: ${wrong}`
     }
   return undefined
 }
 
 /** A member that could not keep up for a while can again. */
-export const memberReturns: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const memberReturns: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [c, a] = net.start(['c', 'a', 'b']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   net.lose = (from, to, { type }) => from === a && to === c && type === 'batch'
   busy(net, 40_000)
@@ -89,8 +88,8 @@ const forgetful = { retentionMs, goneMs: 1000 }
 const forgottenMs = 40_000
 
 /** A node publishes, is silent until the others have forgotten that, is cut off for a while and comes back. */
-export const silentNodeReturns: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const silentNodeReturns: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
   c.publish(message('a', 'old'))
   net.pass(30_000)
@@ -118,8 +117,8 @@ export const silentNodeReturns: Scenario = (rules) => {
 }
 
 /** A subscriber has read everything. It changes sides after a split that was longer than messages are kept. */
-export const splitOutlastsMessages: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const splitOutlastsMessages: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
   for (const box of [a, b, c]) box.publish(message('a', 'before'))
   net.pass(50)
@@ -134,8 +133,8 @@ export const splitOutlastsMessages: Scenario = (rules) => {
  * A node publishes for the first time on the other side of a long split, and dies there. `talks`: the rest of that side
  * publishes. `isGone`: each side then takes the other for gone.
  */
-const otherSide = (talks: boolean, isGone: boolean, rules?: Partial<Rules>): string | undefined => {
-  const net = new SimulatedNetwork(rules)
+const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
+  const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], isGone ? forgetful : { retentionMs }) as [
     SimulatedNode,
     SimulatedNode,
@@ -157,12 +156,12 @@ const otherSide = (talks: boolean, isGone: boolean, rules?: Partial<Rules>): str
   return undefined
 }
 
-export const otherSideForgets: Scenario = (rules) =>
-  otherSide(false, false, rules) ?? otherSide(false, true, rules) ?? otherSide(true, true, rules)
+export const otherSideForgets: Scenario = () =>
+  otherSide(false, false) ?? otherSide(false, true) ?? otherSide(true, true)
 
 /** A subscriber changes between the sides of a split, of which one has a new node. */
-export const subscriberHops: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const subscriberHops: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   for (const box of [a, b, c]) box.publish(message('a', 'before'))
   net.pass(50)
@@ -187,8 +186,8 @@ export const subscriberHops: Scenario = (rules) => {
 }
 
 /** A machine is suspended until the others have forgotten a node that died `beforeMs` earlier. */
-const sleepsAfter = (beforeMs: number, rules?: Partial<Rules>): string | undefined => {
-  const net = new SimulatedNetwork(rules)
+const sleepsAfter = (beforeMs: number): string | undefined => {
+  const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
   c.publish(message('a', 'old'))
   net.pass(50)
@@ -213,11 +212,11 @@ const sleepsAfter = (beforeMs: number, rules?: Partial<Rules>): string | undefin
 }
 
 /** The second time the old messages are evicted before the machine sleeps. */
-export const machineSleeps: Scenario = (rules) => sleepsAfter(0, rules) ?? sleepsAfter(6000, rules)
+export const machineSleeps: Scenario = () => sleepsAfter(0) ?? sleepsAfter(6000)
 
 /** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
-export const subscriberWaitsAhead: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const subscriberWaitsAhead: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 'old'))
   net.pass(50)
@@ -238,8 +237,8 @@ export const subscriberWaitsAhead: Scenario = (rules) => {
 }
 
 /** A node dies that never published. All later messages are kept. */
-export const silentNodeDies: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const silentNodeDies: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 'before'))
   net.pass(50)
@@ -282,8 +281,8 @@ const liveOn = (
 }
 
 /** One node dies again and again, then the other is restarted, too. A subscriber follows. */
-export const diesOften: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const diesOften: Scenario = () => {
+  const net = new SimulatedNetwork()
   let [a, b] = net.start(['a', 'b'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode]
   let cursor = tipOf(a)
   for (let life = 1; life <= lifeCount; life++) {
@@ -318,8 +317,8 @@ export const lateLifeMeetsCursor: Scenario = () => {
 }
 
 /** The same on each side of a split. Afterwards subscribers of both sides go on, and are given all or told of a gap. */
-export const dieOftenApart: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const dieOftenApart: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { cursorOriginsMax }) as [
     SimulatedNode,
     SimulatedNode,
@@ -354,8 +353,8 @@ export const dieOftenApart: Scenario = (rules) => {
 }
 
 /** The clock of a node that joins is two hours ahead. */
-export const wrongClock: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const wrongClock: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const c = net.add('c', { founder: false }, 7_200_000)
   for (const box of [a, b]) net.link(c, box)
@@ -368,8 +367,8 @@ export const wrongClock: Scenario = (rules) => {
 }
 
 /** A node starts, and hears the other node late: its link takes long, or one of the machines is busy. */
-export const nodeIsHeardLate: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const nodeIsHeardLate: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a] = net.start(['a']) as [SimulatedNode]
   const b = net.add('b', { founder: false })
   net.pass(1900)
@@ -383,8 +382,8 @@ export const nodeIsHeardLate: Scenario = (rules) => {
 }
 
 /** A node starts, and the only other node refuses it: by another secret, say. */
-export const nodeIsRefused: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const nodeIsRefused: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a] = net.start(['a']) as [SimulatedNode]
   const c = net.add('c', { founder: false })
   const refusals = [{ address: 'a:1', reason: 'bad_secret' }]
@@ -401,8 +400,8 @@ export const nodeIsRefused: Scenario = (rules) => {
 }
 
 /** A new node looks the oldest, because its clock is behind. It hears of one member later than of the other. */
-export const oldestNodeJoins: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const oldestNodeJoins: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 'first'))
   net.pass(1000)
@@ -424,8 +423,8 @@ export const oldestNodeJoins: Scenario = (rules) => {
 }
 
 /** A node with wrong options starts before the others. */
-export const firstNodeIsRefused: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const firstNodeIsRefused: Scenario = () => {
+  const net = new SimulatedNetwork()
   const c = net.add('c', { founder: false })
   const refuse = (): void => {
     net.step(c, { type: 'dialled', refusals: [{ address: 'a:1', reason: 'bad_secret' }], isUndecided: false })
@@ -446,9 +445,9 @@ export const firstNodeIsRefused: Scenario = (rules) => {
 }
 
 /** The only member counts a new node as a copy, and dies before that node hears of their view. */
-export const memberDiesAtInstall: Scenario = (rules) => {
+export const memberDiesAtInstall: Scenario = () => {
   for (const aheadMs of [0, -60_000]) {
-    const net = new SimulatedNetwork(rules)
+    const net = new SimulatedNetwork()
     const [a] = net.start(['a']) as [SimulatedNode]
     a.publish(message('a', 'kept'))
     net.pass(50)
@@ -466,9 +465,9 @@ export const memberDiesAtInstall: Scenario = (rules) => {
 }
 
 /** A member is without a network for 1.6 seconds, from the moment in which a view change begins. */
-export const outageMeetsViewChange: Scenario = (rules) => {
+export const outageMeetsViewChange: Scenario = () => {
   for (const name of ['a', 'b', 'c']) {
-    const net = new SimulatedNetwork(rules)
+    const net = new SimulatedNetwork()
     const [dying, ...members] = net.start(['a', 'b', 'c', 'd']).toReversed() as [SimulatedNode, ...SimulatedNode[]]
     let hasBegun = false
     net.lose = (from, to, { type }) => {
@@ -488,8 +487,8 @@ export const outageMeetsViewChange: Scenario = (rules) => {
 }
 
 /** An observer drops the origins of dead members. A cursor is older than one of them, and does not name it. */
-export const observerOutlivesMembers: Scenario = (rules) => {
-  const net = new SimulatedNetwork(rules)
+export const observerOutlivesMembers: Scenario = () => {
+  const net = new SimulatedNetwork()
   const [a] = net.start(['a'], forgetful) as [SimulatedNode]
   const observer = net.observe('o', [a], forgetful)
   net.until(() => observer.engine.ready)

@@ -9,8 +9,9 @@ import { OriginLog } from '../../src/core/log/origin-log.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import { entryOf } from '../../src/core/log/store/entry.js'
 import { coreDefaults } from '../../src/core/options.js'
-import { allRules } from '../../src/core/rule-switches.js'
+
 import { httpDefaults } from '../../src/http/limits.js'
+
 import { fitToMemory } from '../../src/node/memory-budget.js'
 import { heapUsed } from '../support/fuzz.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
@@ -84,7 +85,7 @@ for (const [part, bodyOf] of Object.entries(bodies))
     })
 
 test('a channel keeps nothing of the request that made it alive', (t) => {
-  const channels = new Channels(new OrderedLog(), coreDefaults, allRules)
+  const channels = new Channels(new OrderedLog(), coreDefaults)
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
     const request = `/a database of some length/${space}/a name of some length ${n}`

@@ -1,10 +1,10 @@
 import { parseArgs } from 'node:util'
-import { allRules, type Rules } from '../../src/core/rule-switches.js'
 import { faultText } from './faults.js'
 import { type Done, runAll, tasksFor } from './jobs.js'
-import { minimize } from './minimize.js'
+import { loadSubject } from './load-subject.js'
+import { mutants } from './mutants.js'
 import { profiles } from './scenario.js'
-import { simulate, type Verdict } from './simulate.js'
+import type { Verdict } from './simulate.js'
 
 const usage = `Runs seeded clusters in virtual time, and checks every promise.
 
@@ -13,7 +13,7 @@ const usage = `Runs seeded clusters in virtual time, and checks every promise.
   npm run simulate -- --mutant possession       without one of the rules: it must fail
 
   --profile NAME   ${Object.keys(profiles).join(', ')}; or all
-  --mutant NAME    ${Object.keys(allRules).join(', ')}
+  --mutant NAME    ${Object.keys(mutants).join(', ')}
   --jobs N         threads (one a processor)
   --keep-going     don't stop at the first failure
   --no-minimize    don't cut the faults of a failure down
@@ -38,14 +38,7 @@ const say = (line: string): void => {
   process.stdout.write(`${line}\n`)
 }
 
-const rulesFor = (mutant: string | undefined): Partial<Rules> | undefined => {
-  if (mutant === undefined) return undefined
-  if (!(mutant in allRules)) throw new RangeError(`no rule ${mutant}`)
-  return { [mutant]: false }
-}
-
-const rules = rulesFor(values.mutant)
-const how = rules ? { rules } : {}
+const { simulate, minimize } = await loadSubject(values.mutant)
 
 const sum = (verdict: Verdict): string => {
   const { seed, profile, atMs, acknowledged, answers, gaps, installs, split, hash } = verdict
@@ -59,14 +52,14 @@ const explain = ({ seed, profile, rule, message }: Verdict): void => {
   const again = `--profile ${profile} --seed ${seed}${extra}`
   say(`again: npm run simulate -- ${again} --trace`)
   if (values['no-minimize'] || rule === undefined) return
-  const { faults, verdict } = minimize({ seed, profile, ...how }, rule)
+  const { faults, verdict } = minimize({ seed, profile }, rule)
   say(`the fewest faults that do it (${faults.length}):`)
   for (const fault of faults) say(`  ${faultText(fault)}`)
   if (verdict) say(`with these: ${verdict.message}`)
 }
 
 const runOne = (seed: number): boolean => {
-  const verdict = simulate({ seed, profile: values.profile, verbose: values.trace, ...how })
+  const verdict = simulate({ seed, profile: values.profile, verbose: values.trace })
   for (const line of verdict.lines) say(line)
   if (verdict.rule !== undefined) explain(verdict)
   else say(sum(verdict))
@@ -77,7 +70,7 @@ const progressMs = 5000
 
 const runMany = async (from: number, count: number): Promise<boolean> => {
   const names = values.profile === 'all' ? Object.keys(profiles) : [values.profile]
-  const tasks = names.flatMap((name) => tasksFor(name, from, count, how))
+  const tasks = names.flatMap((name) => tasksFor(name, from, count, values.mutant))
   const failed: Verdict[] = []
   const startMs = performance.now()
   let runs = 0

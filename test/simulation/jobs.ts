@@ -2,13 +2,15 @@ import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import type { Options, Verdict } from './simulate.js'
 
-export interface Task extends Pick<Options, 'seed' | 'profile' | 'rules'> {
+export interface Task extends Pick<Options, 'seed' | 'profile'> {
+  readonly mutant?: string | undefined
   /** Run it a second time, and compare. */
   readonly twice: boolean
 }
 
 export interface Done {
   readonly verdict: Verdict
+  readonly mutant: string | undefined
   /** The second run went another way. */
   readonly unsteady: boolean
 }
@@ -16,8 +18,8 @@ export interface Done {
 const worker = new URL('./worker.js', import.meta.url)
 
 /** One run in twenty is repeated: a difference means that something besides the seed has a say. */
-export const tasksFor = (profile: string, from: number, count: number, options: Pick<Options, 'rules'> = {}): Task[] =>
-  Array.from({ length: count }, (_, i) => ({ ...options, seed: from + i, profile, twice: (from + i) % 20 === 0 }))
+export const tasksFor = (profile: string, from: number, count: number, mutant?: string): Task[] =>
+  Array.from({ length: count }, (_, i) => ({ mutant, seed: from + i, profile, twice: (from + i) % 20 === 0 }))
 
 /** Works tasks off in several threads, as fast as they come free, until `on` says that it is enough. */
 export const runAll = async (

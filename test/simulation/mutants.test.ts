@@ -1,85 +1,53 @@
 import tap, { test } from 'tap'
-import type { Rules } from '../../src/core/rule-switches.js'
-import { killInBatch } from '../core/batch-scenarios.js'
-import * as keyScenarios from '../core/key-scenarios.js'
-import * as scenarios from '../core/scenarios.js'
-import { runAll, tasksFor } from './jobs.js'
+import { type Done, runAll, type Task, tasksFor } from './jobs.js'
+import { loadSubject } from './load-subject.js'
+import { type Mutant, mutants } from './mutants.js'
 
-// For the file as a whole: the runner's own limit is shorter.
-tap.setTimeout(600_000)
+tap.setTimeout(1_200_000)
 
-/** Rules that need a story of their own: without the rule it must end badly. */
-const told = {
-  cleanReturn: scenarios.memberReturns,
-  joinWhole: scenarios.oldestNodeJoins,
-  waitForMembers: scenarios.outageMeetsViewChange,
-  refusedLater: scenarios.firstNodeIsRefused,
-  keepTarget: scenarios.memberDiesAtInstall,
-  earlyDetour: scenarios.cutCable,
-  forgetTogether: scenarios.silentNodeReturns,
-  forgetWhole: scenarios.splitOutlastsMessages,
-  forgetLast: scenarios.otherSideForgets,
-  boundedPast: scenarios.diesOften,
-  commonHistory: scenarios.subscriberHops,
-  oldIsRead: scenarios.machineSleeps,
-  aheadIsRead: scenarios.subscriberWaitsAhead,
-  gapAfterDrop: scenarios.observerOutlivesMembers,
-  keysExpire: keyScenarios.useKeyAgain,
-  keysAgreed: keyScenarios.useKeyAgain,
-  sharedClock: scenarios.wrongClock,
-  wholeBatches: killInBatch,
-} satisfies { readonly [rule in keyof Rules]?: scenarios.Scenario }
+/** A change of the simulator or the core makes another run of each seed. This many seeds are then tried instead. */
+const searchedSeeds = 200
 
-/** A rule for a rare case names the seed that has it. */
-type Budget = readonly [profile: string, seeds: number, firstSeed?: number]
+const all = Object.entries<Mutant>(mutants)
 
-/** Without any other rule the checkers must find something in a few seeds of the profile that provokes it. */
-const budgets = {
-  possession: ['crashes', 20],
-  rowsNeedLog: ['messages', 60],
-  freeze: ['crashes', 60],
-  targetOfAll: ['crashes', 40],
-  staging: ['batches', 60],
-  queueWhileFrozen: ['crashes', 60],
-  dropOrphans: ['batches', 60],
-  wallFloor: ['blackout', 60],
-  vectorCursor: ['crashes', 20],
-  keepUnknownOrigins: ['crashes', 20],
-  agreedViews: ['messages', 200],
-  ackAll: ['crashes', 10],
-  floors: ['tiny', 40],
-  wholeAnswers: ['observers', 40],
-  showBeforeAck: ['observers', 10],
-  namedForwards: ['observers', 40],
-  leaveSilentSource: ['observers', 80],
-  forgetAfterMessage: ['observers', 1, 11044],
-  cursorBeforeDrop: ['observers', 1, 15743],
-  oneCluster: ['names', 40],
-} satisfies { readonly [rule in Exclude<keyof Rules, keyof typeof told>]: Budget }
-
-test('every rule with a story is needed', { timeout: 600_000 }, (t) => {
-  for (const [rule, scenario] of Object.entries(told)) {
-    const wrong = scenario({ [rule]: false })
-    t.ok(wrong, `without ${rule}: ${wrong ?? 'nothing'}`)
+test('scenarios catch their mutants', { timeout: 600_000 }, async (t) => {
+  for (const [name, { caughtBy }] of all) {
+    if (typeof caughtBy !== 'string') continue
+    const { scenarios } = await loadSubject(name)
+    const failure = scenarios[caughtBy]()
+    t.ok(failure, `${name}: ${failure ?? 'not caught'}`)
   }
-  t.end()
 })
 
-test('every other rule is needed', { timeout: 600_000 }, async (t) => {
-  for (const rule of Object.keys(budgets) as (keyof typeof budgets)[]) {
-    const [profile, seeds, firstSeed = 1]: Budget = budgets[rule]
-    const tasks = tasksFor(profile, firstSeed, seeds, { rules: { [rule]: false } })
-    let runs = 0
-    let found: string | undefined
-    await runAll(
-      tasks,
-      ({ verdict }) => {
-        runs++
-        found ??= verdict.rule
-        return found === undefined ? undefined : 'enough'
-      },
-      2,
-    )
-    t.ok(found, `without ${rule}: ${found ?? 'nothing'} after ${runs} of ${seeds} seeds of ${profile}`)
+/** Returns the first of these runs that breaks a promise. */
+const search = async (tasks: readonly Task[]): Promise<Done | undefined> => {
+  let found: Done | undefined
+  await runAll(tasks, (done) => {
+    if (done.verdict.rule !== undefined) found = done
+    return found && 'enough'
+  })
+  return found
+}
+
+test('seeds catch their mutants, and pass without them', { timeout: 1_200_000 }, async (t) => {
+  const named = all.flatMap(([mutant, { caughtBy }]) =>
+    typeof caughtBy === 'string' ? [] : [{ mutant, profile: caughtBy[0], seed: caughtBy[1], twice: false }],
+  )
+  const caught = new Map<string | undefined, Done>()
+  await runAll(named, (done) => {
+    if (done.verdict.rule !== undefined) caught.set(done.mutant, done)
+  })
+  const controls = new Map<string, Task>()
+  for (const { mutant, profile } of named) {
+    const found = caught.get(mutant) ?? (await search(tasksFor(profile, 1, searchedSeeds, mutant)))
+    t.ok(found, `${mutant}: ${found?.verdict.rule ?? `not caught by ${searchedSeeds} seeds of ${profile}`}`)
+    if (!found) continue
+    const { seed } = found.verdict
+    if (!caught.has(mutant)) t.comment(`update mutants.ts: ${mutant} is now caught by ['${profile}', ${seed}]`)
+    controls.set(`${profile} ${seed}`, { profile, seed, twice: false })
   }
+  // A mutant counts as caught only if its edit is the cause of the failure.
+  await runAll(controls.values(), ({ verdict: { profile, seed, message } }) => {
+    t.equal(message, undefined, `${profile} ${seed} passes without a mutant`)
+  })
 })

@@ -2,7 +2,6 @@ import type { NodeId } from '../../src/core/log/node-id.js'
 import type { Message } from '../../src/core/mesh/message.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Answer, Effect, From } from '../../src/core/protocol.js'
-import type { Rules } from '../../src/core/rule-switches.js'
 import { Prng } from '../../src/verify/prng.js'
 import type { Given, Issued, RunFacts } from './chain.js'
 import { Follower } from './follower.js'
@@ -61,9 +60,8 @@ export class Run {
   constructor(
     readonly scenario: Scenario,
     readonly trace: Trace,
-    rules: Partial<Rules> = {},
   ) {
-    this.world = new World(scenario, trace, rules)
+    this.world = new World(scenario, trace)
     this.views = new Views(this.world)
     this.prng = new Prng(`clients:${scenario.profile}:${scenario.seed}`)
     this.channels = Array.from({ length: scenario.load.channels }, (_, i) => `c${i}`)

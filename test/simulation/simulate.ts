@@ -1,4 +1,3 @@
-import type { Rules } from '../../src/core/rule-switches.js'
 import { keptByAll, stillKept, unsettled } from './final-checks.js'
 import { askEveryNode } from './final-publishes.js'
 import { vectorOf } from './model.js'
@@ -10,8 +9,6 @@ import { Violation } from './violation.js'
 export interface Options {
   readonly seed: number
   readonly profile: string
-  /** Rules left out. */
-  readonly rules?: Partial<Rules>
   /** Instead of what the seed draws: when a failure is cut down, and in scenarios by hand. */
   readonly change?: Partial<Scenario>
   readonly verbose?: boolean
@@ -44,7 +41,7 @@ const stepMs = 200
 export const simulate = (options: Options): Verdict => {
   const scenario: Scenario = { ...scenarioOf(options.seed, options.profile), ...options.change }
   const trace = new Trace(options.verbose ?? false)
-  const run = new Run(scenario, trace, options.rules)
+  const run = new Run(scenario, trace)
   let failure: Violation | undefined
   try {
     unfold(run)

@@ -5,7 +5,6 @@ import type { Message } from '../../src/core/mesh/message.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Effect, Input } from '../../src/core/protocol.js'
-import { allRules, type Rules } from '../../src/core/rule-switches.js'
 import { Prng } from '../../src/verify/prng.js'
 import { checkWire, copy } from './copy.js'
 import { Dialer } from './dialer.js'
@@ -43,16 +42,13 @@ export class World {
   readonly hosts: readonly Host[]
   readonly network: Network
   readonly prng: Prng
-  readonly rules: Rules
   steps = 0
   #witness: Witness | undefined
 
   constructor(
     readonly scenario: Scenario,
     readonly trace: Trace,
-    rules: Partial<Rules> = {},
   ) {
-    this.rules = { ...allRules, ...rules }
     this.prng = new Prng(`world:${scenario.profile}:${scenario.seed}`)
     const clocks = this.prng.fork('clocks')
     this.hosts = Array.from({ length: scenario.hosts + scenario.observers }, (_, i) => {
@@ -97,13 +93,8 @@ export class World {
     const own = host.index % 2 === 1 ? { retentionMs: retentionMs * scenario.longerRetention } : {}
     const options = { ...coreDefaults, ...scenario.core, ...own, name, address, url: `http://${name}:7400`, founder }
     const prng = this.prng.fork(`life:${host.index}:${host.lives++}`)
-    const { rules } = this
     const Log = host.isObserver ? ObserverLog : MeshLog
-    const life = new Life(
-      host,
-      this.nowMs,
-      (now) => new Engine({ options, random: prng.fork('id').next, now, rules, Log }),
-    )
+    const life = new Life(host, this.nowMs, (now) => new Engine({ options, random: prng.fork('id').next, now, Log }))
     host.life = life
     host.pausedUntilMs = 0
     this.trace.tell(this.nowMs, () => `${name} starts as ${life.id}`)

@@ -18,7 +18,6 @@ import type {
   Status,
   Subscriber,
 } from '../../src/core/protocol.js'
-import { allRules, type Rules } from '../../src/core/rule-switches.js'
 import { textsOf } from './single-node.js'
 
 const delayMs = 1
@@ -52,12 +51,10 @@ export class SimulatedNode {
   ) {
     const own = { name, address: `${name}:1`, url: `http://${name}` }
     const random = net.random
-    const rules = { ...allRules, ...net.rules }
     this.engine = new Engine({
       options: { ...coreDefaults, ...own, ...options },
       random,
       now: this.now,
-      rules,
       Log,
     })
   }
@@ -120,9 +117,6 @@ export class SimulatedNetwork {
   readonly #cuts = new Set<string>()
   #parcels: Parcel[] = []
   #prng = 1
-
-  /** Switches rules off, to prove that a test fails without them. */
-  constructor(readonly rules: Partial<Rules> = {}) {}
 
   readonly random = (): number => {
     this.#prng = (this.#prng * 48271) % 2147483647

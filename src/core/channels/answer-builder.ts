@@ -30,7 +30,7 @@ export class AnswerBuilder {
   startOf({ from, lenientMs }: Poll): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
-      if (cursor) return this.#resumed(cursor)
+      if (cursor) return this.#at(cursor)
       if (lenientMs === undefined) return undefined
     }
     const start = from === 'now' ? this.tip : new ReadPosition(this.parts.orderedLog)
@@ -45,16 +45,6 @@ export class AnswerBuilder {
     const cursor = parseCursor(text, options.cursorOriginsMax, orderedLog.ids)
     if (cursor) this.#parsed = { text, cursor }
     return cursor
-  }
-
-  #resumed(cursor: Cursor): ReadPosition {
-    const { orderedLog, rules } = this.parts
-    const at = this.#at(cursor)
-    if (!rules.keepUnknownOrigins) at.unknownOrigins.length = 0
-    if (!rules.vectorCursor)
-      for (const origin of orderedLog.origins)
-        at.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(cursor.time))
-    return at
   }
 
   /** Returns the position of a waiting subscriber, now or at `before`. It may be ahead of this node. */
@@ -73,8 +63,7 @@ export class AnswerBuilder {
 
   /** Leaves out forgotten origins that this node had yet to fetch. A subscriber that was ahead has not missed them. */
   #without(before: Position, ahead: Cursor): Position {
-    const { orderedLog, rules } = this.parts
-    if (!rules.aheadIsRead) return before
+    const { orderedLog } = this.parts
     const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? 0]))
     const isBehind = (id: NodeId, i: number): boolean =>
       !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? 0)

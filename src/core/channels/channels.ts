@@ -7,7 +7,6 @@ import type { Entry } from '../log/store/entry.js'
 import type { Floor } from '../mesh/message.js'
 import type { CoreOptions } from '../options.js'
 import type { Poll } from '../protocol.js'
-import type { Rules } from '../rule-switches.js'
 import { Channel, ChannelMap } from './channel.js'
 import { IdempotencyKeys } from './idempotency-keys.js'
 import { Reservations } from './reservations.js'
@@ -42,7 +41,6 @@ export class Channels extends ChannelMap {
   constructor(
     readonly orderedLog: OrderedLog,
     readonly options: CoreOptions,
-    readonly rules: Rules,
     readonly usage = new Usage(options),
     readonly counters = { evicted: 0 },
   ) {
@@ -156,7 +154,7 @@ export class Channels extends ChannelMap {
   }
 
   keyed(database: string, key: string, nowMs: number): Entry | undefined {
-    return this.keys.get(database, key, this.rules.keysExpire ? nowMs : Number.NEGATIVE_INFINITY)
+    return this.keys.get(database, key, nowMs)
   }
 
   /** Adds a committed message. If it repeats a key, returns the first message with that key instead. */
@@ -213,7 +211,7 @@ export class Channels extends ChannelMap {
     const channel = entry.home as Channel
     channel.ring.remove(entry)
     entry.kept = false
-    if (this.rules.floors) channel.raise(entry.origin, entry.seq, this.#nowMs)
+    channel.raise(entry.origin, entry.seq, this.#nowMs)
     this.bytes -= entry.size
     this.count--
     this.counters.evicted++
@@ -239,10 +237,8 @@ export class Channels extends ChannelMap {
   /** Takes a floor of another node. */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.database, floor.channel)
-    if (this.rules.floors) {
-      channel.raise(origin, floor.seq, nowMs)
-      this.#count(channel)
-    }
+    channel.raise(origin, floor.seq, nowMs)
+    this.#count(channel)
     this.#touch(channel)
   }
 

@@ -5,7 +5,6 @@ import type { Entry } from '../log/store/entry.js'
 import type { Floor } from '../mesh/message.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
-import type { Rules } from '../rule-switches.js'
 import { Channels } from './channels.js'
 import type { UnknownOrigins } from './read-position.js'
 import { Subscribers } from './subscribers.js'
@@ -20,7 +19,6 @@ export interface CommitListener {
 
 interface MessageStoreOptions {
   readonly options: CoreOptions
-  readonly rules: Rules
   readonly unknownOrigins: UnknownOrigins
   readonly results: Results
   readonly usage: Usage
@@ -43,7 +41,7 @@ export class MessageStore {
 
   constructor(readonly parts: MessageStoreOptions) {
     const { orderedLog } = this
-    this.channels = new Channels(orderedLog, parts.options, parts.rules, parts.usage, parts.results.counters)
+    this.channels = new Channels(orderedLog, parts.options, parts.usage, parts.results.counters)
     this.subscribers = new Subscribers({ ...parts, orderedLog, channels: this.channels })
   }
 

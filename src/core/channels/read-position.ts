@@ -41,7 +41,7 @@ export class ReadPosition {
     // A cursor that does not name a returned origin has read all that was forgotten of it.
     const seqs = isOurs ? cursor.seqs.slice() : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
-    const { originsMax, commonHistory = false } = unknownOrigins.options
+    const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
     if (isOurs) return reading
     // Unknown origins beside known ones belong to the other side of a split, and nothing is missing.
@@ -51,7 +51,7 @@ export class ReadPosition {
       const origin = orderedLog.get(id)
       if (origin) {
         reading.seqs[origin.slot] = seq
-        isRelated ||= commonHistory
+        isRelated = true
       } else reading.#meet(id, seq, 'marks' in cursor ? (cursor.marks[i] ?? 0) : 0, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
@@ -194,8 +194,6 @@ interface UnknownOriginsOptions {
   /** How long a node may need to learn of a new one. */
   readonly graceMs: number
   readonly originsMax: number
-  /** See `Rules`. */
-  readonly commonHistory?: boolean
   /** True if a subscriber at these numbers has read all messages of this dead origin. */
   readonly isOver?: (id: NodeId, reached: (member: NodeId) => number) => boolean
 }

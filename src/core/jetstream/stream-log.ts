@@ -5,7 +5,6 @@ import { isStreamId, type NodeId } from '../log/node-id.js'
 import { type Entry, entryOf } from '../log/store/entry.js'
 import type { Now, Poll } from '../protocol.js'
 import type { LogOptions } from '../replicated-log.js'
-import { allRules } from '../rule-switches.js'
 import type { StreamMessage } from './port.js'
 import { StreamOrigin } from './stream-origin.js'
 
@@ -58,7 +57,7 @@ export class StreamLog {
       graceMs: 0,
       originsMax: parts.options.cursorOriginsMax,
     })
-    this.store = new MessageStore({ ...parts, rules: allRules, unknownOrigins, ageMs: () => this.#ageMs })
+    this.store = new MessageStore({ ...parts, unknownOrigins, ageMs: () => this.#ageMs })
     const { orderedLog } = this.store
     this.origin = orderedLog.put(new StreamOrigin(stream, orderedLog.slabs))
   }

@@ -26,10 +26,7 @@ export class Lamport {
   /** The cluster's clock is the monotonic clock plus this. */
   #offsetMs: number
 
-  constructor(
-    readonly wallFloor: boolean,
-    start: Now,
-  ) {
+  constructor(start: Now) {
     this.#offsetMs = Math.min(start.wall, clockMostMs) - start.ms
   }
 
@@ -48,7 +45,7 @@ export class Lamport {
   }
 
   stamp(nowMs: number): number {
-    this.#time = Math.max(this.#time + 1, this.wallFloor ? Math.floor(this.clockMs(nowMs)) * ticksPerMs : 0)
+    this.#time = Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
     return this.#time
   }
 

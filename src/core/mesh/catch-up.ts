@@ -88,13 +88,12 @@ export class CatchUp {
 
   /** Takes a response. Returns true if it ends the request, so the next one can be sent. */
   take(from: NodeId, copies: FetchResponse): boolean {
-    const { orderedLog, staging, tombstones, members, self, rules, now } = this.#mesh
+    const { staging, tombstones, members, self, now } = this.#mesh
     if (!this.#expected.has(from)) return false
     const view = members.get(from)?.claim.members ?? []
     this.#committedBy = this.#committedBy?.filter((id) => view.includes(id)) ?? view
     this.#settle(copies)
     if (copies.origin !== self) staging.add(copies, tombstones.held(copies.origin), now.ms, from)
-    if (!rules.staging) this.held.push(...staging.commit(orderedLog, [[copies.origin, copies.to]], now.ms))
     if (from === this.#asked) this.#askedMs = copies.last ? Number.NEGATIVE_INFINITY : now.ms
     if (copies.last) this.#answered(from)
     if (!copies.last) this.#targetMs = now.ms
@@ -171,10 +170,10 @@ export class CatchUp {
    * the rest: a batch could be incomplete, or an answer without its question.
    */
   dropOrphans(members: readonly NodeId[]): void {
-    const { orderedLog, tombstones, staging, store, isCaughtUp, rules, self } = this.#mesh
-    if (this.#heldTarget && rules.keepTarget) return
+    const { orderedLog, tombstones, staging, store, isCaughtUp, self } = this.#mesh
+    if (this.#heldTarget) return
     const committedBy = this.#committedBy
-    if (isCaughtUp || !committedBy || members.some((id) => committedBy.includes(id)) || !rules.dropOrphans) return
+    if (isCaughtUp || !committedBy || members.some((id) => committedBy.includes(id))) return
     this.#committedBy = undefined
     const copied = orderedLog.origins.filter(({ id }) => id !== self)
     for (const origin of copied) {

@@ -25,11 +25,11 @@ export class Clocks {
 
   /** Takes the clocks that a node reports over its own link. */
   heard({ clocks, ready, id }: MemberState): void {
-    const { lamport, members, now, rules, isCaughtUp } = this.#mesh
+    const { lamport, members, now, isCaughtUp } = this.#mesh
     const peer = members.get(id)
     if (!clocks || !peer) return
     peer.wallAheadMs = clocks.wallMs - now.wall
-    if (!ready || !rules.sharedClock) return
+    if (!ready) return
     if (isCaughtUp) lamport.advanceClock(clocks.clusterMs, now.ms)
     else lamport.setClock(clocks.clusterMs, now.ms)
   }

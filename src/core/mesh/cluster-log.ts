@@ -12,7 +12,6 @@ import type { Now, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import { stopping } from '../publishing.js'
 import type { LogOptions } from '../replicated-log.js'
 import type { Results } from '../results.js'
-import type { Rules } from '../rule-switches.js'
 import { Tombstones } from './tombstones.js'
 
 /** How long a slow node may take to learn of a new one, besides the time to notice a silent node. */
@@ -29,7 +28,6 @@ export abstract class ClusterLog {
   now: Now
   readonly self: NodeId
   readonly options: CoreOptions
-  readonly rules: Rules
   readonly random: () => number
   readonly results: Results
   readonly store: MessageStore
@@ -40,11 +38,10 @@ export abstract class ClusterLog {
   readonly #unknownOrigins: UnknownOrigins
 
   /** `silenceMs`: how long a silent node may go unnoticed. */
-  constructor({ self, options, rules, random, now, results, usage }: LogOptions, silenceMs: number) {
+  constructor({ self, options, random, now, results, usage }: LogOptions, silenceMs: number) {
     this.now = now
     this.self = self
     this.options = options
-    this.rules = rules
     this.random = random
     this.results = results
     const unknownOrigins = new UnknownOrigins({
@@ -53,14 +50,13 @@ export abstract class ClusterLog {
       latestMs: () => this.latestMs,
       graceMs: silenceMs + newsMs,
       originsMax: options.cursorOriginsMax,
-      commonHistory: rules.commonHistory,
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
     this.#unknownOrigins = unknownOrigins
-    this.store = new MessageStore({ options, rules, results, usage, unknownOrigins, ageMs: this.ageMs.bind(this) })
+    this.store = new MessageStore({ options, results, usage, unknownOrigins, ageMs: this.ageMs.bind(this) })
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
-    this.tombstones = new Tombstones(this.orderedLog, options, rules)
+    this.tombstones = new Tombstones(this.orderedLog, options)
     this.followers = new Followers(this)
   }
 

@@ -69,7 +69,7 @@ const takeBatch = (mesh: MeshLog, from: NodeId, batch: Batch): void => {
   const { viewChange, replication } = mesh
   // A member speaks in the view that this node still waits for. That proves that all members hold the target.
   if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
-  if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || mesh.frozen) return
+  if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
   replication.receive(from, batch)
 }
 

@@ -194,9 +194,8 @@ export class FailureDetector {
    * Returns the neighbour through which to reach this peer. Undefined if our own link works. A link counts as broken
    * before its peer becomes suspect. Otherwise a cut cable looks like a slow member, and splits the cluster.
    */
-  neighbourFor(peer: Member, nowMs: number, early: boolean): Member | undefined {
+  neighbourFor(peer: Member, nowMs: number): Member | undefined {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
-    if (!early) return undefined
     const quiet = this.#isQuiet(peer, nowMs)
     if (quiet) peer.quietMs = nowMs
     if (!quiet && nowMs - peer.detouredMs > this.options.suspectMs / 2) return undefined
@@ -217,11 +216,11 @@ export class FailureDetector {
   }
 
   /** Returns the members whose route has changed since the last call. */
-  rerouted(ids: readonly NodeId[], nowMs: number, early: boolean): NodeId[] {
+  rerouted(ids: readonly NodeId[], nowMs: number): NodeId[] {
     return ids.filter((id) => {
       const peer = this.#peers.get(id)
       if (!peer) return false
-      const neighbour = this.neighbourFor(peer, nowMs, early)?.id
+      const neighbour = this.neighbourFor(peer, nowMs)?.id
       if (neighbour === peer.neighbour) return false
       peer.neighbour = neighbour
       return true

@@ -15,7 +15,6 @@ export class MatrixClock {
     readonly members: readonly NodeId[],
     self: NodeId,
     start: readonly number[],
-    readonly needLog: boolean,
   ) {
     this.#index = new Map(members.map((id, i) => [id, i]))
     this.#rows = members.map(() => start.slice())
@@ -49,22 +48,18 @@ export class MatrixClock {
       const pending = this.#pending[j]
       const row = this.#rows[j]
       if (j === this.#me || !id || !pending || !row) continue
-      if (this.needLog && have(id) < (pending[j] ?? 0)) continue
+      if (have(id) < (pending[j] ?? 0)) continue
       if (raise(row, pending)) changed = true
     }
     return changed
   }
 
-  /** True if all other members hold this record. `except` names members that do not count. */
-  allHold(origin: NodeId, seq: number, except?: (id: NodeId) => boolean): boolean {
+  /** True if all other members hold this record. */
+  allHold(origin: NodeId, seq: number): boolean {
     // A node alone needs no confirmation.
     if (this.members.length === 1) return true
     const k = this.indexOf(origin)
-    for (let j = 0; j < this.members.length; j++) {
-      if (j === this.#me || (this.#rows[j]?.[k] ?? 0) >= seq) continue
-      const id = this.members[j]
-      if (!id || !except?.(id)) return false
-    }
+    for (let j = 0; j < this.members.length; j++) if (j !== this.#me && (this.#rows[j]?.[k] ?? 0) < seq) return false
     return true
   }
 }

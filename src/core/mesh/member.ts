@@ -73,10 +73,9 @@ export class Member {
     return nowMs >= this.excludedUntilMs && nowMs >= this.busyUntilMs
   }
 
-  /** It has joined a view with us. `clean`: forget why it was excluded, or the next view would exclude it again. */
-  settled(clean: boolean): void {
+  /** It has joined a view with us. Forget why it was excluded, or the next view would exclude it again. */
+  settled(): void {
     this.busyMs = 0
-    if (!clean) return
     this.busyUntilMs = 0
     this.excludedUntilMs = 0
   }

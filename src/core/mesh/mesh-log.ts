@@ -55,11 +55,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
 
   constructor(parts: LogOptions) {
     super(parts, parts.options.suspectMs)
-    const { self, options, rules, now } = parts
+    const { self, options, now } = parts
     this.isCaughtUp = options.founder
     this.orderedLog.own = self
     this.origin = this.orderedLog.add(self)
-    this.lamport = new Lamport(rules.wallFloor, now)
+    this.lamport = new Lamport(now)
     this.members = new FailureDetector(self, options)
     this.clocks = new Clocks(this)
     this.readiness = new Readiness(this)
@@ -70,7 +70,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
       log: this.own,
       channels: () => this.store.channels,
       refusal: () => this.refusal,
-      isOpen: () => !this.frozen || !rules.queueWhileFrozen,
+      // R4: this node accepts nothing during a view change.
+      isOpen: () => !this.viewChange.frozen,
       copies: () => this.viewChange.view.members.length,
       unconfirmedBytes: () => this.own.uncommittedBytes + this.publishing.queue.bytes,
     })
@@ -109,11 +110,6 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
 
   ageMs({ time }: Entry): number {
     return this.lamport.clockMs(this.now.ms) - time / ticksPerMs
-  }
-
-  /** R4: this node accepts nothing during a view change. */
-  get frozen(): boolean {
-    return this.viewChange.frozen && this.rules.freeze
   }
 
   get #nextChoresMs(): number {
@@ -204,9 +200,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     this.#choresMs = nowMs
     const { members, replication, viewChange } = this
     const { replicator } = replication
-    const { earlyDetour } = this.rules
-    const rerouted = members.rerouted(viewChange.view.members, nowMs, earlyDetour)
-    if (earlyDetour) for (const id of rerouted) replicator.rerouted(id, nowMs)
+    for (const id of members.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     members.noteOtherViews(viewChange.view.members, nowMs)
     this.tombstones.look(nowMs)
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
@@ -224,7 +218,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     const direct: NodeId[] = []
     for (const id of to) {
       const peer = members.get(id)
-      const via = peer && members.neighbourFor(peer, this.now.ms, this.rules.earlyDetour)
+      const via = peer && members.neighbourFor(peer, this.now.ms)
       if (via) results.emit({ type: 'send', to: [via.id], message: { type: 'relay', from: self, to: id, message } })
       else direct.push(id)
     }

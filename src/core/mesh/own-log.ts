@@ -27,13 +27,13 @@ export class OwnLog implements PublishLog {
   }
 
   append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void {
-    const { origin, rules } = this.#mesh
+    const { origin } = this.#mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
     for (const i of publish.fresh) this.#stamp(messages[i] as NewMessage)
-    const first = count > 1 && rules.wholeBatches ? origin.at(publish.firstSeq) : undefined
+    const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.more = count - 1
-    if (ack === 'local' || !rules.ackAll) this.#confirmAtOnce(publish)
+    if (ack === 'local') this.#confirmAtOnce(publish)
     else this.pending.add(publish)
   }
 
@@ -49,8 +49,8 @@ export class OwnLog implements PublishLog {
 
   /** This node looked for the key among all messages that it has committed. */
   #withTerms(message: NewMessage): NewMessage & Terms {
-    const { orderedLog, options, rules } = this.#mesh
-    return rules.keysAgreed ? { ...message, seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs) } : message
+    const { orderedLog, options } = this.#mesh
+    return { ...message, seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs) }
   }
 
   /** The ids name the messages, but messages of other nodes may still come before them in the order. */

@@ -45,14 +45,13 @@ export class Proposal {
   }
 
   /** All states are here. Returns the target of the view. `ends`: what this node knows of dead origins. */
-  conclude(self: NodeId, ends: readonly DeadEnd[], targetOfAll: boolean): Sync {
+  conclude(self: NodeId, ends: readonly DeadEnd[]): Sync {
     const states = [...this.states.values()]
     // Of equal numbers, that of this node wins.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
     const logs = new Map<NodeId, { origin: NodeId; held: Furthest; committed: Furthest }>()
     for (const [id, { have, committed }] of this.states) {
-      if (!targetOfAll && id !== self) continue
       have.forEach(([origin, seq], i) => {
         const log = logs.get(origin)
         logs.set(origin, {

@@ -26,8 +26,7 @@ export class Readiness {
    * a cluster, and there must not be two.
    */
   get #isAlone(): boolean {
-    const { rules, members } = this.#mesh
-    if (!rules.oneCluster) return true
+    const { members } = this.#mesh
     const { refusals, isUndecided } = this.dialled
     return refusals.length === 0 && !isUndecided && members.links.every((id) => members.get(id))
   }
@@ -40,7 +39,7 @@ export class Readiness {
     const mesh = this.#mesh
     this.#hadPeer ||= mesh.viewChange.view.members.length > 1
     const wasServing = mesh.serves
-    mesh.isRefused = mesh.rules.refusedLater && mesh.isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
+    mesh.isRefused = mesh.isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
     if (!wasServing || !mesh.isRefused) return
     mesh.store.subscribers.end()
     mesh.followers.restart()

@@ -19,26 +19,23 @@ export class Replication {
   /** The logs of the members. Only they have records to commit. */
   #origins: readonly OriginLog[]
   readonly #send = (to: readonly NodeId[], batch: Batch): void => this.#mesh.send(to, batch)
-  /** Only one mutant uses it. */
-  readonly #isUnreachable = (id: NodeId): boolean =>
-    !this.#mesh.members.reachable(this.#mesh.now.ms).some((peer) => peer.id === id)
 
   constructor(mesh: MeshLog) {
-    const { origin, viewChange, options, rules, now } = mesh
+    const { origin, viewChange, options, now } = mesh
     this.#mesh = mesh
     this.#origins = [origin]
-    this.#matrixClock = new MatrixClock([origin.id], origin.id, [0], rules.rowsNeedLog)
+    this.#matrixClock = new MatrixClock([origin.id], origin.id, [0])
     this.replicator = new Replicator(viewChange.view, origin, 0, options, now.ms)
   }
 
   /** Starts a view. All members hold exactly `target`. */
   begin(target: readonly LogEnd[]): void {
-    const { orderedLog, origin, viewChange, options, rules, now } = this.#mesh
+    const { orderedLog, origin, viewChange, options, now } = this.#mesh
     const { view } = viewChange
     const reach = new Map(target)
     const start = view.members.map((id) => reach.get(id) ?? 0)
     this.#origins = view.members.map((id) => orderedLog.add(id))
-    this.#matrixClock = new MatrixClock(view.members, origin.id, start, rules.rowsNeedLog)
+    this.#matrixClock = new MatrixClock(view.members, origin.id, start)
     this.replicator = new Replicator(view, origin, reach.get(origin.id) ?? 0, options, now.ms)
   }
 
@@ -112,13 +109,8 @@ export class Replication {
 
   /** The first record of a batch waits until all members hold the last one. */
   #mayCommit({ origin, seq: first, more }: Entry): boolean {
-    const { rules } = this.#mesh
     const seq = first + more
-    if (!rules.possession) return true
-    return (
-      origin.received >= seq &&
-      this.#matrixClock.allHold(origin.id, seq, rules.agreedViews ? undefined : this.#isUnreachable)
-    )
+    return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
   }
 
   #commitOne(entry: Entry): void {

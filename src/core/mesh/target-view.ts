@@ -1,5 +1,4 @@
 import type { NodeId } from '../log/node-id.js'
-import type { Rules } from '../rule-switches.js'
 import type { FailureDetector } from './failure-detector.js'
 import { type Member, sameView } from './member.js'
 import type { LogEnd } from './message.js'
@@ -24,10 +23,7 @@ export class TargetView {
   /** For each new node, the fewest records that it lacked, and since when. */
   readonly #closest = new Map<NodeId, { readonly behind: number; readonly sinceMs: number }>()
 
-  constructor(
-    readonly members: FailureDetector,
-    readonly rules: Rules,
-  ) {}
+  constructor(readonly members: FailureDetector) {}
 
   /** Returns the ids in ascending order, with the id of this node. `isReady`: it has all messages. */
   now(view: View, have: () => Map<NodeId, number>, nowMs: number, isReady: boolean): NodeId[] {
@@ -45,8 +41,7 @@ export class TargetView {
     const ids = [this.members.self, ...chosen.map(({ id }) => id)].sort()
     if (isReady || !reachable.some(({ claim }) => claim.ready)) return ids
     // A node that joins waits for a ready one, which has the messages, and for all members of that node's view.
-    const canJoin = ({ claim }: Member): boolean =>
-      claim.ready && (!this.rules.joinWhole || claim.members.every((id) => ids.includes(id)))
+    const canJoin = ({ claim }: Member): boolean => claim.ready && claim.members.every((id) => ids.includes(id))
     return chosen.some(canJoin) ? ids : [this.members.self]
   }
 

@@ -3,7 +3,6 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { OriginLog } from '../log/origin-log.js'
 import type { DeadEnd } from '../observer/message.js'
 import type { CoreOptions } from '../options.js'
-import type { Rules } from '../rule-switches.js'
 import type { MeshLog } from './mesh-log.js'
 import type { LogEnd } from './message.js'
 
@@ -41,7 +40,6 @@ export class Tombstones {
   constructor(
     readonly orderedLog: OrderedLog,
     readonly options: CoreOptions,
-    readonly rules: Rules,
   ) {}
 
   /** Compares the number of a cursor with what is forgotten: the subscriber had all of it, missed some, or knows more. */
@@ -52,14 +50,13 @@ export class Tombstones {
 
   /** Returns forgotten origins, with those that have returned. New nodes need them to read old cursors. */
   get forgotten(): readonly LogEnd[] {
-    if (!this.rules.forgetTogether) return []
     const returned = this.orderedLog.origins.filter(({ forgotten }) => forgotten > 0)
     return [...this.#forgotten, ...returned.map(({ id, forgotten }): LogEnd => [id, forgotten])]
   }
 
   /** Returns up to which record an origin is forgotten, or 0. */
   forgottenOf(id: NodeId): number {
-    return this.rules.forgetTogether ? (this.#forgotten.get(id) ?? 0) : 0
+    return this.#forgotten.get(id) ?? 0
   }
 
   /** Returns up to which record nothing has to be fetched: it is here, or forgotten. */
@@ -83,10 +80,9 @@ export class Tombstones {
       ({ id, received, committed }) => committed === received && !isPresent(id),
     )
     const crowding = this.#crowding(dead)
-    const mayForget = !members.mayLiveOutside(proposed, nowMs) || !this.rules.forgetWhole
+    const mayForget = !members.mayLiveOutside(proposed, nowMs)
     // Observers forget an origin later than members. Until then, a later record shows them that a cursor has read it.
-    const isRead = (origin: OriginLog): boolean =>
-      !missed(origin) && (origin.received === 0 || this.#hasLater(origin) || !this.rules.forgetAfterMessage)
+    const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
     const isOver = (origin: OriginLog): boolean =>
       crowding.has(origin)
         ? this.#hasLater(origin) || !missed(origin)
@@ -101,7 +97,7 @@ export class Tombstones {
   #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
     const most = Math.floor(this.options.cursorOriginsMax * deadShare)
     const named = dead.filter(({ received }) => received > 0)
-    if (!this.rules.boundedPast || named.length <= most) return new Set()
+    if (named.length <= most) return new Set()
     named.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
     return new Set(named.slice(0, named.length - Math.floor(most * keptShare)))
   }
@@ -116,7 +112,6 @@ export class Tombstones {
    * member, which is evicted by now.
    */
   #isTold({ id }: OriginLog, nowMs: number): boolean {
-    if (!this.rules.forgetLast) return true
     const later = this.#ends.get(id)?.later
     return later !== undefined && nowMs - later.sinceMs > laterLives * this.options.retentionMs
   }
@@ -132,7 +127,7 @@ export class Tombstones {
    * committed all of it.
    */
   isOver(id: NodeId, reached: (member: NodeId) => number): boolean {
-    const end = this.rules.oldIsRead ? this.#ends.get(id) : undefined
+    const end = this.#ends.get(id)
     return end !== undefined && [...end.after].some(([member, seq]) => reached(member) > seq)
   }
 

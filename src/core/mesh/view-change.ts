@@ -56,7 +56,7 @@ export class ViewChange {
 
   constructor(mesh: MeshLog) {
     this.#mesh = mesh
-    this.#targetView = new TargetView(mesh.members, mesh.rules)
+    this.#targetView = new TargetView(mesh.members)
     this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
     this.promised = this.view.id
   }
@@ -175,7 +175,7 @@ export class ViewChange {
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
     const peer = this.#mesh.members.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs) return true
-    const isJoining = this.#mesh.rules.joinWhole && !peer?.claim.ready && !this.view.members.includes(from)
+    const isJoining = !peer?.claim.ready && !this.view.members.includes(from)
     return this.view.members.some((id) => {
       const member = this.#mesh.members.get(id)
       return (
@@ -201,8 +201,8 @@ export class ViewChange {
     proposal.states.set(from, state)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
-    const { rules, self, tombstones, isCaughtUp } = this.#mesh
-    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], rules.targetOfAll)
+    const { self, tombstones, isCaughtUp } = this.#mesh
+    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [])
     proposal.sentMs = this.#nowMs
     this.#broadcast(sync, proposal)
     this.onSync(self, sync)
@@ -255,14 +255,14 @@ export class ViewChange {
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++
-    for (const id of sync.members) this.#mesh.members.get(id)?.settled(this.#mesh.rules.cleanReturn)
+    for (const id of sync.members) this.#mesh.members.get(id)?.settled()
     this.#mesh.install(sync, this.#decisions)
   }
 
   #drive(proposal: Proposal): void {
-    const { options, members, rules } = this.#mesh
+    const { options, members } = this.#mesh
     const isLivingMember = (id: NodeId): boolean =>
-      rules.waitForMembers && this.view.members.includes(id) && members.isAlive(members.get(id), this.#nowMs)
+      this.view.members.includes(id) && members.isAlive(members.get(id), this.#nowMs)
     const overdue = proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
       for (const id of overdue) members.get(id)?.exclude(this.#nowMs, excludeLeastMs, excludeLeastMs)

@@ -52,15 +52,6 @@ export class FollowedLog {
     return true
   }
 
-  /** Without the rule `wholeAnswers`: shows copies as they come. */
-  showStaged({ origin, to }: FetchResponse, nowMs: number): void {
-    const { orderedLog, tombstones, store } = this.#log
-    const before = orderedLog.position()
-    tombstones.revive(origin, nowMs)
-    this.#show(this.#staging.commit(orderedLog, [[origin, to]], nowMs))
-    store.subscribers.wake(before)
-  }
-
   /** Everything that was missing is here, and becomes visible in one step. False if something is missing after all. */
   begin(following: Following, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
@@ -156,15 +147,15 @@ export class FollowedLog {
 
   /** Drops origins that no member knows, because all members have restarted. Older cursors then hear of a gap. */
   tidy(nowMs: number): void {
-    const { orderedLog, tombstones, store, options, rules } = this.#log
+    const { orderedLog, tombstones, store, options } = this.#log
     const atMs = nowMs - lives * options.retentionMs
     for (const origin of orderedLog.origins) {
       if ((this.#unnamed.get(origin.id) ?? nowMs) > atMs || origin.oldest()) continue
       // Waiting subscribers get a cursor that names the origin, because it may return after a split.
-      if (rules.cursorBeforeDrop) store.subscribers.end()
+      store.subscribers.end()
       store.channels.forget(origin)
       tombstones.discard(origin.id)
-      if (rules.gapAfterDrop) orderedLog.raiseHorizon(origin.time)
+      orderedLog.raiseHorizon(origin.time)
     }
   }
 }

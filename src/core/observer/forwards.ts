@@ -51,12 +51,12 @@ export class Forwards {
 
   /** Passes on a publish of a client. */
   append({ publisher, messages, ack, minCopies }: Publish): void {
-    const { self, results, rules } = this.#observer
+    const { self, results } = this.#observer
     const number = ++this.#number
     const keyed = messages.map((message, i): OwnedMessage => {
       const own = detachMessage(message)
       const forwardId = `${self}${number}.${i}`
-      if (own.key !== undefined) return rules.namedForwards ? { ...own, forwardId } : own
+      if (own.key !== undefined) return { ...own, forwardId }
       return { ...own, key: observerKeyMark + forwardId, digest: '' }
     })
     const plain = { type: 'forward', observer: self, number, ageMs: 0, ack, minCopies, more: false } as const
@@ -134,8 +134,7 @@ export class Forwards {
   }
 
   #shows(ids: readonly string[]): boolean {
-    const { orderedLog, tombstones, options, rules } = this.#observer
-    if (!rules.showBeforeAck) return true
+    const { orderedLog, tombstones, options } = this.#observer
     return ids.every((id) => {
       const cursor = parseCursor(id, options.cursorOriginsMax, orderedLog.ids)
       const reached = (origin: NodeId): number => orderedLog.get(origin)?.committed ?? tombstones.forgottenOf(origin)

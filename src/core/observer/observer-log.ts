@@ -151,7 +151,6 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         this.source.sends(this.now.ms)
         if (!this.log.stage(message, this.now.ms)) this.#hangup()
         else if (message.last) this.#follow()
-        else if (!this.rules.wholeAnswers) this.log.showStaged(message, this.now.ms)
         break
       case 'following':
         if (message.number === number) this.#begin(message)

@@ -31,8 +31,7 @@ export class Source {
   }
 
   get nextMs(): number {
-    const { options, rules } = this.#parts
-    if (this.id) return rules.leaveSilentSource ? this.#heardMs + options.suspectMs : Number.POSITIVE_INFINITY
+    if (this.id) return this.#heardMs + this.#parts.options.suspectMs
     return Math.min(...this.#candidates.values())
   }
 

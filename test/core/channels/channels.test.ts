@@ -3,13 +3,12 @@ import { Channels } from '../../../src/core/channels/channels.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { entryOf } from '../../../src/core/log/store/entry.js'
 import { coreDefaults } from '../../../src/core/options.js'
-import { allRules } from '../../../src/core/rule-switches.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 t.test('a message whose channel is deleted before its commit goes to the next channel of that name', (t) => {
   const orderedLog = new OrderedLog()
   const origin = orderedLog.add(nodeId(1))
-  const channels = new Channels(orderedLog, coreDefaults, allRules)
+  const channels = new Channels(orderedLog, coreDefaults)
   const before = channels.open('main', 'a')
   const accept = (seq: number) => {
     const entry = entryOf(origin, seq, seq, message('a', seq), 0, channels.find('main', 'a'))

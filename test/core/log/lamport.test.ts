@@ -5,7 +5,7 @@ import { makeNodeId, parseNodeId } from '../../../src/core/log/node-id.js'
 const hour = 3_600_000
 
 test('Lamport time rises with every stamp and with the clock, and never goes back', (t) => {
-  const lamport = new Lamport(true, { ms: 10, wall: 1000 })
+  const lamport = new Lamport({ ms: 10, wall: 1000 })
   const first = lamport.stamp(10)
   t.equal(first, 1000 * ticksPerMs)
   t.equal(lamport.stamp(10), first + 1)
@@ -19,7 +19,7 @@ test('Lamport time rises with every stamp and with the clock, and never goes bac
 })
 
 test('a new node adopts the clock of the cluster; a ready one only advances', (t) => {
-  const lamport = new Lamport(true, { ms: 0, wall: 5 * hour })
+  const lamport = new Lamport({ ms: 0, wall: 5 * hour })
   lamport.setClock(3 * hour, 100)
   t.equal(lamport.clockMs(200), 3 * hour + 100)
   lamport.advanceClock(2 * hour, 200)
@@ -31,7 +31,7 @@ test('a new node adopts the clock of the cluster; a ready one only advances', (t
 
 test('a stamp that no clock of the cluster explains is not admitted', (t) => {
   const wall = 50 * hour
-  const lamport = new Lamport(true, { ms: 0, wall })
+  const lamport = new Lamport({ ms: 0, wall })
   t.ok(lamport.admits((wall + hour) * ticksPerMs, 0))
   t.notOk(lamport.admits((wall + hour) * ticksPerMs + 1, 0))
   t.ok(lamport.admits((wall + 3 * hour) * ticksPerMs, 0, wall + 2 * hour), 'the sender has told its time')

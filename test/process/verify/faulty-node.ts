@@ -7,9 +7,10 @@ import type { NewMessage } from '../../../src/core/log/record.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Answer, Effect, Input, Now, Outcome } from '../../../src/core/protocol.js'
-import { allRules, type Rules } from '../../../src/core/rule-switches.js'
 import { Node } from '../../../src/node/node.js'
 import { clock, random } from '../../../src/runtime/clock.js'
+import { loadSubject, type Subject } from '../../simulation/load-subject.js'
+import { mutants } from '../../simulation/mutants.js'
 
 /** One in this many results is wrong. Faults that few subscribers notice are more frequent. */
 const every = 15
@@ -112,32 +113,37 @@ const faulty = {
   swallowing: Swallowing,
   forgetting: Forgetting,
 } as const
-export type Planted = keyof typeof faulty | keyof Rules
+/** The name of one of these faults, or of a mutant of the core. */
+export type Planted = keyof typeof faulty | keyof typeof mutants
 
-/** The mesh of a node whose engine has this fault, or lacks this rule. */
+type Core = Pick<Subject, 'Engine' | 'MeshLog'>
+
+const coreWith = async (name: Planted): Promise<Core> => {
+  if (name in mutants) return await loadSubject(name)
+  return { Engine: faulty[name as keyof typeof faulty] ?? Engine, MeshLog }
+}
+
 class PlantedMesh extends Mesh {
-  readonly #name: Planted
+  readonly #core: Core
 
-  constructor(name: Planted, options: MeshOptions, parts: BackendOptions) {
+  constructor(core: Core, options: MeshOptions, parts: BackendOptions) {
     super(options, parts)
-    this.#name = name
+    this.#core = core
   }
 
   override engine(options: CoreOptions): Engine {
-    const name = this.#name
-    const parts = { options, random, now: clock.now(), Log: MeshLog }
-    if (name in faulty) return new faulty[name as keyof typeof faulty](parts)
-    return new Engine({ ...parts, rules: { ...allRules, [name]: false } })
+    return new this.#core.Engine({ options, random, now: clock.now(), Log: this.#core.MeshLog })
   }
 }
 
 /** Like `createNode`, with a fault. */
 export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<Node> => {
   const options = resolveOptions(given)
+  const core = await coreWith(name)
   const node = new Node(
     options,
     await readSecrets(options),
-    (parts) => new PlantedMesh(name, meshOptionsFor(options), parts),
+    (parts) => new PlantedMesh(core, meshOptionsFor(options), parts),
   )
   await node.start()
   return node

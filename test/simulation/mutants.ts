@@ -1,0 +1,278 @@
+import type { Scenario } from '../core/scenarios.js'
+import type { scenarios } from './subject.js'
+
+type Scenarios = typeof scenarios
+type ScenarioName = { [Name in keyof Scenarios]: Scenarios[Name] extends Scenario ? Name : never }[keyof Scenarios]
+
+/** A core without one of its rules. It shows that the rule is needed, and that a test would notice its loss. */
+export interface Mutant {
+  /** Each replaces a text that occurs exactly once in `src/core`. */
+  readonly edits: readonly (readonly [from: string, to: string])[]
+  /** What fails with the mutant and passes without it. */
+  readonly caughtBy: ScenarioName | readonly [profile: string, seed: number]
+}
+
+const allHold = 'this.#matrixClock.allHold(origin.id, seq)'
+const alwaysOpen = ['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true'] as const
+const resumeAtCursor = 'if (cursor) return this.#at(cursor)'
+
+/** Each comment states the rule that the mutant breaks. R1 to R9 are in ARCHITECTURE.md. */
+export const mutants = {
+  // Order and replication
+
+  /** R1: Lamport time never runs behind the clock. */
+  wallFloor: {
+    edits: [['Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)', 'this.#time + 1']],
+    caughtBy: ['blackout', 1],
+  },
+  /** R1: a new node takes over the cluster's clock. */
+  sharedClock: {
+    edits: [['    if (!ready) return\n', '    return\n']],
+    caughtBy: 'wrongClock',
+  },
+  /** R2: a record is committed once all members have confirmed it. */
+  possession: {
+    edits: [[`origin.received >= seq && ${allHold}`, 'true']],
+    caughtBy: ['crashes', 1],
+  },
+  /** R2: a publish succeeds once all members hold the message. */
+  ackAll: {
+    edits: [["if (ack === 'local') this.#confirmAtOnce", 'if (true) this.#confirmAtOnce']],
+    caughtBy: ['crashes', 1],
+  },
+  /** R2: only agreed views exclude members. A node does not ignore members that it cannot reach. */
+  agreedViews: {
+    edits: [
+      [
+        allHold,
+        `this.#mesh.members.reachable(this.#mesh.now.ms)
+          .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
+      ],
+    ],
+    caughtBy: ['messages', 1],
+  },
+  /** R3: a report of a member counts only once this node holds the member's own log up to it. */
+  rowsNeedLog: {
+    edits: [['if (have(id) < (pending[j] ?? 0)) continue', '']],
+    caughtBy: ['messages', 1],
+  },
+  /** A batch is delivered once all members hold all of it. */
+  wholeBatches: {
+    edits: [['if (first) first.more = count - 1', '']],
+    caughtBy: 'killInBatch',
+  },
+
+  // Views
+
+  /** R4: a node accepts nothing between its STATE message and the new view. */
+  freeze: {
+    edits: [alwaysOpen, ['viewChange.pausedTooLong || viewChange.frozen', 'viewChange.pausedTooLong']],
+    caughtBy: ['crashes', 1],
+  },
+  /** R4: publishes during a view change wait for the new view. */
+  queueWhileFrozen: {
+    edits: [alwaysOpen],
+    caughtBy: ['crashes', 1],
+  },
+  /** R6: the target of a view is the most that any member holds, not what the proposer holds. */
+  targetOfAll: {
+    edits: [['{ have, committed }] of this.states', '{ have, committed }] of [[self, this.states.get(self)]]']],
+    caughtBy: ['crashes', 1],
+  },
+  /** R6: fetched records stay out of the log until the whole target is here. */
+  staging: {
+    edits: [
+      [
+        'if (from === this.#asked)',
+        `this.held.push(...staging.commit(this.#mesh.orderedLog, [[copies.origin, copies.to]], now.ms))
+        if (from === this.#asked)`,
+      ],
+    ],
+    caughtBy: ['batches', 1],
+  },
+  /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
+  dropOrphans: {
+    edits: [['if (this.#heldTarget) return', 'return']],
+    caughtBy: ['batches', 1],
+  },
+  /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
+  keepTarget: {
+    edits: [['if (this.#heldTarget) return', '']],
+    caughtBy: 'memberDiesAtInstall',
+  },
+  /** R9: a member that returns to the view is not excluded again for its former silence. */
+  cleanReturn: {
+    edits: [['this.busyUntilMs = 0\n    this.excludedUntilMs = 0', '']],
+    caughtBy: 'memberReturns',
+  },
+  /** R9: a joining node takes no member away from the others, even if its clock makes it look the oldest. */
+  joinWhole: {
+    edits: [
+      ['.members.every((id) => ids.includes(id))', ''],
+      ['const isJoining = ', 'const isJoining = false && '],
+    ],
+    caughtBy: 'oldestNodeJoins',
+  },
+  /** R9: a view change waits the whole suspicion time for a silent member. */
+  waitForMembers: {
+    edits: [['waitedMs > suspectMs || !isLivingMember(id)', 'true']],
+    caughtBy: 'outageMeetsViewChange',
+  },
+  /** R9: messages go through a neighbour before a silent link makes its peer suspect. */
+  earlyDetour: {
+    edits: [
+      ['const quiet = this.#isQuiet(peer, nowMs)', 'return undefined'],
+      ['replicator.rerouted(id, nowMs)', '{}'],
+    ],
+    caughtBy: 'cutCable',
+  },
+  /** A node founds a cluster only if no other node answers, not even to refuse it. */
+  oneCluster: {
+    edits: [[' && this.#isAlone', '']],
+    caughtBy: ['names', 1],
+  },
+  /** A node that has always been alone stops serving when others start and refuse it. */
+  refusedLater: {
+    edits: [['mesh.isRefused = ', 'mesh.isRefused = false && ']],
+    caughtBy: 'firstNodeIsRefused',
+  },
+
+  // Cursors and gaps
+
+  /** R7: a cursor names every origin. Its time alone is not enough. */
+  vectorCursor: {
+    edits: [
+      [
+        resumeAtCursor,
+        `if (cursor) {
+          const at = this.#at(cursor)
+          for (const origin of at.orderedLog.origins)
+            at.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(cursor.time))
+          return at
+        }`,
+      ],
+    ],
+    caughtBy: ['crashes', 1],
+  },
+  /** R7: cursors keep the numbers of origins that this node does not know. */
+  keepUnknownOrigins: {
+    edits: [[resumeAtCursor, 'if (cursor) return Object.assign(this.#at(cursor), { unknownOrigins: [] })']],
+    caughtBy: ['crashes', 1],
+  },
+  /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
+  commonHistory: {
+    edits: [['isRelated = true', '']],
+    caughtBy: 'subscriberHops',
+  },
+  /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
+  aheadIsRead: {
+    edits: [['this.#without(before, ahead)', 'before']],
+    caughtBy: 'subscriberWaitsAhead',
+  },
+  /** R8: each channel remembers what it evicted of each origin. */
+  floors: {
+    edits: [
+      ['channel.raise(entry.origin, entry.seq, this.#nowMs)', ''],
+      ['channel.raise(origin, floor.seq, nowMs)\n    this.#count(channel)', ''],
+    ],
+    caughtBy: ['tiny', 1],
+  },
+
+  // Dead origins
+
+  /** R8: all members forget an origin together, and do not deliver its old messages again if it returns. */
+  forgetTogether: {
+    edits: [
+      ['get forgotten(): readonly LogEnd[] {', 'get forgotten() { return []'],
+      ['forgottenOf(id: NodeId): number {', 'forgottenOf(id) { return 0'],
+    ],
+    caughtBy: 'silentNodeReturns',
+  },
+  /** R8: no origin is forgotten while a node outside of the view may still know it. */
+  forgetWhole: {
+    edits: [['!members.mayLiveOutside(proposed, nowMs)', 'true']],
+    caughtBy: 'splitOutlastsMessages',
+  },
+  /** R8: an origin is forgotten only when later messages reveal the gap to cursors that do not name it. */
+  forgetLast: {
+    edits: [['later !== undefined && nowMs - later.sinceMs > laterLives * this.options.retentionMs', 'true']],
+    caughtBy: 'otherSideForgets',
+  },
+  /** R8: there are never more dead origins than cursors have room for. */
+  boundedPast: {
+    edits: [['named.length <= most', 'true']],
+    caughtBy: 'diesOften',
+  },
+  /** R8: a cursor that names a later record has read a dead origin, even if it does not name it. */
+  oldIsRead: {
+    edits: [['[...end.after].some(([member, seq]) => reached(member) > seq)', 'false']],
+    caughtBy: 'machineSleeps',
+  },
+
+  // Idempotency keys
+
+  /** A key is free after the retention time, even if no other key was used since. */
+  keysExpire: {
+    edits: [['holder && this.#isOver(holder, nowMs) ? undefined : holder', 'holder']],
+    caughtBy: 'useKeyAgain',
+  },
+  /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
+  keysAgreed: {
+    edits: [[', seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs)', '']],
+    caughtBy: 'useKeyAgain',
+  },
+
+  // Observers
+
+  /** An observer delivers copied records only when all of them have arrived. */
+  wholeAnswers: {
+    edits: [
+      [
+        'else if (message.last) this.#follow()',
+        'else if (message.last) this.#follow(); else this.log.commitEarly(message, this.now.ms)',
+      ],
+      [
+        'export class FollowedLog {',
+        `export class FollowedLog {
+          commitEarly({ origin, to }, nowMs) {
+            const { orderedLog, tombstones, store } = this.#log
+            const before = orderedLog.position()
+            tombstones.revive(origin, nowMs)
+            this.#show(this.#staging.commit(orderedLog, [[origin, to]], nowMs))
+            store.subscribers.wake(before)
+          };`,
+      ],
+    ],
+    caughtBy: ['observers', 1],
+  },
+  /** An observer answers a publish once it has committed the message itself. */
+  showBeforeAck: {
+    edits: [['this.#shows(outcome.ids)', 'true']],
+    caughtBy: ['observers', 1],
+  },
+  /** An observer names its publishes, so that sending one again does not make it a duplicate. */
+  namedForwards: {
+    edits: [['return { ...own, forwardId }', 'return own']],
+    caughtBy: ['observers', 1],
+  },
+  /** An observer leaves a source through which it hears no member. */
+  leaveSilentSource: {
+    edits: [['if (this.id) return this.#heardMs', 'if (this.id) return Infinity']],
+    caughtBy: ['observers', 1],
+  },
+  /** An origin is forgotten only after a later message, because observers forget it later than members. */
+  forgetAfterMessage: {
+    edits: [['origin.received === 0 || this.#hasLater(origin)', 'true']],
+    caughtBy: ['observers', 11044],
+  },
+  /** An observer that drops an origin reports a gap to older cursors. */
+  gapAfterDrop: {
+    edits: [['orderedLog.raiseHorizon(origin.time)', '']],
+    caughtBy: 'observerOutlivesMembers',
+  },
+  /** An observer gives waiting subscribers their cursor before it drops an origin. */
+  cursorBeforeDrop: {
+    edits: [['store.subscribers.end()\n      store.channels.forget(origin)', 'store.channels.forget(origin)']],
+    caughtBy: ['observers', 15743],
+  },
+} as const satisfies Record<string, Mutant>

@@ -1,0 +1,11 @@
+// Everything that tests use of a mutant. A mutant is a bundle of this file.
+import { killInBatch } from '../core/batch-scenarios.js'
+import { useKeyAgain } from '../core/key-scenarios.js'
+import * as viewScenarios from '../core/scenarios.js'
+
+export { Engine } from '../../src/core/engine.js'
+export { MeshLog } from '../../src/core/mesh/mesh-log.js'
+export { minimize } from './minimize.js'
+export { simulate } from './simulate.js'
+
+export const scenarios = { ...viewScenarios, killInBatch, useKeyAgain }
