@@ -1,7 +1,7 @@
 import { pack } from 'msgpackr'
 import { closeCodes } from '../../src/backend/mesh/close-codes.js'
 import { encode } from '../../src/backend/wire/codec.js'
-import { unannounced } from '../../src/backend/wire/protocol.js'
+import { protocols } from '../../src/backend/wire/protocol.js'
 import { heartbeat, idOf } from '../backend/mesh/support.js'
 import { get, post, upgrade } from './raw-requests.js'
 
@@ -106,7 +106,7 @@ export const frames: readonly (readonly [name: string, hex: string, code: number
   ['endless fragments', `02 81 00000000 00 ${'00 81 00000000 00 '.repeat(80)}`, 1008],
 ]
 
-const fields = [idOf(2), 'n', 'x:1', Buffer.alloc(32)]
+const fields = [idOf(2), 'n', 'x:1', Buffer.alloc(32), false]
 
 /** First frames of strangers. */
 export const greetings: readonly (readonly [name: string, frame: Uint8Array | string, code: number])[] = [
@@ -115,8 +115,8 @@ export const greetings: readonly (readonly [name: string, frame: Uint8Array | st
   ['a bomb', Buffer.from('dd7fffffff'.repeat(100), 'hex'), closeCodes.badFrame],
   ['a message before its time', encode(heartbeat), closeCodes.badFrame],
   ['too much', Buffer.alloc(5000), closeCodes.badFrame],
-  ['another cluster', pack(['carillon', unannounced.max, 'other', ...fields]), closeCodes.wrongCluster],
-  ['another version', pack(['carillon', unannounced.max + 1, 'test', ...fields]), closeCodes.wrongVersion],
+  ['another cluster', pack(['carillon', protocols.max, 'other', ...fields]), closeCodes.wrongCluster],
+  ['another version', pack(['carillon', protocols.max + 1, 'test', ...fields]), closeCodes.wrongVersion],
 ]
 
 /** Frames of a peer that has proven the secret. */

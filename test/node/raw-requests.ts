@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { WebSocket } from 'ws'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { Node } from '../../src/index.js'
-import { closeOf, greet, handshakeOf, nextFrame } from '../backend/mesh/raw.js'
+import { closeOf, greet, handshakeOf, nextFrame, peerHeaderLine, peerHeaders } from '../backend/mesh/raw.js'
 import { secret } from '../support/test-nodes.js'
 
 /** The addresses of both ports. */
@@ -47,7 +47,7 @@ export const upgrade = (
   line = 'GET / HTTP/1.1',
   key = 'dGhlIHNhbXBsZSBub25jZQ==',
 ): string =>
-  `${[line, 'Host: x', 'Connection: Upgrade', 'Upgrade: websocket', `Sec-WebSocket-Key: ${key}`, ...more].join('\r\n')}\r\n\r\n`
+  `${[line, 'Host: x', 'Connection: Upgrade', 'Upgrade: websocket', peerHeaderLine, `Sec-WebSocket-Key: ${key}`, ...more].join('\r\n')}\r\n\r\n`
 
 /** The close code for these bytes after a valid upgrade. */
 export const closeCodeOf = async (port: number, hex: string): Promise<number | string> => {
@@ -60,7 +60,7 @@ export const closeCodeOf = async (port: number, hex: string): Promise<number | s
 type Reachable = Pick<Node, 'address'>
 
 const knock = async (node: Reachable): Promise<WebSocket> => {
-  const socket = new WebSocket(`ws://${node.address}/`)
+  const socket = new WebSocket(`ws://${node.address}/`, { headers: peerHeaders })
   socket.on('error', () => {})
   await once(socket, 'open')
   return socket

@@ -9,7 +9,7 @@ import { WebSocket } from 'ws'
 import { closeCodes } from '../../src/backend/mesh/close-codes.js'
 import { addressOf } from '../../src/config/options.js'
 import type { Node, Options } from '../../src/index.js'
-import { closeOf, greet, handshakeOf } from '../backend/mesh/raw.js'
+import { closeOf, greet, handshakeOf, peerHeaders } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
 import { Authority, withoutOpenssl as skip } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
@@ -61,6 +61,7 @@ test('a connection from before the removal of a CA gives no lasting link', { ski
   await once(early, 'connect')
   await reload(node, after)
   const socket = new WebSocket(`wss://${node.address}`, {
+    headers: peerHeaders,
     createConnection: () => connectTls({ socket: early, ...own }),
   })
   t.teardown(() => socket.terminate())

@@ -120,9 +120,8 @@ export class LinkAcceptor {
 
   #handshake(role: Role, protocol: number): Handshake {
     const { self, cluster, secrets } = this.#dependencies
-    const { id, name, address, observes } = self
-    const plain = { cluster, id, name, address, nonce: randomBytes(nonceBytes) }
-    const own = observes ? { ...plain, observes } : plain
+    const { id, name, address, observes = false } = self
+    const own = { cluster, id, name, address, observes, nonce: randomBytes(nonceBytes) }
     return new Handshake({ role, self: own, secrets, protocol })
   }
 

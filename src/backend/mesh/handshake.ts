@@ -1,7 +1,7 @@
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { NodeId } from '../../core/log/node-id.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
-import { array, bytes, count, extended, flag, nodeId, struct, text } from '../wire/fields.js'
+import { array, bytes, count, flag, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, closeCodes, Refusal, secretsDiffer } from './close-codes.js'
 
 export const nonceBytes = 32
@@ -19,20 +19,18 @@ export interface Hello {
   /** host:port at which the node can be dialled. */
   readonly address: string
   readonly nonce: Uint8Array
-  /** Only observers say this. Since protocol 7. */
-  readonly observes?: boolean
+  /** True for an observer. */
+  readonly observes: boolean
 }
 
-const hello = extended<Hello, 'observes'>(
-  {
-    cluster: text(512, 1),
-    id: nodeId,
-    name: text(512),
-    address: text(512),
-    nonce: bytes(nonceBytes, nonceBytes),
-  },
-  { observes: flag },
-)
+const hello = struct<Hello>({
+  cluster: text(512, 1),
+  id: nodeId,
+  name: text(512),
+  address: text(512),
+  nonce: bytes(nonceBytes, nonceBytes),
+  observes: flag,
+})
 
 const proof = struct<{ mac: Uint8Array }>({ mac: bytes(0, proofBytes) })
 

@@ -5,7 +5,7 @@ import type { Message } from '../../core/mesh/message.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { encode } from '../wire/codec.js'
-import { protocols as ours, type Protocols, presenceSince } from '../wire/protocol.js'
+import { protocols as ours, type Protocols } from '../wire/protocol.js'
 import { LinkAcceptor, type LinkOrigin } from './accept-link.js'
 import { closeCodes } from './close-codes.js'
 import { Dialer } from './dialer.js'
@@ -16,8 +16,6 @@ import { PeerListener } from './listener.js'
 import { RefusalLog } from './refusal-log.js'
 import { type Resolve, resolveHost } from './resolve-names.js'
 import { isNarrower, type Trust, trustOf } from './trust.js'
-
-const empty: Uint8Array = new Uint8Array()
 
 export interface LinksOptions extends BackendOptions {
   readonly cluster: string
@@ -140,28 +138,17 @@ export class Links {
     this.#dialer.forget(peer)
   }
 
-  /** Sends a message to those of the peers that are linked. It is encoded once for peers with the same protocol. */
+  /** Sends a message to those of the peers that are linked. It is encoded once. */
   send(to: readonly NodeId[], message: Message): void {
     const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
-    let bytes = empty
-    let spoken = 0
-    for (const link of links) {
-      const { protocol } = link.partner
-      if (message.type === 'presence' && protocol < presenceSince) continue
-      if (protocol !== spoken) bytes = this.#encode(message, protocol)
-      spoken = protocol
-      if (bytes.length > 0) this.#count(link.send(bytes))
+    if (links.length === 0) return
+    const bytes = encode(message)
+    if (bytes.length <= this.#dependencies.options.frameBytes) for (const link of links) this.#count(link.send(bytes))
+    else {
+      // Sending it would close the link, and again after each reconnection.
+      const detail = { type: message.type, bytes: bytes.length }
+      this.#dependencies.report({ event: 'peer_frame_too_large', detail })
     }
-  }
-
-  /** Returns no bytes if the frame would be too large. */
-  #encode(message: Message, protocol: number): Uint8Array {
-    const bytes = encode(message, protocol)
-    if (bytes.length <= this.#dependencies.options.frameBytes) return bytes
-    // Sending it would close the link, and again after each reconnection.
-    const detail = { type: message.type, bytes: bytes.length }
-    this.#dependencies.report({ event: 'peer_frame_too_large', detail })
-    return empty
   }
 
   /** Frames and bytes sent to peers. A frame to two peers counts twice. */
@@ -217,7 +204,7 @@ export class Links {
       socket.terminate()
       return
     }
-    const { id, name, address, observes = false } = hello
+    const { id, name, address, observes } = hello
     const endMs = sinceMs <= this.#trustRemovedMs ? this.#endMsFor(observes) : Number.POSITIVE_INFINITY
     if (endMs <= performance.now()) {
       socket.close(closeCodes.tryLater)

@@ -8,7 +8,6 @@ import { clock, random } from '../../runtime/clock.js'
 import { addressesOf } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions } from '../backend.js'
-import { protocols } from '../wire/protocol.js'
 import type { PeerOptions } from './limits.js'
 import { Links } from './links.js'
 import { isNamed, resolveHost } from './resolve-names.js'
@@ -23,9 +22,6 @@ export interface MeshOptions {
   readonly listen: Address | undefined
   readonly limits: PeerOptions
 }
-
-/** Nodes that don't know observers can't be followed. */
-const observerProtocols = { min: 7, max: protocols.max }
 
 /** The backend for a cluster that replicates between its own nodes. */
 export class Mesh implements Backend {
@@ -44,7 +40,6 @@ export class Mesh implements Backend {
       self: isObserver ? Object.assign(dependencies.self, { observes: true }) : dependencies.self,
       cluster: options.cluster,
       options: options.limits,
-      protocols: isObserver ? observerProtocols : protocols,
       random,
       resolve: (name) => this.#resolve(name),
     })

@@ -12,13 +12,11 @@ import type {
 } from '../../core/mesh/message.js'
 import { isOfObserver } from '../../core/observer/message.js'
 import { badFrame, Refusal } from '../mesh/close-codes.js'
-import { downgrade } from './downgrade.js'
 import {
   array,
   ascends,
   clock,
   count,
-  extended,
   type Field,
   type Fields,
   flag,
@@ -31,14 +29,12 @@ import {
   where,
 } from './fields.js'
 import { type Body, deadEnds, observerShapes } from './observer-messages.js'
-import { protocols } from './protocol.js'
 import { name, packCopies, packRecords, parseCopies, parseRecords } from './records.js'
 import { scan } from './scan.js'
 
 /**
  * Limits of the lists in a message.
- * Messages are MessagePack lists: a tag, then the fields in the order of the tables below. New tags go to the end;
- * the protocol version decides the fields.
+ * Messages are MessagePack lists: a tag, then the fields in the order of the tables below.
  * Only this file checks the form of peers' messages. The core checks what depends on the state of the cluster.
  */
 const idsMax = 4096
@@ -52,23 +48,21 @@ const floors = list(struct<Floor>({ database: name, channel: name, seq: count })
 
 const clocks = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 
-const claim = extended<MemberState, 'clocks'>(
-  {
-    id: nodeId,
-    name: text(512),
-    address: text(512),
-    url: text(2048),
-    counter: count,
-    ready: flag,
-    leaving: flag,
-    view: viewId,
-    members: ids,
-    hears: ids,
-    have: logEnds,
-    subscribers: count,
-  },
-  { clocks },
-)
+const claim = struct<MemberState>({
+  id: nodeId,
+  name: text(512),
+  address: text(512),
+  url: text(2048),
+  counter: count,
+  ready: flag,
+  leaving: flag,
+  view: viewId,
+  members: ids,
+  hears: ids,
+  have: logEnds,
+  subscribers: count,
+  clocks,
+})
 
 const want = struct<FetchRequest['wants'][number]>({ origin: nodeId, after: count, to: count })
 
@@ -128,19 +122,17 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
   state: [
     5,
     where(
-      extended<Of<'state'>, 'forgotten'>(
-        {
-          id: viewId,
-          view: viewId,
-          have: logEnds,
-          committed: list(count, originsMax),
-          time: count,
-          ready: flag,
-          expired: logEnds,
-          horizon: count,
-        },
-        { forgotten: logEnds },
-      ),
+      shape<'state'>({
+        id: viewId,
+        view: viewId,
+        have: logEnds,
+        committed: list(count, originsMax),
+        time: count,
+        ready: flag,
+        expired: logEnds,
+        horizon: count,
+        forgotten: logEnds,
+      }),
       'a number shown for each origin',
       ({ have, committed }) => have.length === committed.length,
     ),
@@ -148,22 +140,21 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
   sync: [
     6,
     where(
-      extended<Of<'sync'>, 'returned' | 'ends'>(
-        {
-          id: viewId,
-          members: ids,
-          target: logEnds,
-          holders: list(nodeId, originsMax),
-          decided: list(count, originsMax),
-          deciders: list(nodeId, originsMax),
-          views: list(viewId, idsMax),
-          time: count,
-          ready: flag,
-          forget: logEnds,
-          horizon: count,
-        },
-        { returned: logEnds, ends: deadEnds },
-      ),
+      shape<'sync'>({
+        id: viewId,
+        members: ids,
+        target: logEnds,
+        holders: list(nodeId, originsMax),
+        decided: list(count, originsMax),
+        deciders: list(nodeId, originsMax),
+        views: list(viewId, idsMax),
+        time: count,
+        ready: flag,
+        forget: logEnds,
+        horizon: count,
+        returned: logEnds,
+        ends: deadEnds,
+      }),
       'as many items in each list',
       ({ members, target, holders, decided, deciders, views }) =>
         views.length === members.length && [holders, decided, deciders].every(({ length }) => length === target.length),
@@ -209,9 +200,7 @@ export const unpack = (bytes: Uint8Array): unknown => {
 
 export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
-/** Encodes a message for a peer with this protocol. */
-export const encode = (message: Message, protocol = protocols.max): Uint8Array =>
-  packValue(pack(downgrade(message, protocol)))
+export const encode = (message: Message): Uint8Array => packValue(pack(message))
 
 /** Calls `read` and returns the `Refusal` that it throws. */
 export const attempt = <T>(read: () => T): T | Refusal => {

@@ -98,22 +98,6 @@ export const struct = <T extends object>(fields: Fields<T>): Field<T> => {
   }
 }
 
-/** A struct with fields that older protocols lack. They come last, the newest at the end. */
-export const extended = <T extends object, New extends keyof T>(
-  old: Fields<Omit<T, New>>,
-  added: Fields<Required<Pick<T, New>>>,
-): Field<T> => {
-  const fields = { ...old, ...added } as Fields<T>
-  const names = Object.keys(fields) as (keyof T)[]
-  return {
-    pack: (value) => names.filter((name) => name in old || name in value).map((name) => fields[name].pack(value[name])),
-    parse: (raw) => {
-      const values = array(raw, Object.keys(old).length, names.length)
-      return Object.fromEntries(values.map((value, i) => [names[i], fields[names[i] as keyof T].parse(value)])) as T
-    },
-  }
-}
-
 /** Adds a condition to a field. */
 export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boolean): Field<T> => ({
   pack: (value) => field.pack(value),

@@ -33,7 +33,7 @@ import {
 } from './fields.js'
 import { messageList, packRecords, parseRecords } from './records.js'
 
-/** Limits of the lists in messages between observers and their sources. Since protocol 7. */
+/** Limits of the lists in messages between observers and their sources. */
 const membersMax = 4096
 const runsMax = 65_536
 const messagesMax = 65_536

@@ -28,10 +28,7 @@ const content: Field<string> = {
   },
 }
 
-/**
- * Fields: time, head, tail, channel, database, key, digest; since protocol 2 traceparent; since 4 seen and holdMs;
- * since 6 more; since 10 forwardId.
- */
+/** Fields: time, head, tail, channel, database, key, digest, traceparent, seen, holdMs, more, forwardId. */
 const fieldsMin = 3
 const fieldsMax = 12
 

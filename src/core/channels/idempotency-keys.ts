@@ -1,4 +1,4 @@
-import { precedes, ticksPerMs } from '../log/lamport-order.js'
+import { precedes } from '../log/lamport-order.js'
 import type { OriginLog } from '../log/origin-log.js'
 import type { Entry } from '../log/store/entry.js'
 import type { CoreOptions } from '../options.js'
@@ -64,7 +64,7 @@ export class IdempotencyKeys {
   /** The message that `entry` repeats, if it does. Otherwise `entry` holds the key from now on. */
   claim(entry: Entry, nowMs: number): Entry | undefined {
     const holder = this.#tableOf(entry.extra.key).get(nameOf(entry))
-    const seen = entry.extra.seen ?? entry.time - this.#holdMs(entry) * ticksPerMs - 1
+    const { seen = 0 } = entry.extra
     if (holder && holder.time > seen && !this.#isOver(holder, nowMs - graceMs)) return holder
     this.hold(entry)
     return undefined
@@ -119,13 +119,9 @@ export class IdempotencyKeys {
     this.released(holder)
   }
 
-  /** Records of older nodes do not say how long they hold their key. */
-  #holdMs(entry: Entry): number {
-    return entry.extra.holdMs ?? this.options.retentionMs
-  }
-
   /** By the monotonic clock: a wall clock that is wrong or jumps ends no keys. */
   #isOver(entry: Entry, nowMs: number): boolean {
-    return nowMs - entry.bornMs > this.#holdMs(entry)
+    // Records from JetStream do not say how long they hold their key.
+    return nowMs - entry.bornMs > (entry.extra.holdMs ?? this.options.retentionMs)
   }
 }

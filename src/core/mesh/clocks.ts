@@ -27,7 +27,7 @@ export class Clocks {
   heard({ clocks, ready, id }: MemberState): void {
     const { lamport, members, now, isCaughtUp } = this.#mesh
     const peer = members.get(id)
-    if (!clocks || !peer) return
+    if (!peer) return
     peer.wallAheadMs = clocks.wallMs - now.wall
     if (!ready) return
     if (isCaughtUp) lamport.advanceClock(clocks.clusterMs, now.ms)

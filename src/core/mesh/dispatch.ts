@@ -75,7 +75,7 @@ const takeBatch = (mesh: MeshLog, from: NodeId, batch: Batch): void => {
 
 const takeCopies = (mesh: MeshLog, from: NodeId, copies: FetchResponse): void => {
   const { catchUp, viewChange, lamport, members, now, results } = mesh
-  const toldMs = members.get(from)?.claim.clocks?.clusterMs
+  const toldMs = members.get(from)?.claim.clocks.clusterMs
   if (!orderly(copies) || !lamport.admits(copies.time, now.ms, toldMs)) {
     results.hangup(from, 'copies out of order')
     return

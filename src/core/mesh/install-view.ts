@@ -34,7 +34,7 @@ export const decisionsOf = (sync: Sync, view: ViewId): Decision[] => {
 /** R6, the end of a view change: all members hold the target, and commit it in the same order. */
 export const install = (mesh: MeshLog, sync: Sync, decisions: readonly Decision[]): void => {
   const { orderedLog, lamport, store, tombstones, own, catchUp, now } = mesh
-  const { members, ends = [] } = sync
+  const { members, ends } = sync
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
@@ -43,7 +43,7 @@ export const install = (mesh: MeshLog, sync: Sync, decisions: readonly Decision[
   own.passed(mesh.origin.committed)
   catchUp.applyFloors()
   if (!mesh.isCaughtUp) tombstones.learnEnds([], ends)
-  for (const [id, seq] of sync.returned ?? []) {
+  for (const [id, seq] of sync.returned) {
     const origin = tombstones.returned(id, seq)
     if (origin) store.channels.forget(origin, seq)
   }

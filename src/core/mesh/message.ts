@@ -34,8 +34,7 @@ export interface MemberState extends KnownMember {
   readonly have: readonly LogEnd[]
   /** Waiting subscribers. Clients use it to balance their load. */
   readonly subscribers: number
-  /** Missing if the node speaks an older protocol. */
-  readonly clocks?: ClockTimes
+  readonly clocks: ClockTimes
 }
 
 /** All messages of `channel` up to `seq` are evicted, for one origin. */
@@ -89,8 +88,8 @@ export interface State {
   readonly expired: readonly LogEnd[]
   /** The latest Lamport time of any forgotten origin. */
   readonly horizon: number
-  /** Forgotten origins, and up to which record. Some may have returned. Since protocol 3. */
-  readonly forgotten?: readonly LogEnd[]
+  /** Forgotten origins, and up to which record. Some may have returned. */
+  readonly forgotten: readonly LogEnd[]
 }
 
 /** Step 3: what all members must hold before the view begins, and which nodes have it. */
@@ -112,13 +111,10 @@ export interface Sync {
   readonly forget: readonly LogEnd[]
   /** The latest Lamport time of any forgotten origin. Older cursors may have missed messages that no node remembers. */
   readonly horizon: number
-  /**
-   * Origins of the target that some member had forgotten, and up to which record. All members forget them up to there.
-   * Since protocol 3.
-   */
-  readonly returned?: readonly LogEnd[]
-  /** Where dead origins end, for nodes that join. Since protocol 9. */
-  readonly ends?: readonly DeadEnd[]
+  /** Origins of the target that some member had forgotten, and up to which record. All members forget that part. */
+  readonly returned: readonly LogEnd[]
+  /** Where dead origins end, for nodes that join. */
+  readonly ends: readonly DeadEnd[]
 }
 
 /** Step 4: the sender holds all of the target. */
@@ -180,7 +176,7 @@ export type Direct =
   | FetchRequest
   | FetchResponse
   | Leave
-/** All messages between members after the handshake. New types and fields are only appended. */
+/** All messages between members after the handshake. */
 export type MemberMessage = Direct | Relay
 /** The same, with those of observers and their sources. */
 export type Message = MemberMessage | ObserverMessage

@@ -91,7 +91,7 @@ export class Proposal {
   /** Returns for each forgotten log the greatest number up to which any member has forgotten it. */
   #forgotten(): Map<NodeId, number> {
     const greatest = new Map<NodeId, number>()
-    for (const { forgotten = [] } of this.states.values())
+    for (const { forgotten } of this.states.values())
       for (const [id, seq] of forgotten) greatest.set(id, Math.max(seq, greatest.get(id) ?? 0))
     return greatest
   }

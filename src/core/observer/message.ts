@@ -121,7 +121,7 @@ export interface ObserverState extends Omit<KnownMember, 'address'> {
   readonly subscribers: number
 }
 
-/** Observer to source, once a second: these are I and the observers that follow me. Since protocol 8. */
+/** Observer to source, once a second: these are I and the observers that follow me. */
 export interface Presence {
   readonly type: 'presence'
   readonly observers: readonly ObserverState[]

@@ -6,8 +6,8 @@ import { type Test, test } from 'tap'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { closeCodes } from '../../../src/backend/mesh/close-codes.js'
 import { RefusalLog } from '../../../src/backend/mesh/refusal-log.js'
-import { unannounced } from '../../../src/backend/wire/protocol.js'
-import { closeOf, handshakeOf, nextFrame } from './raw.js'
+import { protocols } from '../../../src/backend/wire/protocol.js'
+import { announcing, closeOf, handshakeOf, nextFrame } from './raw.js'
 import { idOf, open, type Side, secret } from './support.js'
 
 /** Servers that may listen at an address and are no peers. */
@@ -48,7 +48,7 @@ const web = (t: Test): Promise<string> => {
 
 const speaking = (t: Test, speak: (socket: WebSocket) => void): Promise<string> => {
   const server = createHttp()
-  const sockets = new WebSocketServer({ server })
+  const sockets = announcing(new WebSocketServer({ server }))
   sockets.on('connection', (socket) => {
     socket.on('error', () => {})
     t.teardown(() => socket.terminate())
@@ -71,7 +71,7 @@ test('dialling something else than a peer costs limited time and bytes', async (
     id: idOf(1),
     options: { preauthMs: 100, closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 },
   })
-  const fields = [idOf(2), 'name', '127.0.0.1:1', Buffer.alloc(32)]
+  const fields = [idOf(2), 'name', '127.0.0.1:1', Buffer.alloc(32), false]
   const hello = (version: number, cluster: string) => (socket: WebSocket) =>
     socket.send(pack(['carillon', version, cluster, ...fields]))
   const forged = (socket: WebSocket): void => {
@@ -87,8 +87,8 @@ test('dialling something else than a peer costs limited time and bytes', async (
     ['a web server', await web(t), 'Unexpected server response: 200'],
     ['text', await speaking(t, (socket) => socket.send('hello')), closeCodes.badFrame],
     ['a flood', await speaking(t, (socket) => socket.send(Buffer.alloc(3_000_000))), closeCodes.badFrame],
-    ['another version', await speaking(t, hello(unannounced.max + 1, 'test')), closeCodes.wrongVersion],
-    ['another cluster', await speaking(t, hello(unannounced.max, 'other')), closeCodes.wrongCluster],
+    ['another version', await speaking(t, hello(protocols.max + 1, 'test')), closeCodes.wrongVersion],
+    ['another cluster', await speaking(t, hello(protocols.max, 'other')), closeCodes.wrongCluster],
     ['a forged proof', await speaking(t, forged), closeCodes.wrongSecret],
     ['a slammed door', await speaking(t, (socket) => socket.terminate()), 1006],
   ]

@@ -12,6 +12,7 @@ const side = (role: Role, number: number, given: { cluster?: string; secrets?: U
     id: idOf(number),
     name: `node-${number}`,
     address: `127.0.0.1:${number}`,
+    observes: false,
     nonce: randomBytes(nonceBytes),
   }
   return new Handshake({ role, self, secrets: given.secrets ?? [secret], protocol: protocols.max })

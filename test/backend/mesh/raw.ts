@@ -4,13 +4,22 @@ import { type AddressInfo, connect, type Socket } from 'node:net'
 import type { Test } from 'tap'
 import { type ClientOptions, WebSocket, WebSocketServer } from 'ws'
 import { Handshake, type Hello, nonceBytes, type Role } from '../../../src/backend/mesh/handshake.js'
-import { unannounced } from '../../../src/backend/wire/protocol.js'
+import { announce, protocolHeader, protocols } from '../../../src/backend/wire/protocol.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import { type Side, secret } from './support.js'
 
+/** The header with which a peer announces its protocols. */
+export const peerHeaders = { [protocolHeader]: announce(protocols) }
+
+export const peerHeaderLine = `${protocolHeader}: ${announce(protocols)}`
+
+/** Lets a server announce the protocols of a peer. */
+export const announcing = (server: WebSocketServer): WebSocketServer =>
+  server.on('headers', (headers) => headers.push(peerHeaderLine))
+
 /** A peer that sends what the test says. */
 export const knock = async (t: Test, side: Side, options: ClientOptions = {}): Promise<WebSocket> => {
-  const socket = new WebSocket(`ws://${side.address}/`, options)
+  const socket = new WebSocket(`ws://${side.address}/`, { headers: peerHeaders, ...options })
   t.teardown(() => socket.terminate())
   await once(socket, 'open')
   return socket
@@ -22,8 +31,15 @@ export const closeOf = async (socket: WebSocket): Promise<number> => {
 }
 
 export const handshakeOf = (id: NodeId, secrets: readonly Uint8Array[] = [secret], role: Role = 'dial'): Handshake => {
-  const self: Hello = { cluster: 'test', id, name: 'by hand', address: '', nonce: randomBytes(nonceBytes) }
-  return new Handshake({ role, self, secrets, protocol: unannounced.max })
+  const self: Hello = {
+    cluster: 'test',
+    id,
+    name: 'by hand',
+    address: '',
+    observes: false,
+    nonce: randomBytes(nonceBytes),
+  }
+  return new Handshake({ role, self, secrets, protocol: protocols.max })
 }
 
 /** Reads the next frame. Rejects if the socket closes. */
@@ -35,7 +51,7 @@ export const nextFrame = (socket: WebSocket): Promise<Buffer> =>
 
 /** A peer that accepts, and then answers nothing, not even a ping. */
 export const acceptByHand = async (t: Test, id: NodeId): Promise<{ address: string }> => {
-  const server = new WebSocketServer({ host: '127.0.0.1', port: 0, autoPong: false })
+  const server = announcing(new WebSocketServer({ host: '127.0.0.1', port: 0, autoPong: false }))
   t.teardown(() => server.close())
   server.on('connection', (socket) => {
     const handshake = handshakeOf(id, [secret], 'accept')

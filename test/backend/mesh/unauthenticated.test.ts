@@ -4,16 +4,24 @@ import { pack } from 'msgpackr'
 import { test } from 'tap'
 import { closeCodes } from '../../../src/backend/mesh/close-codes.js'
 import { encode } from '../../../src/backend/wire/codec.js'
-import { unannounced } from '../../../src/backend/wire/protocol.js'
+import { protocols } from '../../../src/backend/wire/protocol.js'
 import { until } from '../../support/until.js'
-import { closeOf, greet, handshakeOf, knock, nextFrame, talk } from './raw.js'
+import { closeOf, greet, handshakeOf, knock, nextFrame, peerHeaderLine, talk } from './raw.js'
 import { heartbeat, idOf, open } from './support.js'
 
 /** Forbidden requests at the peer port (ordering, section 8). Other peers must not be disturbed. */
 const upgrade = (more: readonly string[] = [], line = 'GET / HTTP/1.1', key = 'dGhlIHNhbXBsZSBub25jZQ=='): string =>
-  [line, 'Host: x', 'Connection: Upgrade', 'Upgrade: websocket', `Sec-WebSocket-Key: ${key}`, ...more, '', ''].join(
-    '\r\n',
-  )
+  [
+    line,
+    'Host: x',
+    'Connection: Upgrade',
+    'Upgrade: websocket',
+    peerHeaderLine,
+    `Sec-WebSocket-Key: ${key}`,
+    ...more,
+    '',
+    '',
+  ].join('\r\n')
 
 const version = ['Sec-WebSocket-Version: 13']
 
@@ -65,7 +73,7 @@ test('bytes that break WebSocket itself close with its codes', async (t) => {
 
 test('a stranger that is not one of the cluster is closed with a code and no more', async (t) => {
   const side = await open(t, { id: idOf(1), options: { closeMs: 50 } })
-  const fields = ['test', idOf(2), 'n', 'x:1', Buffer.alloc(32)]
+  const fields = ['test', idOf(2), 'n', 'x:1', Buffer.alloc(32), false]
   const cases: readonly (readonly [what: string, frame: Uint8Array | string, code: number])[] = [
     ['text', 'hello', closeCodes.badFrame],
     ['garbage', Buffer.from('c1c1c1', 'hex'), closeCodes.badFrame],
@@ -73,9 +81,9 @@ test('a stranger that is not one of the cluster is closed with a code and no mor
     ['a bomb', Buffer.from('dd7fffffff', 'hex'), closeCodes.badFrame],
     ['too much', Buffer.alloc(5000), closeCodes.badFrame],
     ['far too much', Buffer.alloc(3_000_000), closeCodes.badFrame],
-    ['another cluster', pack(['carillon', unannounced.max, 'other', ...fields.slice(1)]), closeCodes.wrongCluster],
-    ['another version', pack(['carillon', unannounced.max + 1, ...fields]), closeCodes.wrongVersion],
-    ['our own id', pack(['carillon', unannounced.max, 'test', idOf(1), ...fields.slice(2)]), closeCodes.itself],
+    ['another cluster', pack(['carillon', protocols.max, 'other', ...fields.slice(1)]), closeCodes.wrongCluster],
+    ['another version', pack(['carillon', protocols.max + 1, ...fields]), closeCodes.wrongVersion],
+    ['our own id', pack(['carillon', protocols.max, 'test', idOf(1), ...fields.slice(2)]), closeCodes.itself],
   ]
   for (const [what, frame, code] of cases) {
     const socket = await knock(t, side)

@@ -12,7 +12,7 @@ import { mutated, pieces } from '../../support/mutate.js'
 import { frame } from '../../support/raw-socket.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
-import { handshakeOf } from '../mesh/raw.js'
+import { handshakeOf, peerHeaderLine } from '../mesh/raw.js'
 import { heartbeat, idOf, open, type Side } from '../mesh/support.js'
 import { anyMessage } from './messages.js'
 
@@ -122,7 +122,14 @@ test('changed frames between nodes make none of them fail', async (t) => {
 
 /** All bytes of a peer: the upgrade, its greeting, and something in place of a proof. */
 const strangerOf = (prng: Prng): Buffer => {
-  const lines = ['GET / HTTP/1.1', 'Host: h', 'Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
+  const lines = [
+    'GET / HTTP/1.1',
+    'Host: h',
+    'Connection: Upgrade',
+    'Upgrade: websocket',
+    peerHeaderLine,
+    'Sec-WebSocket-Version: 13',
+  ]
   const head = Buffer.from(`${lines.join('\r\n')}\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n`)
   const handshake = handshakeOf(idOf(prng.whole(2, 9)))
   const say = (bytes: Uint8Array): Buffer => frame(2, bytes)

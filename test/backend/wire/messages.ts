@@ -38,6 +38,7 @@ const claim: Arbitrary<MemberState> = fc.record({
   hears: ids,
   have: reaches,
   subscribers: count,
+  clocks: fc.record({ wallMs: small, clusterMs: small }),
 })
 
 /** One character for each byte. */

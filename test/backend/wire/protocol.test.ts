@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { closeCodes, Refusal } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
-import { agree, announce, protocols, unannounced } from '../../../src/backend/wire/protocol.js'
+import { agree, announce, protocols } from '../../../src/backend/wire/protocol.js'
 import { type Limit, overloaded } from '../../../src/core/errors.js'
 import type { Message } from '../../../src/core/mesh/message.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
@@ -17,13 +17,12 @@ test('two nodes speak the highest protocol that both know', (t) => {
     ['4-4', 4],
   ]
   for (const [header, spoken] of rows) t.equal(agree(own, header), spoken, String(header))
-  t.equal(agree({ min: 1, max: 3 }, undefined), unannounced.max, 'who says nothing speaks the first')
   t.match(agree(own, '5-6'), {
     code: closeCodes.wrongVersion,
     message: 'it speaks protocols 5 to 6, and this node protocols 2 to 4',
   })
-  t.match(agree(own, undefined), { code: closeCodes.wrongVersion, message: /^it speaks protocol 1,/ })
-  for (const header of ['', '3', '4-3', '1-', '1-2, 1-2', 'a-b', '1-99999999']) {
+  t.match(agree(own, '1-1'), { code: closeCodes.wrongVersion, message: /^it speaks protocol 1,/ })
+  for (const header of [undefined, '', '3', '4-3', '1-', '1-2, 1-2', 'a-b', '1-99999999']) {
     const answer = agree(own, header)
     t.equal(answer instanceof Refusal && answer.code, closeCodes.badFrame, JSON.stringify(header))
   }
@@ -53,6 +52,21 @@ test('nodes with a common protocol are linked, whichever dials', async (t) => {
   newer.links.send([older.id], heartbeat)
   older.links.send([newer.id], heartbeat)
   await Promise.all([older.had('message'), newer.had('message')])
+})
+
+test('a later release links with this one, whichever dials', async (t) => {
+  const later = { min: protocols.max, max: protocols.max + 1 }
+  const [dialling, current, accepting] = [
+    await open(t, { id: idOf(1), protocols: later }),
+    await open(t, { id: idOf(2) }),
+    await open(t, { id: idOf(3), protocols: later }),
+  ]
+  dialling.links.seeds([current.address])
+  current.links.seeds([accepting.address])
+  await Promise.all([current.linkedTo(dialling), current.linkedTo(accepting)])
+  t.match(current.links.status().links, [{ protocol: protocols.max }, { protocol: protocols.max }])
+  current.links.send([dialling.id, accepting.id], heartbeat)
+  await Promise.all([dialling.had('message'), accepting.had('message')])
 })
 
 test('nodes whose ranges do not meet are not linked: both say so, until one of them is another', async (t) => {
@@ -108,75 +122,6 @@ test('a node that reaches others and can not talk to them is not ready, so there
   net.link(box, other)
   net.until(() => other.state === 'ready' && box.view === 'ac')
   t.pass('beside a node that is ready it is, too')
-  t.end()
-})
-
-test('a peer with an older protocol gets frames that it understands', async (t) => {
-  const [sender, older, newer] = [
-    await open(t, { id: idOf(1) }),
-    await open(t, { id: idOf(2), protocols: { min: 1, max: 1 } }),
-    await open(t, { id: idOf(3) }),
-  ]
-  sender.links.seeds([older.address, newer.address])
-  await Promise.all([sender.linkedTo(older), sender.linkedTo(newer)])
-  const plain = { database: 'main', channel: 'c', head: '', tail: '"n":1}', seq: 1, time: 1 }
-  const traced = { ...plain, traceparent: '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01' }
-  const batch = { type: 'batch', view: { ballot: 1, proposer: idOf(1) }, row: [1], first: 1 } as const
-  const relay = { type: 'relay', from: idOf(1), to: idOf(9) } as const
-  for (const message of [
-    { ...batch, records: [traced] },
-    { ...relay, message: { ...batch, records: [traced] } },
-  ]) {
-    sender.links.send([older.id, newer.id, older.id], message)
-  }
-  await Promise.all([older.had('message', sender.id, 4), newer.had('message', sender.id, 2)])
-  const got = (side: typeof older) => side.all('message').map(({ message }) => message)
-  const untraced = { ...batch, records: [plain] }
-  t.same(got(newer), [
-    { ...batch, records: [traced] },
-    { ...relay, message: { ...batch, records: [traced] } },
-  ])
-  t.same(got(older), [untraced, untraced, { ...relay, message: untraced }, { ...relay, message: untraced }])
-})
-
-test('a view change with a node that speaks protocol 2 does without the origins that came back', (t) => {
-  const view = { ballot: 1, proposer: idOf(1) }
-  const state: Message = {
-    type: 'state',
-    id: view,
-    view,
-    have: [],
-    committed: [],
-    time: 1,
-    ready: true,
-    expired: [],
-    horizon: 0,
-    forgotten: [[idOf(2), 5]],
-  }
-  const { forgotten, ...older } = state
-  t.same(decode(encode(state)), state)
-  t.same(decode(encode(state, 2)), older)
-  t.same(decode(encode({ type: 'relay', from: idOf(1), to: idOf(2), message: state }, 2)), {
-    type: 'relay',
-    from: idOf(1),
-    to: idOf(2),
-    message: older,
-  })
-  t.end()
-})
-
-test('only peers with protocol 10 get the id of a forwarded publish', (t) => {
-  const message = { database: 'main', channel: 'c', head: '', tail: '"n":1}', key: 'k', digest: 'd' }
-  const request = { observer: idOf(2), number: 1, ageMs: 0, ack: 'all', minCopies: 1, more: false } as const
-  const view = { ballot: 1, proposer: idOf(1) }
-  const messagesOf = (added: { readonly forwardId?: string }): Message[] => [
-    { type: 'forward', ...request, messages: [{ ...message, ...added }] },
-    { type: 'batch', view, row: [1], first: 1, records: [{ ...message, ...added, seq: 1, time: 1, more: 1 }] },
-  ]
-  const named = messagesOf({ forwardId: `${idOf(2)}1.0` })
-  const receivedWith = (protocol: number) => named.map((message) => decode(encode(message, protocol)))
-  t.same(receivedWith(10), named)
-  t.same(receivedWith(9), messagesOf({}))
   t.end()
 })
 

@@ -67,15 +67,6 @@ test('a record that was on its way when a key expired still repeats it', (t) => 
   t.end()
 })
 
-test('a record of an older node replaces messages that are older than the retention time', (t) => {
-  const { keys } = make()
-  const first = keyed(1, 'k')
-  keys.claim(first, 1)
-  t.ok(keys.claim(keyed(1000 * 1024, 'k'), 2)?.is(first))
-  t.equal(keys.claim(keyed(1001 * 1024, 'k'), 2), undefined)
-  t.end()
-})
-
 test('beyond the limit the keys that were shown first go', (t) => {
   const { keys } = make(2)
   for (const ms of [1, 2, 3]) keys.claim(keyed(ms, `k${ms}`), ms)

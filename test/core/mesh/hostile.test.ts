@@ -127,6 +127,8 @@ test('view changes that are not the sender’s to make', (t) => {
     ready: true,
     forget: [],
     horizon: 0,
+    returned: [],
+    ends: [],
   }
   say({ type: 'propose', id, members: [a.id, b.id].sort() })
   say({ type: 'propose', id: { ballot: 51, proposer: b.id }, members: [b.id] })
@@ -143,6 +145,7 @@ test('view changes that are not the sender’s to make', (t) => {
     ready: true,
     expired: [],
     horizon: 0,
+    forgotten: [],
   })
   say({ type: 'nack', id, ballot: 1e9 })
   t.equal(a.state, 'ready')

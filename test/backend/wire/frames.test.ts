@@ -1,0 +1,133 @@
+import { test } from 'tap'
+import { Handshake } from '../../../src/backend/mesh/handshake.js'
+import { decode, encode } from '../../../src/backend/wire/codec.js'
+import { protocols } from '../../../src/backend/wire/protocol.js'
+import type { Message } from '../../../src/core/mesh/message.js'
+import { readText } from '../../support/paths.js'
+import { idOf } from '../mesh/support.js'
+
+const [a, b] = [idOf(1), idOf(2)]
+const id = { ballot: 7, proposer: a }
+const view = { ballot: 6, proposer: b }
+const have = [[a, 3] as const]
+const member = { id: a, name: 'one', address: 'one:7500', url: 'http://one' }
+const plain = { database: 'main', channel: 'news', head: '', tail: '"n":1}' }
+const traceparent = '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01'
+const keyed = { ...plain, head: '"a":1,', key: 'k', digest: 'd', forwardId: 'f', traceparent }
+const records = [
+  { ...keyed, seq: 4, time: 100, seen: 90, holdMs: 5000, more: 1 },
+  { ...plain, seq: 5, time: 101 },
+]
+const deadEnds = [{ id: b, seq: 2, after: have }]
+const pulse = { member: a, counter: 9 }
+const forwardId = { observer: b, number: 8 }
+
+const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { type: Type }>, 'type'> } = {
+  heartbeat: {
+    claims: [
+      {
+        ...member,
+        counter: 1,
+        ready: true,
+        leaving: false,
+        view,
+        members: [a, b],
+        hears: [b],
+        have,
+        subscribers: 2,
+        clocks: { wallMs: 10, clusterMs: 11 },
+      },
+    ],
+  },
+  batch: { view, row: [5, 2], first: 4, records },
+  propose: { id, members: [a, b] },
+  nack: { id, ballot: 8 },
+  state: { id, view, have, committed: [2], time: 101, ready: true, expired: [[b, 1]], horizon: 4, forgotten: [[b, 2]] },
+  sync: {
+    id,
+    members: [a, b],
+    target: have,
+    holders: [a],
+    decided: [2],
+    deciders: [b],
+    views: [view, id],
+    time: 101,
+    ready: true,
+    forget: [[b, 1]],
+    horizon: 4,
+    returned: [[b, 2]],
+    ends: deadEnds,
+  },
+  synced: { id },
+  install: { id },
+  want: { wants: [{ origin: a, after: 1, to: 3 }] },
+  copies: {
+    origin: a,
+    after: 1,
+    to: 6,
+    time: 102,
+    records: [{ ...plain, seq: 5, time: 101, ageMs: 20, position: { time: 101, origins: [a, b], seqs: [5, 2] } }],
+    floors: [{ database: 'main', channel: 'news', seq: 4 }],
+    lost: 2,
+    last: true,
+  },
+  leave: {},
+  relay: { from: a, to: b, message: { type: 'install', id } },
+  follow: { number: 1, have },
+  unfollow: {},
+  following: {
+    number: 1,
+    pulse,
+    committed: have,
+    lost: [2],
+    time: 101,
+    forgotten: [[b, 2]],
+    horizon: 4,
+    deadEnds,
+    clocks: { clusterMs: 11, viewSinceMs: 5, latestMs: 12 },
+    members: [member],
+  },
+  committed: { pulse, before: have, runs: [{ origin: a, first: 4, records }] },
+  unfollowed: { ready: true },
+  forward: { ...forwardId, ageMs: 3, ack: 'local', minCopies: 2, messages: [keyed], more: false },
+  forwarded: {
+    ...forwardId,
+    outcome: { ok: false, code: 'overloaded', reason: 'full', unknown: true, limit: 'memory' },
+  },
+  presence: { observers: [{ id: b, name: 'two', url: 'http://two', ready: true, subscribers: 2 }] },
+}
+
+const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as Message)
+
+/** Each line of a file has the name of a frame and its bytes in hex. */
+const framesOf = (protocol: number): Record<string, string> => {
+  const lines = readText(`test/backend/wire/frames/protocol-${protocol}.txt`).trim().split('\n')
+  return Object.fromEntries(lines.map((line) => line.split(' ')))
+}
+
+test('frames have the bytes that their protocol has recorded', (t) => {
+  const self = { ...member, cluster: 'test', nonce: Buffer.alloc(32, 1), observes: false }
+  const handshake = new Handshake({ role: 'dial', self, secrets: [Buffer.alloc(32, 2)], protocol: protocols.max })
+  const frames = new Map([
+    ['hello', handshake.hello],
+    ['proof', handshake.proof()],
+  ])
+  for (const message of messages) frames.set(message.type, encode(message))
+  const recorded = framesOf(protocols.max)
+  for (const [name, bytes] of frames)
+    t.equal(
+      Buffer.from(bytes).toString('hex'),
+      recorded[name],
+      `${name}: see "Frames between nodes" in CONTRIBUTING.md`,
+    )
+  for (const message of messages) t.same(decode(Buffer.from(recorded[message.type] ?? '', 'hex')), message)
+  t.end()
+})
+
+test('the frames of every supported protocol can be read', (t) => {
+  for (let protocol = protocols.min; protocol <= protocols.max; protocol++) {
+    const { hello: _hello, proof: _proof, ...frames } = framesOf(protocol)
+    for (const [type, hex] of Object.entries(frames)) t.match(decode(Buffer.from(hex, 'hex')), { type })
+  }
+  t.end()
+})
