@@ -1,6 +1,6 @@
-import { chart, type Line } from './chart.js'
+import { frame, plot } from '../src/admin/page/plot.js'
 import { about, type Machine } from './machine.js'
-import { doubts, tableRows, titleOf } from './report.js'
+import { cellsOf, doubts, head, titleOf } from './report.js'
 import type { Moment, Result } from './run.js'
 
 const escaped = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
@@ -13,8 +13,12 @@ th,td{text-align:right;padding:.3rem .6rem;border-bottom:1px solid #8884}
 th:first-child,td:first-child,td:last-child,th:last-child{text-align:left}
 figure{margin:1.5rem 0;display:inline-block;width:48%;min-width:20rem}
 svg{width:100%;height:auto;margin-top:.6rem;overflow:visible}
-svg text{font-size:11px;fill:currentColor}
+svg text{font-size:11px;fill:currentColor;text-anchor:end}
 svg line{stroke:#8888}
+svg path{fill:none;stroke:currentColor;stroke-width:1.5}
+.c0{color:#2a78d6}
+.c1{color:#e0812b}
+.c2{color:#8a56c2}
 .bad{color:#c22}`
 
 const row = (cells: readonly string[], tag: 'td' | 'th'): string =>
@@ -23,51 +27,60 @@ const row = (cells: readonly string[], tag: 'td' | 'th'): string =>
 const counted = (count: number, name: string): string =>
   `${count.toLocaleString('en-US')} ${name}${count === 1 ? '' : 's'}`
 
-const section = (result: Result): string => {
-  const { workload, nodes, subscribers, channels, publishers, size, rate, moments } = result
-  const load = rate > 0 ? `${counted(rate, 'message')} a second` : 'each as soon as the one before it has arrived'
-  const line = (name: string, value: (moment: Moment) => number | undefined): Line => ({
-    name,
-    points: moments.flatMap((moment) => {
-      const y = value(moment)
-      return y === undefined ? [] : [{ x: moment.seconds, y }]
-    }),
-  })
-  const lines = {
-    'Messages a second': [line('delivered', (of) => of.delivered), line('published', (of) => of.published)],
-    'Latency in ms': [
-      line('p50', ({ times }) => times?.p50),
-      line('p99', ({ times }) => times?.p99),
-      line('max', ({ times }) => times?.max),
-    ],
-    'CPU time of all nodes in µs a message': [line('CPU', ({ cpuPerMessage }) => cpuPerMessage)],
-  }
-  const what = [counted(subscribers, 'subscriber'), counted(channels, 'channel'), counted(publishers, 'publisher')]
-  return `<h2>${escaped(titleOf(workload, nodes))}</h2>
-<p>${what.join(', ')}, ${size} bytes${publishers > 0 ? `, ${load}` : ''}.</p>
-${Object.entries(lines)
-  .map(([title, each]) => chart(title, each))
-  .join('\n')}`
+const chartWidth = 440
+
+const compact = (value: number): string =>
+  value.toLocaleString('en', { notation: 'compact', maximumSignificantDigits: 3 })
+
+type Lines = { readonly [name: string]: (moment: Moment) => number | undefined }
+
+const charts: { readonly [title: string]: Lines } = {
+  'Messages a second': { delivered: ({ delivered }) => delivered, published: ({ published }) => published },
+  'Latency in ms': { p50: ({ times }) => times?.p50, p99: ({ times }) => times?.p99, max: ({ times }) => times?.max },
+  'CPU time of all nodes in µs a message': { CPU: ({ cpuPerMessage }) => cpuPerMessage },
 }
 
-/** Returns one HTML page without external files. `body` is HTML. */
-export const documentOf = (title: string, on: Machine, body: string): string => `<!doctype html>
-<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>${title}</title><style>${style}</style>
-<h1>${title}</h1>
-<p>${escaped(about(on))}</p>
-${body}</html>
-`
+const chart = (title: string, lines: Lines, { moments, seconds }: Result): string => {
+  const curves = Object.values(lines).map((valueAt, i) => ({
+    className: `c${i}`,
+    dots: moments.flatMap((moment) => {
+      const value = valueAt(moment)
+      return value === undefined ? [] : [{ x: moment.seconds / seconds, value, isConnected: true }]
+    }),
+  }))
+  const shapes = plot(curves, chartWidth, { scale: 'linear', tick: compact }).map(({ tag, attributes, text = '' }) => {
+    const list = Object.entries(attributes).map(([name, value]) => ` ${name}="${value}"`)
+    return `<${tag}${list.join('')}>${text}</${tag}>`
+  })
+  const names = Object.keys(lines).map((name, i) => `<b class="c${i}">${name}</b>`)
+  return `<figure><figcaption>${title}: ${names.join(', ')}</figcaption>
+<svg viewBox="0 0 ${chartWidth} ${frame.height}" role="img" aria-label="${title}">${shapes.join('')}</svg></figure>`
+}
 
-/** Returns the report of a benchmark. */
+const section = (result: Result): string => {
+  const { workload, nodes, subscribers, channels, publishers, size, rate, seconds } = result
+  const load = rate > 0 ? `${counted(rate, 'message')} a second` : 'each as soon as the one before it has arrived'
+  const what = [counted(subscribers, 'subscriber'), counted(channels, 'channel'), counted(publishers, 'publisher')]
+  const figures = Object.entries(charts).map(([title, lines]) => chart(title, lines, result))
+  return `<h2>${escaped(titleOf(workload, nodes))}</h2>
+<p>${what.join(', ')}, ${size} bytes${publishers > 0 ? `, ${load}` : ''}. The charts span ${seconds.toFixed(1)} s.</p>
+${figures.join('\n')}`
+}
+
+/** Returns the report of a benchmark: one HTML page without external files. */
 export const pageOf = (results: readonly Result[], on: Machine): string => {
-  const [head = [], ...rows] = tableRows(results)
   const warnings = doubts(results).map((text) => `<p class="bad">${escaped(text)}</p>`)
-  const body = `<table>${row(head, 'th')}${rows.map((cells) => row(cells, 'td')).join('')}</table>
+  return `<!doctype html>
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
+<title>Carillon benchmark</title><style>${style}</style>
+<h1>Carillon benchmark</h1>
+<p>${escaped(about(on))}</p>
+<table>${row(head, 'th')}${results.map((result) => row(cellsOf(result), 'td')).join('')}</table>
 <p>Latency is the time from the planned sending of a message to its delivery, or to its acknowledgement if nobody
 subscribes. CPU is that of all nodes, in microseconds for each delivery (each publish, if nobody subscribes), and of the
-busiest of several. Wire is what nodes send to each other for a message, in bytes for each receiving node.</p>
+busiest of several. Wire is what nodes send to each other for a message, in bytes for each receiving node. Clients are
+the open connections that each node counts.</p>
 ${warnings.join('\n')}
-${results.map(section).join('\n')}`
-  return documentOf('Carillon benchmark', on, body)
+${results.map(section).join('\n')}</html>
+`
 }

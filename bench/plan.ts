@@ -125,7 +125,10 @@ const amountsOf = (wishes: Wishes): Amounts => {
   // One channel for each subscriber.
   const channels = workload === 'channels' ? Math.max(1, subscribers) : usual[workload].channels
   return {
-    ...{ workload, size, rate, subscribers },
+    workload,
+    size,
+    rate,
+    subscribers,
     channels: wishes.channels ?? channels,
     // New messages would evict those that `catch-up` reads.
     publishers: workload === 'catch-up' ? 0 : (wishes.publishers ?? publishersFor(workload, rate)),

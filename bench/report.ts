@@ -1,14 +1,15 @@
 import { bar } from '../src/cli/progress.js'
 import { tableOf, whole } from '../src/cli/table.js'
 import { median, type Times } from './histogram.js'
-import { type Moment, type Result, sum } from './run.js'
+import type { Moment, Result } from './run.js'
+import { sum } from './usage.js'
 import { tellEveryMs } from './worker-messages.js'
 
 const digits = (value: number | undefined, places: number): string =>
   value === undefined ? '-' : value.toFixed(places)
 
 /** Latency of deliveries, or of publishes without subscribers. */
-const timesOf = ({ delivery, publish }: Result): Times | undefined => delivery ?? publish
+const latencyOf = ({ delivery, publish }: Result): Times | undefined => delivery ?? publish
 
 /** Above this load, the worker itself limits the result. */
 const busyMax = 0.9
@@ -25,34 +26,35 @@ const checkOf = (result: Result): string => {
     .join(' ')
 }
 
-const head = [
-  ...['workload', 'nodes', 'publ/s', 'deliv/s', 'p50 ms', 'p90', 'p99', 'max'],
-  ...['CPU us', 'busiest', 'wire B', 'MiB', 'check'],
-]
-
 /** CPU time of the busiest node, if there are several. */
 const busiest = ({ cpuByNode = [] }: Result): number | undefined =>
   cpuByNode.length > 1 ? Math.max(...cpuByNode) : undefined
 
-/** A header and a row for each run. */
-export const tableRows = (results: readonly Result[]): readonly (readonly string[])[] => [
-  head,
-  ...results.map((result) => {
-    const { workload, nodes, published, delivered, cpuPerMessage, wireBytes, memoryMiB } = result
-    const { p50, p90, p99, max }: Partial<Times> = timesOf(result) ?? {}
-    return [
-      ...[workload, `${nodes}`, whole(published), whole(delivered)],
-      ...[p50, p90, p99, max].map((value) => digits(value, 2)),
-      ...[digits(cpuPerMessage, 1), digits(busiest(result), 1), digits(wireBytes, 0), digits(memoryMiB, 0)],
-      checkOf(result),
-    ]
-  }),
-]
+const columns: { readonly [title: string]: (result: Result) => string } = {
+  workload: ({ workload }) => workload,
+  nodes: ({ nodes }) => `${nodes}`,
+  'publ/s': ({ published }) => whole(published),
+  'deliv/s': ({ delivered }) => whole(delivered),
+  'p50 ms': (result) => digits(latencyOf(result)?.p50, 2),
+  p90: (result) => digits(latencyOf(result)?.p90, 2),
+  p99: (result) => digits(latencyOf(result)?.p99, 2),
+  max: (result) => digits(latencyOf(result)?.max, 2),
+  'CPU us': ({ cpuPerMessage }) => digits(cpuPerMessage, 1),
+  busiest: (result) => digits(busiest(result), 1),
+  'wire B': ({ wireBytes }) => digits(wireBytes, 0),
+  MiB: ({ memoryMiB }) => digits(memoryMiB, 0),
+  'clients by node': ({ clients }) => clients?.join(' ') ?? '-',
+  check: checkOf,
+}
 
-export const table = (results: readonly Result[]): readonly string[] => tableOf(head, tableRows(results).slice(1))
+export const head = Object.keys(columns)
+
+export const cellsOf = (result: Result): readonly string[] => Object.values(columns).map((cellOf) => cellOf(result))
+
+export const table = (results: readonly Result[]): readonly string[] => tableOf(head, results.map(cellsOf))
 
 /** Formats the median and the range. */
-const spread = (values: readonly (number | undefined)[], places: number): string => {
+const medianWithRange = (values: readonly (number | undefined)[], places: number): string => {
   const known = values.filter((value) => value !== undefined)
   if (known.length === 0) return '-'
   const [low, high] = [Math.min(...known), Math.max(...known)]
@@ -70,15 +72,16 @@ export const medians = (results: readonly Result[]): readonly string[] =>
     [...new Set(results.map(({ workload, nodes }) => titleOf(workload, nodes)))].map((name) => {
       const runs = results.filter(({ workload, nodes }) => titleOf(workload, nodes) === name)
       const [first] = runs
-      const of = (value: (run: Result) => number | undefined, places: number): string => spread(runs.map(value), places)
+      const of = (value: (run: Result) => number | undefined, places: number): string =>
+        medianWithRange(runs.map(value), places)
       return [
         first?.workload ?? '',
         `${first?.nodes}`,
         `${runs.length}`,
         of(({ published }) => published, 0),
         of(({ delivered }) => delivered, 0),
-        of((run) => timesOf(run)?.p50, 2),
-        of((run) => timesOf(run)?.p99, 2),
+        of((run) => latencyOf(run)?.p50, 2),
+        of((run) => latencyOf(run)?.p99, 2),
         of(({ cpuPerMessage }) => cpuPerMessage, 1),
         of(({ memoryMiB }) => memoryMiB, 0),
         checkOf(runs.find((run) => !isClean(run)) ?? (first as Result)),
@@ -107,7 +110,7 @@ const isShort = ({ published, rate, seconds }: Result): boolean =>
 const doubtsOf = (result: Result): readonly string[] => {
   const { workerBusy, rate, published } = result
   const found: string[] = []
-  if (!isClean(result)) found.push(`${checkOf(result)}: these figures count for nothing`)
+  if (!isClean(result)) found.push(`${checkOf(result)}: these figures are not valid`)
   if (workerBusy >= busyMax)
     found.push(
       `a worker was ${Math.round(workerBusy * 100)} % busy, so it was the limit: use more --workers, or fewer subscribers`,

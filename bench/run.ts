@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { histogram, type Times, timesOf, unpack } from './histogram.js'
 import type { Amounts, Plan } from './plan.js'
 import type { Faults } from './sequence-check.js'
-import { cpuMsOf, type Target, type Usage, usageOf } from './usage.js'
+import { cpuMsOf, sum, type Target, type Usage, usageOf } from './usage.js'
 import { type Counts, tellEveryMs } from './worker-messages.js'
 import { Workers } from './workers.js'
 
@@ -28,6 +28,8 @@ export interface Result extends Amounts, Omit<Moment, 'times'> {
   /** Bytes sent between nodes per message and receiving node. */
   readonly wireBytes: number | undefined
   readonly memoryMiB: number | undefined
+  /** Open connections of each node at the end. */
+  readonly clients: readonly number[] | undefined
   readonly faults: Faults
   /** Load of the busiest worker, from 0 to 1. Near 1, the worker limits the result. */
   readonly workerBusy: number
@@ -106,8 +108,15 @@ export const run = async (
     const seconds = (last - start) / 1000
     const nodes = target.urls.length
     return {
-      ...{ ...amounts, nodes, seconds, published: total.published / seconds, delivered: total.delivered / seconds },
-      ...{ delivery: timesOf(total.delivery), publish: timesOf(total.publish), workerBusy: total.busy, moments },
+      ...amounts,
+      nodes,
+      seconds,
+      published: total.published / seconds,
+      delivered: total.delivered / seconds,
+      delivery: timesOf(total.delivery),
+      publish: timesOf(total.publish),
+      workerBusy: total.busy,
+      moments,
       ...costOf(before, await usageOf(target), total, nodes),
       faults: await workers.finish(),
     }
@@ -116,9 +125,7 @@ export const run = async (
   }
 }
 
-type Cost = Pick<Result, 'cpuPerMessage' | 'cpuByNode' | 'wireBytes' | 'memoryMiB'>
-
-export const sum = (values: readonly number[]): number => values.reduce((all, each) => all + each, 0)
+type Cost = Pick<Result, 'cpuPerMessage' | 'cpuByNode' | 'wireBytes' | 'memoryMiB' | 'clients'>
 
 const costOf = (before: Usage, after: Usage, { delivered, published }: Tally, nodes: number): Cost => {
   const messages = delivered || published
@@ -128,6 +135,7 @@ const costOf = (before: Usage, after: Usage, { delivered, published }: Tally, no
       : after.processes?.map(({ cpuMs }, i) => ((cpuMs - (before.processes?.[i]?.cpuMs ?? 0)) * 1000) / messages)
   const sent = nodes < 2 || published === 0 ? Number.NaN : (after.peerBytes ?? Number.NaN) - (before.peerBytes ?? 0)
   return {
+    clients: after.clients,
     cpuByNode,
     cpuPerMessage: cpuByNode && sum(cpuByNode),
     wireBytes: Number.isNaN(sent) ? undefined : sent / published / (nodes - 1),

@@ -1,6 +1,8 @@
 import { readFileSync } from 'node:fs'
 import type { Status } from '../src/core/protocol.js'
 
+export const sum = (values: readonly number[]): number => values.reduce((all, each) => all + each, 0)
+
 /** The measured servers. */
 export interface Target {
   readonly urls: readonly string[]
@@ -14,6 +16,8 @@ export interface Usage {
   readonly processes: readonly ProcessUsage[] | undefined
   /** Bytes sent between the nodes. Undefined if the cluster has other nodes or one does not report them. */
   readonly peerBytes: number | undefined
+  /** Open connections of each node. Undefined if one does not report them. */
+  readonly clients: readonly number[] | undefined
 }
 
 interface ProcessUsage {
@@ -39,16 +43,19 @@ const usageOfProcess = (pid: number): ProcessUsage | undefined => {
   }
 }
 
-export const statusOf = async (url: string): Promise<Status> => (await (await fetch(`${url}/cluster`)).json()) as Status
+const statusOf = async (url: string): Promise<Status> => (await (await fetch(`${url}/cluster`)).json()) as Status
 
-const peerBytesOf = async (urls: readonly string[]): Promise<number | undefined> => {
+const trafficOf = async (urls: readonly string[]): Promise<Omit<Usage, 'processes'>> => {
   try {
     const statuses = await Promise.all(urls.map(statusOf))
+    const counted = (name: string): number[] => statuses.map(({ counters }) => counters[name] ?? Number.NaN)
     const members = statuses.filter(({ observer }) => !observer).length
-    if (statuses.some(({ view }) => view.members.length !== members)) return undefined
-    return statuses.reduce((sum, { counters }) => sum + (counters['peer_bytes_sent'] ?? Number.NaN), 0)
+    const isWhole = statuses.every(({ view }) => view.members.length === members)
+    // The request for the status has a connection, too.
+    const clients = counted('http_connections').map((count) => count - 1)
+    return { clients, peerBytes: isWhole ? sum(counted('peer_bytes_sent')) : undefined }
   } catch {
-    return undefined
+    return { clients: undefined, peerBytes: undefined }
   }
 }
 
@@ -59,9 +66,9 @@ const processesOf = (pids: readonly number[]): Usage['processes'] => {
 
 /** Returns the CPU time of all these processes, or undefined if it is unknown. */
 export const cpuMsOf = (pids: readonly number[]): number | undefined =>
-  processesOf(pids)?.reduce((sum, { cpuMs }) => sum + cpuMs, 0)
+  processesOf(pids)?.reduce((all, { cpuMs }) => all + cpuMs, 0)
 
 export const usageOf = async ({ urls, pids }: Target): Promise<Usage> => ({
-  peerBytes: await peerBytesOf(urls),
+  ...(await trafficOf(urls)),
   processes: processesOf(pids),
 })

@@ -14,7 +14,7 @@ import {
 import { History, isConnected, quantile } from '../../../src/admin/page/history.js'
 import { between, layout } from '../../../src/admin/page/layout.js'
 import { labelsOf } from '../../../src/admin/page/names.js'
-import { linear, logarithmic } from '../../../src/admin/page/scale.js'
+import { linear, logarithmic } from '../../../src/admin/page/plot.js'
 import { tallyOf } from '../../../src/admin/page/tally.js'
 import { Histogram } from '../../../src/core/log/histogram.js'
 

@@ -30,8 +30,8 @@ const allowed = [
 const sourcesIn = (folder: string): readonly string[] =>
   readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts'))
-    // The status page is one file. Reports use its scales, too.
-    .filter((path) => !path.startsWith('status-page/') || path === 'status-page/scale.ts')
+    // The status page is one file. Reports use its plots, too.
+    .filter((path) => !path.startsWith('status-page/') || path === 'status-page/plot.ts')
     .map((path) => `${folder}/${path.replace(/\.ts$/, '')}`)
 
 const program = `

@@ -12,6 +12,7 @@ interface Told {
     readonly workload: string
     readonly nodes: number
     readonly cpuByNode?: readonly number[]
+    readonly clients?: readonly number[]
     readonly wireBytes?: number
     readonly published: number
     readonly delivered: number
@@ -42,7 +43,7 @@ test('on two nodes and with two workers, loses nothing', async (t) => {
     t.ok(moments.length > 0, `${workload} has a course`)
   }
   const html = await readFile(page, 'utf8')
-  t.match(html, /<svg .*<polyline/)
+  t.match(html, /<svg .*<path [^>]*d="M[\d. ]+/)
   t.notMatch(html, /(src|href)=/, 'it needs nothing else')
 })
 
@@ -67,10 +68,11 @@ test('on clusters of several sizes, published through one node, read from stream
       results.map(({ nodes }) => nodes),
       counts,
     )
-    for (const { nodes, delivered, faults, cpuByNode, wireBytes } of results) {
+    for (const { nodes, delivered, faults, cpuByNode, wireBytes, clients } of results) {
       t.same(faults, { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 }, transport)
       t.ok(delivered > 0, `${transport} delivers`)
       t.equal(cpuByNode?.length, nodes)
+      t.equal(clients?.filter((count) => count >= 6 / nodes).length, nodes, 'each node counts its clients')
       t.equal((wireBytes ?? 0) > 200, nodes > 1, 'nodes tell each other')
     }
   }
