@@ -92,7 +92,9 @@ const commands = (): readonly Command[] => [
       'carillon status --json --server http://10.0.0.1:7400',
     ]),
   )
-    .description('Show members and rates of a cluster. Exit status 3 if the node that answers is not ready.')
+    .description(
+      'Show the nodes of a cluster and their subscribers. Exit status 3 if the node that answers is not ready.',
+    )
     .option('--json', 'print raw JSON', false)
     .option('--watch [seconds]', 'refresh every second, or every N seconds', secondsFrom(0.1, 3600))
     .action(async (flags) => (await import('./status.js')).status(flags)),

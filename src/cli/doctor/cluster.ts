@@ -4,7 +4,6 @@ import { clientFor, clientOf, outcomeOf } from '../client.js'
 import type { ServerFlags } from '../flags.js'
 import { lookAtEvents } from './events.js'
 import { check, type Finding, ok, type Report, wrong } from './finding.js'
-import { lookAtLimits } from './limits.js'
 
 export interface ClusterFlags extends ServerFlags {
   readonly database: string
@@ -152,7 +151,6 @@ export const examineCluster = async ({ server, database, timeout }: ClusterFlags
       ...lookAtLinks(status),
       ...lookAtVersions(reports),
       ...lookAtSecrets(reports),
-      ...reports.flatMap(lookAtLimits),
       ...lookAtCopies(status),
       ...(answers.some(isHidden)
         ? [

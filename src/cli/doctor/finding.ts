@@ -3,7 +3,6 @@ import type { NodeStatus } from '../../index.js'
 /** What `/cluster` tells an admin. */
 export interface Report extends NodeStatus {
   readonly version?: string
-  readonly limits?: { readonly [gauge: string]: number }
 }
 
 /** `missing` and `wrong` need a correction. `check` is something that the command cannot see by itself. */

@@ -44,8 +44,6 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     refusals: [{ address: '10.0.0.9:7500', reason: 'the secrets differ' }],
     warnings: ['nowhere.invalid does not resolve: check --join and DNS'],
     secretFingerprint: 'abcdef',
-    limits: { connections: 10, streams: 10 },
-    counters: { http_connections: 9, limit_subscribers: 3, gaps: 2 },
     members: [
       { ...member, url: own },
       { ...member, id: 'b', name: 'b', url: node.url, unheard: [member?.id] },
@@ -67,9 +65,6 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     'The nodes run different versions (a 0.2.0, a ',
     'a: nowhere.invalid does not resolve: check --join and DNS.',
     'The nodes prove different secrets (a abcdef, a ',
-    'a has 9 of at most 10 connections. Raise --max-connections.',
-    'a has refused 3 requests since its start because of --max-waiters.',
-    'Subscribers of a missed messages 2 times',
     `Events do not arrive through ${url}. A proxy there holds them back`,
   ])
     t.ok(found.includes(`: ${text}`), `${text}\n${found}`)
