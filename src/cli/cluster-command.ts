@@ -1,6 +1,6 @@
-import { type Command, Option } from 'commander'
-import { type OptionName, optionNames, specOf } from '../config/options.js'
-import { addNodeFlags, clusterOptions, commandOf, configOption, kebab, numberFrom } from './flags.js'
+import type { Command } from 'commander'
+import { type OptionName, optionNames } from '../config/options.js'
+import { addNodeFlags, clusterOptions, commandOf, configOption, numberFrom } from './flags.js'
 
 export const clusterCommand = (): Command => {
   const shared = optionNames.filter((name: OptionName) => !clusterOptions.includes(name))
@@ -14,16 +14,7 @@ export const clusterCommand = (): Command => {
       numberFrom(0, 65_535, true),
       7500,
     )
-  addNodeFlags(command.addOption(configOption), shared)
-  // Known, so that the command can explain why it refuses them.
-  for (const name of clusterOptions.filter((each) => !specOf(each).secret))
-    command.addOption(new Option(`--${kebab(name)} [value]`).hideHelp())
-  // It has no arguments, but explains where they come from.
-  return command
-    .usage('[options]')
-    .argument('[words...]')
-    .action(async (words, flags) => {
-      const names = command.options.map((option) => option.name())
-      await (await import('./cluster.js')).cluster(flags, words, names)
-    })
+  return addNodeFlags(command.addOption(configOption), shared).action(async (flags) =>
+    (await import('./cluster.js')).cluster(flags),
+  )
 }

@@ -4,8 +4,7 @@ import type { OptionName, Options } from '../config/options.js'
 import { LocalCluster } from '../node/local-cluster.js'
 import { environmentFor, host, nodePlanFor, type Place, type Ports, placesFor, urlOf } from '../node/node-plans.js'
 import { readText } from '../runtime/text-file.js'
-import { Failure } from './failure.js'
-import { clusterOptions, kebab, localServers, variableOf } from './flags.js'
+import { clusterOptions, localServers, variableOf } from './flags.js'
 import { givenOptions } from './option-sources.js'
 import { goOnWithoutReader, print, say } from './terminal.js'
 
@@ -18,29 +17,6 @@ export interface ClusterFlags extends Ports {
 const localPages = ['http://localhost:*', `http://${host}:*`]
 
 const lookEveryMs = 250
-
-/** npm takes options before `--` for itself. It passes them on as variables, and their values as arguments. */
-const takenByNpm = (options: readonly string[], env: NodeJS.ProcessEnv): string | undefined =>
-  env.npm_lifecycle_event === 'start'
-    ? options.find((name) => env[`npm_config_${name.replaceAll('-', '_')}`] !== undefined)
-    : undefined
-
-/** Fails for arguments, for options that npm has taken, and for options that only a single node takes. */
-const checkUsage = (flags: ClusterFlags, words: readonly string[], options: readonly string[]): void => {
-  const taken = takenByNpm(options, process.env)
-  if (taken !== undefined)
-    throw new Failure(2, `npm took --${taken} for itself. Write -- before options: npm start -- --port 7410`)
-  if (words.length > 0) throw new Failure(2, `'cluster' takes options only, not "${words.join(' ')}"`)
-  const own = clusterOptions.find((name) => flags[name] !== undefined)
-  if (own === undefined) return
-  const advice = own === 'listen' ? `\n${remoteAdvice(flags)}` : ''
-  throw new Failure(2, `'cluster' takes no --${kebab(own)}. 'carillon start' runs one node with it.${advice}`)
-}
-
-const remoteAdvice = ({ nodes, port }: Ports): string => {
-  const forwards = Array.from({ length: nodes }, (_, i) => `-L ${port + i}:${host}:${port + i}`)
-  return `To use this cluster from another machine, run there: ssh ${forwards.join(' ')} THIS-MACHINE`
-}
 
 /** Returns example commands with the options for this cluster. */
 const hints = (places: readonly Place[], { auth, token: key }: Partial<Options>): string => {
@@ -112,13 +88,7 @@ const useKey = async ({ token = '', tokenFile = '' }: Partial<Options>): Promise
   if (key) process.env[variableOf('token')] = key
 }
 
-/** `words` are arguments, of which there should be none. `options` are the names of all flags. */
-export const cluster = async (
-  flags: ClusterFlags,
-  words: readonly string[],
-  options: readonly string[],
-): Promise<void> => {
-  checkUsage(flags, words, options)
+export const cluster = async (flags: ClusterFlags): Promise<void> => {
   goOnWithoutReader()
   const given = givenOptions(flags, process.env)
   const shared = withKey({

@@ -53,7 +53,6 @@ const commands = (): readonly Command[] => [
         .default('all'),
     )
     .option('--min-copies <number>', 'refuse the message if fewer nodes can hold it', numberFrom(1, 256, true), 1)
-    .option('--progress', 'show count and rate; the default on a terminal')
     .action(async (channel, message, flags) => (await import('./publish.js')).publish(channel, message, flags)),
   clientCommandOf('subscribe', [
     'carillon subscribe hello',

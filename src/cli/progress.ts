@@ -1,9 +1,7 @@
-import { whole } from './table.js'
 import { say } from './terminal.js'
 
 const width = 24
 const everyPlainMs = 5000
-const meterMs = 250
 
 /** Draws a progress bar for a share from 0 to 1. */
 export const bar = (share: number): string => {
@@ -34,34 +32,5 @@ export class ProgressLine {
   end(text = ''): void {
     if (this.#live) process.stderr.write('\r\u001b[K')
     if (text !== '') say(text)
-  }
-}
-
-/** Shows a count and its rate as progress. */
-export class Meter {
-  readonly #what: string
-  readonly #line = new ProgressLine()
-  readonly #startMs = performance.now()
-  readonly #timer: NodeJS.Timeout | undefined
-  #count = 0
-
-  constructor(what: string, isOn: boolean) {
-    this.#what = what
-    if (isOn) this.#timer = setInterval(() => this.#line.tell(this.#text), meterMs).unref()
-  }
-
-  add(count: number): void {
-    this.#count += count
-  }
-
-  end(): void {
-    if (!this.#timer) return
-    clearInterval(this.#timer)
-    this.#line.end(this.#text)
-  }
-
-  get #text(): string {
-    const seconds = (performance.now() - this.#startMs) / 1000
-    return `carillon: ${whole(this.#count)} ${this.#what} in ${seconds.toFixed(1)} s, ${whole(this.#count / seconds)}/s`
   }
 }
