@@ -1,9 +1,10 @@
 import { writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { Failure } from '../src/cli/failure.js'
+import { startCluster } from '../src/cli/local-nodes.js'
 import { ProgressLine } from '../src/cli/progress.js'
 import { print, say } from '../src/cli/terminal.js'
-import { LocalCluster } from '../src/node/local-cluster.js'
+import type { LocalCluster } from '../src/node/local-cluster.js'
 import { pageOf } from './html.js'
 import { about, machine } from './machine.js'
 import { planFor, type Wishes, type Workload, workloads } from './plan.js'
@@ -107,7 +108,7 @@ export const bench = async (given: readonly string[], flags: BenchFlags): Promis
   if (flags.server) results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
   else
     for (const count of flags.nodes) {
-      nodes = await LocalCluster.start(count, {}, flags.observers)
+      nodes = await startCluster({ nodes: count, observers: flags.observers })
       try {
         results.push(...(await runAll(names, flags, nodes, signal)))
       } finally {

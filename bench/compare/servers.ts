@@ -9,9 +9,9 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Argument, Command } from 'commander'
 import { secondsFrom } from '../../src/cli/flags.js'
+import { host, startCluster } from '../../src/cli/local-nodes.js'
 import { tableOf } from '../../src/cli/table.js'
-import { LocalCluster } from '../../src/node/local-cluster.js'
-import { freePort, host } from '../../src/node/node-plans.js'
+import { freePort } from '../../src/runtime/listening.js'
 import { about, machine } from '../machine.js'
 import { cpuMsOf } from '../usage.js'
 
@@ -86,7 +86,7 @@ const threePorts = (): Promise<[number, number, number]> => Promise.all([freePor
 const carillon = (name: string, nodes: number, workers = 0): Server => ({
   name,
   async start() {
-    const cluster = await LocalCluster.start(nodes, { workers })
+    const cluster = await startCluster({ nodes }, { workers })
     return { port: Number(new URL(cluster.urls[0] ?? '').port), pids: cluster.pids, stop: () => cluster.stop() }
   },
   publish: (channel, message) => post('/main/bus/publish', `{"channel":"${channel}","message":${message}}`),

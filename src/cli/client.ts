@@ -12,6 +12,12 @@ import { Failure } from './failure.js'
 /** Returns the token from the environment, because every user can read the arguments of a process. */
 export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
 
+/** Returns that token as a header, for requests without the client library. */
+export const authorization = (): { readonly Authorization?: string } => {
+  const token = tokenOfUser()
+  return token === undefined ? {} : { Authorization: `Bearer ${token}` }
+}
+
 /** Creates the client for a command. */
 export const clientFor = (options: ConnectOptions): Client => {
   const token = tokenOfUser()

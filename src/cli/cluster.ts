@@ -1,14 +1,14 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { OptionName, Options } from '../config/options.js'
-import { LocalCluster } from '../node/local-cluster.js'
-import { environmentFor, host, nodePlanFor, type Place, type Ports, placesFor, urlOf } from '../node/node-plans.js'
+import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
 import { clusterOptions, localServers, variableOf } from './flags.js'
+import { host, type Layout, placesFor, plansFor, runNodes, viewOf } from './local-nodes.js'
 import { givenOptions } from './option-sources.js'
 import { goOnWithoutReader, print, say } from './terminal.js'
 
-export interface ClusterFlags extends Ports {
+export interface ClusterFlags extends Layout {
   readonly config?: string
   readonly [name: string]: unknown
 }
@@ -16,18 +16,20 @@ export interface ClusterFlags extends Ports {
 /** Origins of web pages that a developer serves from this machine. */
 const localPages = ['http://localhost:*', `http://${host}:*`]
 
-const lookEveryMs = 250
+const checkMs = 250
+/** How long a node that a user has stopped stays away, so that the others can be seen to continue. */
+const stoppedMs = 8000
 
 /** Returns example commands with the options for this cluster. */
-const hints = (places: readonly Place[], { auth, token: key }: Partial<Options>): string => {
-  const isDefault = places.every((place, i) => urlOf(place) === localServers[i])
-  const server = isDefault ? '' : ` --server ${places.map(urlOf).join(',')}`
+const hints = (urls: readonly string[], { auth, token: key }: Partial<Options>): string => {
+  const isDefault = urls.every((url, i) => url === localServers[i])
+  const server = isDefault ? '' : ` --server ${urls.join(',')}`
   const token =
     auth === undefined || auth === 'none'
       ? ''
       : `\nThey need a token: ${key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key of --token-file'}`
   return [
-    `See it work in a browser: ${places[0] ? urlOf(places[0]) : ''}/example`,
+    `See it work in a browser: ${urls[0]}/example`,
     'Or try it in two other terminals, in the same folder:',
     `  npx carillon subscribe hello${server}`,
     `  npx carillon publish hello hi${server}${token}`,
@@ -35,26 +37,35 @@ const hints = (places: readonly Place[], { auth, token: key }: Partial<Options>)
 }
 
 /** Prints each new view on which all responding nodes agree, until `signal` aborts. */
-const watchViews = async (
-  nodes: LocalCluster,
-  places: readonly Place[],
-  shared: Partial<Options>,
-  signal: AbortSignal,
-): Promise<void> => {
+const watchViews = async (urls: readonly string[], shared: Partial<Options>, signal: AbortSignal): Promise<void> => {
   let shown = ''
   let hinted = false
-  for (; !signal.aborted; await sleep(lookEveryMs)) {
-    const views = new Set((await nodes.views()).map((names) => names.join(', ')))
+  for (; !signal.aborted; await sleep(checkMs)) {
+    const views = new Set((await Promise.all(urls.map(viewOf))).map((names) => names.join(', ')))
     views.delete('')
     const [view = ''] = views
     if (signal.aborted || views.size !== 1 || view === shown) continue
     const { length } = view.split(', ')
-    const complete = length === places.length
-    await print(`ready: ${view}${complete ? '' : ` (${length} of ${places.length})`}`)
-    if (complete && !hinted) await print(hints(places, shared))
+    const complete = length === urls.length
+    await print(`ready: ${view}${complete ? '' : ` (${length} of ${urls.length})`}`)
+    if (complete && !hinted) await print(hints(urls, shared))
     hinted ||= complete
     shown = view
   }
+}
+
+interface StopRequest {
+  readonly stop?: unknown
+}
+
+/** Stops a node for a while, because a user of the example page has asked for it. */
+const stopForExample = async ({ members }: LocalCluster, { stop: name }: StopRequest): Promise<void> => {
+  const node = members.find((each) => each.name === name)
+  if (!node) return
+  say(`carillon: ${name} is stopped for the example page; starting it again in ${stoppedMs / 1000} s`)
+  await node.kill()
+  await sleep(stoppedMs, undefined, { ref: false })
+  await node.start()
 }
 
 /** Resolves with the exit status after a signal. A second signal kills the nodes at once. */
@@ -96,20 +107,17 @@ export const cluster = async (flags: ClusterFlags): Promise<void> => {
     ...Object.fromEntries(Object.entries(given).filter(([name]) => !clusterOptions.includes(name as OptionName))),
     corsOrigin: [...new Set([...localPages, ...(given.corsOrigin ?? [])])],
   })
-  const places = await placesFor(flags)
-  const env = environmentFor(shared)
+  const plans = plansFor(await placesFor(flags), shared)
   await useKey(shared)
-  const plans = places.map((place) => nodePlanFor(place, places, shared, env))
   // The example page of these nodes has buttons that stop them.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
-  const nodes = new LocalCluster(trial, places.map(urlOf))
+  const { cluster: nodes, failed } = runNodes(trial, (message) => void stopForExample(nodes, message as StopRequest))
   const ended = askedToEnd(nodes)
-  for (const place of places) await print(`${place.name}  ${urlOf(place)}`)
-  nodes.start()
+  for (const { name, url } of plans) await print(`${name}  ${url}`)
   const watching = new AbortController()
-  void watchViews(nodes, places, shared, watching.signal)
+  void watchViews(nodes.urls, shared, watching.signal)
   try {
-    const exitCode = await Promise.race([ended, nodes.failed])
+    const exitCode = await Promise.race([ended, failed])
     say('carillon: stopping the nodes')
     process.exitCode = exitCode
   } finally {

@@ -1,5 +1,7 @@
+import { randomInt } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
+import { once } from 'node:events'
 import { createServer, isIP, isIPv4, type ListenOptions, type Server } from 'node:net'
 
 type LookupAll = (host: string, options: { readonly all: true }) => Promise<readonly LookupAddress[]>
@@ -63,3 +65,22 @@ const listenAt = (
     )
     other.listen({ backlog: 4096, ...options }, () => resolve(other))
   })
+
+/** Operating systems give higher ports to outgoing connections. These could take a free port before a node listens. */
+const freePorts = { first: 10_000, end: 32_768 }
+let nextPort = randomInt(freePorts.first, freePorts.end)
+
+/** Checks that nothing listens on a port and returns it. Port 0 finds a free one, and another one each time. */
+export const freePort = async (port: number, address = '127.0.0.1'): Promise<number> => {
+  if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
+  const wanted = port || nextPort
+  try {
+    const server = createServer().listen(wanted, address)
+    await once(server, 'listening')
+    await new Promise((resolve) => server.close(resolve))
+    return wanted
+  } catch (error) {
+    if (port === 0 && (error as NodeJS.ErrnoException).code === 'EADDRINUSE') return freePort(port, address)
+    throw error
+  }
+}

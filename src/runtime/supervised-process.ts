@@ -27,6 +27,18 @@ export interface ProcessEvents {
   onCrash(how: string, restartMs: number | undefined): void
 }
 
+/**
+ * Keeps the young generation of the heap small. A waiting client then takes a third less memory. The systemd unit and
+ * the Dockerfile set the same option. A size in `NODE_OPTIONS` replaces it.
+ */
+export const heapOption = '--max-semi-space-size=2'
+
+/** Options of Node.js for a process that runs a node. */
+export const execArgvOfNode: readonly string[] = [
+  ...(/--max.semi.space.size/.test(process.env['NODE_OPTIONS'] ?? '') ? [] : [heapOption]),
+  ...process.execArgv,
+]
+
 const backoffMs = { first: 500, max: 10_000 }
 /** After running for this long, a process is restarted without the delay from earlier crashes. */
 const steadyMs = 30_000

@@ -1,12 +1,13 @@
 import { Http } from '../client/http.js'
 import { nodePorts } from '../client/node-ports.js'
 import { pause } from '../client/ports.js'
+import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
+import type { ProcessEvents } from '../runtime/supervised-process.js'
 import { judge, type Verdict } from './checker/verdict.js'
 import { type RunContext, type Target, UnavailableError } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
 import { Faults } from './faults.js'
 import { Load } from './load.js'
-import { LocalCluster, type NodePlan } from './local-cluster.js'
 import type { FaultKind } from './plan.js'
 import { Prng } from './prng.js'
 import { Recorder } from './recorder.js'
@@ -20,7 +21,7 @@ export interface VerifyOptions {
    */
   readonly nodes:
     | { readonly targets: readonly Target[]; readonly areOwn?: true }
-    | { readonly plans: readonly NodePlan[]; readonly cables?: FaultyNetwork }
+    | { readonly plans: readonly (NodePlan & Target)[]; readonly network?: FaultyNetwork }
   readonly database: string
   readonly token?: string
   readonly seed: string
@@ -52,6 +53,8 @@ export interface Progress {
 
 const formMs = 60_000
 const progressMs = 250
+/** Characters of a node's output that are kept, to explain its crash. */
+const outputMax = 2000
 
 /** One run against one cluster. */
 class Verification {
@@ -59,12 +62,15 @@ class Verification {
   readonly #recorder: Recorder
   readonly #context: RunContext
   readonly #cluster: LocalCluster | undefined
+  readonly #network: FaultyNetwork | undefined
   readonly #viewMonitor: ViewMonitor
   readonly #load: Load
   readonly #random: Prng
   #phase: Progress['phase'] = 'starting'
   #runningMs = 0
   #faults = 0
+  /** The last output of the first node that crashed. */
+  #crash: string | undefined
 
   constructor(options: VerifyOptions) {
     const { nodes, database, token, seed } = options
@@ -76,15 +82,28 @@ class Verification {
     const room = `verify-${nodePorts.makeKey().slice(0, 12)}`
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
     this.#context = {
-      ...{ targets, channels, path: `/${encodeURIComponent(database)}/bus`, http: new Http(nodePorts, token) },
-      ...{ ports: nodePorts, recorder: this.#recorder, texts: new Map() },
+      targets,
+      channels,
+      path: `/${encodeURIComponent(database)}/bus`,
+      http: new Http(nodePorts, token),
+      ports: nodePorts,
+      recorder: this.#recorder,
+      texts: new Map(),
     }
-    if ('plans' in nodes) this.#cluster = new LocalCluster(nodes.plans, nodes.cables, this.#recorder, options.signal)
+    if ('plans' in nodes) {
+      this.#cluster = new LocalCluster(nodes.plans, ({ name }) => this.#recordCrashes(name))
+      this.#network = nodes.network
+    }
     this.#viewMonitor = new ViewMonitor(this.#context)
     const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
     this.#recorder.add({
-      ...({ type: 'start', format: 1, date: new Date().toISOString() } as const),
-      ...{ seed, own: 'plans' in nodes || nodes.areOwn === true, nodes: members, channels },
+      type: 'start',
+      format: 1,
+      date: new Date().toISOString(),
+      seed,
+      own: 'plans' in nodes || nodes.areOwn === true,
+      nodes: members,
+      channels,
     })
     this.#load = new Load({ ...options, context: this.#context, random: this.#random })
   }
@@ -96,7 +115,8 @@ class Verification {
       await this.#start()
       const stuck = await this.#runLoad()
       this.#recorder.add({
-        ...{ type: 'end', complete: !this.#options.signal.aborted },
+        type: 'end',
+        complete: !this.#options.signal.aborted,
         ...(stuck === undefined ? {} : { stuck }),
       })
     } finally {
@@ -104,9 +124,33 @@ class Verification {
       this.#load.halt()
       await this.#viewMonitor.stop()
       await this.#cluster?.stop()
+      this.#network?.close()
     }
     await this.#recorder.close()
     return judge(this.#recorder.lines)
+  }
+
+  #recordCrashes(node: string): ProcessEvents {
+    const fault = { type: 'fault', fault: 'crash', node } as const
+    let output = ''
+    let isCrashed = false
+    return {
+      onLine: (line) => {
+        output = `${output}${line}\n`.slice(-outputMax)
+      },
+      onCrash: (ending) => {
+        // Ctrl-C reaches the nodes, too.
+        if (this.#options.signal.aborted) return
+        const how = `${ending}: ${output.trim()}`
+        this.#crash ??= `${node} crashed ${how}`
+        this.#recorder.add({ ...fault, how, phase: 'begin' })
+        isCrashed = true
+      },
+      onReady: () => {
+        if (isCrashed) this.#recorder.add({ ...fault, phase: 'end' })
+        isCrashed = false
+      },
+    }
   }
 
   get #progress(): Progress {
@@ -122,7 +166,7 @@ class Verification {
     const stuck = await this.#viewMonitor.waitForOneView(
       this.#cluster ? formMs : 0,
       this.#options.signal,
-      () => this.#cluster?.crash,
+      () => this.#crash,
     )
     if (stuck !== undefined && this.#cluster) throw new UnavailableError(stuck)
   }
@@ -155,8 +199,13 @@ class Verification {
     const own = this.#cluster
     if (!own || kinds.length === 0) return undefined
     return new Faults({
-      ...{ nodes: own.members, observers: own.observers, network: own.network, kinds },
-      ...{ random: this.#random.fork('faults'), recorder: this.#recorder, viewMonitor: this.#viewMonitor },
+      nodes: own.members,
+      observers: own.observers,
+      network: this.#network,
+      kinds,
+      random: this.#random.fork('faults'),
+      recorder: this.#recorder,
+      viewMonitor: this.#viewMonitor,
       onFault: () => {
         this.#faults++
       },

@@ -1,6 +1,6 @@
-import { freePort as findPort, host } from '../../src/node/node-plans.js'
+import { freePort as findPort } from '../../src/runtime/listening.js'
 
-export { host }
+export const host = '127.0.0.1'
 
 /** A port that was free a moment ago, for processes that must know their port before they start. */
 export const freePort = (): Promise<number> => findPort(0)

@@ -1,4 +1,4 @@
-import { tokenOfUser } from '../client.js'
+import { authorization } from '../client.js'
 import { check, type Finding, ok, wrong } from './finding.js'
 
 export interface EventsTarget {
@@ -16,8 +16,7 @@ const isAdminPort = async (response: Response): Promise<boolean> =>
 
 /** Opens an event stream. Finds proxies that hold responses back until they are complete. */
 export const lookAtEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly Finding[]> => {
-  const token = tokenOfUser()
-  const headers = { Accept: 'text/event-stream', ...(token === undefined ? {} : { Authorization: `Bearer ${token}` }) }
+  const headers = { Accept: 'text/event-stream', ...authorization() }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
   try {
     const path = `/${encodeURIComponent(database)}/bus/events?channel=carillon-doctor`

@@ -7,10 +7,9 @@ import { reloadOf } from '../../config/reload.js'
 import type { WorkerStatus } from '../../core/protocol.js'
 import type { Node } from '../../index.js'
 import { type Address, formatAddress } from '../../runtime/address.js'
-import { addressesOf, canSharePort } from '../../runtime/listening.js'
-import { SupervisedProcess } from '../../runtime/supervised-process.js'
+import { addressesOf, canSharePort, freePort } from '../../runtime/listening.js'
+import { execArgvOfNode, SupervisedProcess } from '../../runtime/supervised-process.js'
 import { startNode } from '../create-node.js'
-import { freePort, nodeProgram } from '../node-plans.js'
 import { HandOver } from './hand-over.js'
 import { type MemberMessage, optionsVariable, reportMs, silentReports, type WorkerMessage } from './messages.js'
 import { ProcessMetrics } from './process-metrics.js'
@@ -79,7 +78,7 @@ export class Workers {
     const node = await startNode({ ...given, listen }, { part: 'member', processes: count + 1 })
     const member = localAddressOf(node, addressOf(options.peerListen))
     const own = ['--listen', listen, '--tethered', '--worker-of', member]
-    const workers = new Workers({ node, client: bound, args: [...process.argv.slice(2), ...own], count, options })
+    const workers = new Workers({ node, client: bound, args: [...process.argv.slice(1), ...own], count, options })
     await workers.#start()
     return workers
   }
@@ -116,7 +115,7 @@ export class Workers {
     const plan = {
       name,
       command: process.execPath,
-      args: [...nodeProgram, ...args, '--name', fullName],
+      args: [...execArgvOfNode, ...args, '--name', fullName],
       env: this.#env,
     }
     const worker: SupervisedProcess = new SupervisedProcess(plan, {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { defaultConfig } from '../../../src/cli/config-text.js'
 import { defaults } from '../../../src/config/options.js'
-import { heapOption } from '../../../src/node/node-plans.js'
+import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { optionsOf, textOf } from './repository.js'
 
 const unit = textOf('docs/deploy/carillon.service')

@@ -4,7 +4,8 @@ import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { asArguments } from '../../../src/cli/flags.js'
-import type { NodePlan } from '../../../src/verify/local-cluster.js'
+import type { NodePlan } from '../../../src/node/local-cluster.js'
+import type { Target } from '../../../src/verify/context.js'
 import { faultKinds } from '../../../src/verify/plan.js'
 import { Prng } from '../../../src/verify/prng.js'
 import { verify } from '../../../src/verify/run.js'
@@ -47,7 +48,7 @@ const options = {
   drainTimeout: 3,
 } as const
 
-const planOf = (name: string): NodePlan => {
+const planOf = (name: string): NodePlan & Target => {
   const address = network.addressOf(name)
   const seeds = names.filter((other) => other !== name).map((other) => `${network.addressOf(other)}:7500`)
   const own = {
@@ -64,7 +65,7 @@ for (const name of names) setClock(name)
 const clockTimer = setInterval(() => setClock(random.pick(names)), 5000)
 
 const verdict = await verify({
-  ...{ nodes: { plans: names.map(planOf), cables: network }, database: 'main', seed: run.seed, faults: faultKinds },
+  ...{ nodes: { plans: names.map(planOf), network }, database: 'main', seed: run.seed, faults: faultKinds },
   ...{ durationMs: run.seconds * 1000, rate: 300, channels: 12, subscribers: 8, publishers: 6 },
   ...{ signal: new AbortController().signal, history: run.history },
 })

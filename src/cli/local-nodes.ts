@@ -1,0 +1,152 @@
+// Plans and starts nodes on this machine, for the commands `cluster`, `bench` and `verify`.
+import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import type { Options } from '../config/options.js'
+import type { Status } from '../core/protocol.js'
+import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
+import { freePort } from '../runtime/listening.js'
+import { execArgvOfNode } from '../runtime/supervised-process.js'
+import { authorization } from './client.js'
+import { Failure } from './failure.js'
+import { asArguments, asVariables, clusterOptions, variableOf } from './flags.js'
+import { say } from './terminal.js'
+
+export const host = '127.0.0.1'
+
+export interface Layout {
+  /** Number of members. */
+  readonly nodes: number
+  readonly observers?: number
+  /** Port of the first node. 0 or none picks free ports. */
+  readonly port?: number
+  readonly peerPort?: number
+}
+
+/** Name and ports of a node on this machine. */
+interface Place {
+  readonly name: string
+  readonly port: number
+  readonly peerPort: number
+  readonly observes: boolean
+}
+
+const checkedPort = (port: number): Promise<number> =>
+  freePort(port).catch(({ code }: NodeJS.ErrnoException) => {
+    const problem = code === 'EADDRINUSE' ? 'is in use' : `can't be used (${code})`
+    throw new Failure(1, `port ${port} of ${host} ${problem}. Choose others: npm start -- --port 7410 --peer-port 7510`)
+  })
+
+/** Returns the places of the members, then those of the observers. Fails unless their ports are free. */
+export const placesFor = async ({ nodes, observers = 0, port = 0, peerPort = 0 }: Layout): Promise<Place[]> => {
+  const count = nodes + observers
+  const ports = [port, peerPort].flatMap((first) => Array.from({ length: count }, (_, i) => first && first + i))
+  const fixed = ports.filter((each) => each !== 0)
+  if (new Set(fixed).size < fixed.length) throw new Failure(2, 'the ranges of --port and --peer-port overlap')
+  if (fixed.some((each) => each > 65_535)) throw new Failure(2, 'there are no ports above 65535')
+  const free = await Promise.all(ports.map(checkedPort))
+  return Array.from({ length: count }, (_, i) => ({
+    name: i < nodes ? `node-${i + 1}` : `observer-${i + 1 - nodes}`,
+    port: free[i] ?? 0,
+    peerPort: free[count + i] ?? 0,
+    observes: i >= nodes,
+  }))
+}
+
+/**
+ * Passes a new secret of the cluster and the private options in the environment, because every user can read the
+ * arguments of a process.
+ */
+const environmentFor = (given: Partial<Options>, inherited: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
+  const env: NodeJS.ProcessEnv = { ...inherited }
+  for (const name of clusterOptions) delete env[variableOf(name)]
+  delete env.CARILLON_CONFIG
+  return { ...env, [variableOf('secret')]: randomBytes(32).toString('base64url'), ...asVariables(given) }
+}
+
+const startProgram = [...execArgvOfNode, fileURLToPath(new URL('../../bin/carillon.js', import.meta.url)), 'start']
+
+interface PlanOptions {
+  /** The variables that the nodes inherit. */
+  readonly env?: NodeJS.ProcessEnv
+  /** Arguments with which Node.js starts a node. Tests pass nodes with planted faults. */
+  readonly program?: readonly string[] | undefined
+  /** Returns the port of a proxy through which other members reach this one. */
+  readonly proxyPortOf?: ((name: string) => number) | undefined
+}
+
+/** Plans members that join each other, and observers that follow any of them. All end with this process. */
+export const plansFor = (
+  places: readonly Place[],
+  given: Partial<Options>,
+  { env: inherited = process.env, program = startProgram, proxyPortOf }: PlanOptions = {},
+): readonly NodePlan[] => {
+  const env = environmentFor(given, inherited)
+  const members = places.filter(({ observes }) => !observes)
+  const directAddress = ({ peerPort }: Place): string => `${host}:${peerPort}`
+  const address = (place: Place): string => (proxyPortOf ? `${host}:${proxyPortOf(place.name)}` : directAddress(place))
+  const peersOf = (place: Place): Partial<Options> => {
+    const peerListen = directAddress(place)
+    if (place.observes) return { peerListen, observe: members.map(directAddress) }
+    if (given.jetstream) return {}
+    const join = members.filter((other) => other !== place).map(address)
+    return { peerListen, join, ...(proxyPortOf && { advertise: address(place) }) }
+  }
+  return places.map((place) => {
+    const { name, observes } = place
+    const listen = `${host}:${place.port}`
+    const options = { drainTimeout: 3, logFormat: 'text', ...given, name, listen, ...peersOf(place) } as const
+    const args = [...program, '--tethered', ...asArguments(options)]
+    return { name, command: process.execPath, args, env, url: `http://${listen}`, observes }
+  })
+}
+
+/** Starts the nodes and prints their output. `failed` rejects if one cannot be started. */
+export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknown) => void = () => {}) => {
+  let fail: (failure: Failure) => void = () => {}
+  const failed = new Promise<never>((_, reject) => {
+    fail = reject
+  })
+  // The caller may be waiting for something else at that moment.
+  failed.catch(() => {})
+  const cluster = new LocalCluster(plans, ({ name }) => ({
+    onLine: (line) => say(`${name} | ${line}`),
+    onMessage,
+    onCrash: (how, restartMs) => {
+      if (restartMs === undefined) fail(new Failure(1, `${name} ended ${how} before it was ready`))
+      else say(`carillon: ${name} ended ${how}; starting it again in ${restartMs / 1000} s`)
+    },
+  }))
+  cluster.start()
+  return { cluster, failed }
+}
+
+/** Returns the names in the view of a node. Empty if it does not respond or is not ready. */
+export const viewOf = async (url: string): Promise<readonly string[]> => {
+  try {
+    const response = await fetch(`${url}/cluster`, { headers: authorization(), signal: AbortSignal.timeout(1000) })
+    const { ready, view } = (await response.json()) as Status
+    return ready ? view.members.toSorted() : []
+  } catch {
+    return []
+  }
+}
+
+const formMs = 60_000
+const checkMs = 100
+
+/** Starts nodes on free ports. Resolves when they are in one view. */
+export const startCluster = async (layout: Layout, options: Partial<Options> = {}): Promise<LocalCluster> => {
+  const { cluster, failed } = runNodes(plansFor(await placesFor(layout), { logLevel: 'warn', ...options }))
+  const deadline = performance.now() + formMs
+  try {
+    while (!(await Promise.all(cluster.urls.map(viewOf))).every(({ length }) => length === layout.nodes)) {
+      if (performance.now() > deadline) throw new Failure(1, 'the nodes did not find each other')
+      await Promise.race([sleep(checkMs), failed])
+    }
+    return cluster
+  } catch (error) {
+    await cluster.stop()
+    throw error
+  }
+}
