@@ -4,7 +4,7 @@ import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
 import type { ChannelList, Effect, Input, Now, Status } from './protocol.js'
 import { stopping } from './publishing.js'
-import type { LogOptions, ReplicatedLog } from './replicated-log.js'
+import type { LogContext, ReplicatedLog } from './replicated-log.js'
 import { Results } from './results.js'
 
 /** The effects of a step that has none. It is never written to. */
@@ -13,8 +13,8 @@ const nothing: Effect[] = []
 /** How often old messages and idle channels are removed. */
 const sweepMs = 250
 
-export interface EngineOptions extends Pick<LogOptions, 'options' | 'random' | 'now'> {
-  readonly Log: new (options: LogOptions) => ReplicatedLog
+export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | 'now'> {
+  readonly Log: new (options: LogContext) => ReplicatedLog
 }
 
 /**
@@ -138,7 +138,7 @@ export class Engine {
       ...state,
       counters: { ...this.#results.counters, ...counters },
       gauges: { ...this.#gauges(), ...gauges },
-      times: { publish: publishTimes.spread(), delivery: deliveryTimes.spread() },
+      times: { publish: publishTimes.data(), delivery: deliveryTimes.data() },
     }
   }
 

@@ -74,7 +74,7 @@ export class PendingPublish {
   }
 }
 
-interface PendingPublishesOptions {
+interface PendingContext {
   readonly results: Results
   readonly timeoutMs: number
   /** The result of a publish that the log has not confirmed in time. */
@@ -86,15 +86,15 @@ export class PendingPublishes {
   first: PendingPublish | undefined
   size = 0
   #last: PendingPublish | undefined
-  readonly #parts: PendingPublishesOptions
+  readonly #context: PendingContext
 
-  constructor(parts: PendingPublishesOptions) {
-    this.#parts = parts
+  constructor(context: PendingContext) {
+    this.#context = context
   }
 
   /** When the oldest publish times out. */
   get nextMs(): number {
-    return this.first ? this.first.sinceMs + this.#parts.timeoutMs : Number.POSITIVE_INFINITY
+    return this.first ? this.first.sinceMs + this.#context.timeoutMs : Number.POSITIVE_INFINITY
   }
 
   add(publish: PendingPublish): void {
@@ -114,11 +114,11 @@ export class PendingPublishes {
     publish.next = undefined
     publish.previous = undefined
     this.size--
-    this.#parts.results.published(publish.publisher, outcome, publish.sinceMs)
+    this.#context.results.published(publish.publisher, outcome, publish.sinceMs)
   }
 
   expire(nowMs: number): void {
     for (let { first } = this; first && this.nextMs <= nowMs; first = this.first)
-      this.settle(first, this.#parts.timedOut(first))
+      this.settle(first, this.#context.timedOut(first))
   }
 }

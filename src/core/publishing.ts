@@ -14,7 +14,7 @@ export interface PublishLog {
   append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void
 }
 
-interface PublishingOptions {
+interface PublishingContext {
   readonly options: CoreOptions
   readonly results: Results
   readonly log: PublishLog
@@ -38,38 +38,38 @@ const late: Refusal = {
 /** The way of a publish into the log: it is refused, or waits until the log is open, or is appended. */
 export class Publishing {
   readonly queue: RequestQueue
-  readonly #parts: PublishingOptions
+  readonly #context: PublishingContext
 
-  constructor(parts: PublishingOptions) {
-    this.#parts = parts
-    this.queue = new RequestQueue(parts.options.publishTimeoutMs)
+  constructor(context: PublishingContext) {
+    this.#context = context
+    this.queue = new RequestQueue(context.options.publishTimeoutMs)
   }
 
   /** Publishes without a result. */
   get size(): number {
-    return this.queue.publishes + this.#parts.log.pending.size
+    return this.queue.publishes + this.#context.log.pending.size
   }
 
   get nextMs(): number {
-    return Math.min(this.queue.nextMs, this.#parts.log.pending.nextMs)
+    return Math.min(this.queue.nextMs, this.#context.log.pending.nextMs)
   }
 
-  publish(publish: Publish, sinceMs = this.#parts.results.nowMs): void {
-    const { results, options } = this.#parts
-    const refusal = this.#parts.refusal() ?? this.#refusalOf(publish)
+  publish(publish: Publish, sinceMs = this.#context.results.nowMs): void {
+    const { results, options } = this.#context
+    const refusal = this.#context.refusal() ?? this.#refusalOf(publish)
     if (refusal) results.refuse(publish, refusal)
-    else if (this.#parts.isOpen()) this.#append(publish, sinceMs)
+    else if (this.#context.isOpen()) this.#append(publish, sinceMs)
     else if (this.queue.size < options.queueMax) this.queue.addPublish(publish, sinceMs)
     else results.refuse(publish, overloaded('publish_queue', 'too many publishes wait until this node can take them'))
   }
 
   /** Returns why this publish cannot be accepted, if there is a reason. */
   #refusalOf({ messages, minCopies }: Publish): Refusal | undefined {
-    const { options, results } = this.#parts
-    const channels = this.#parts.channels()
-    const copies = this.#parts.copies()
+    const { options, results } = this.#context
+    const channels = this.#context.channels()
+    const copies = this.#context.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
-    if (this.#parts.unconfirmedBytes() + sizeOfAll(messages) > options.unacknowledgedBytes)
+    if (this.#context.unconfirmedBytes() + sizeOfAll(messages) > options.unacknowledgedBytes)
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     let newKeys = 0
     let hasConflict = false
@@ -85,11 +85,11 @@ export class Publishing {
   }
 
   #append(publish: Publish, sinceMs: number): void {
-    const { results, log } = this.#parts
-    const pending = new PendingPublish(publish, sinceMs, this.#parts.channels(), results.nowMs)
+    const { results, log } = this.#context
+    const pending = new PendingPublish(publish, sinceMs, this.#context.channels(), results.nowMs)
     results.counters.published += pending.fresh.length
     if (pending.fresh.length > 0) log.append(pending, publish.messages, publish.ack)
-    else results.published(publish.publisher, pending.outcome(this.#parts.copies()), sinceMs)
+    else results.published(publish.publisher, pending.outcome(this.#context.copies()), sinceMs)
   }
 
   /** The log is open: takes the publishes that waited for that. */
@@ -99,8 +99,8 @@ export class Publishing {
   }
 
   expire(nowMs: number): void {
-    this.#parts.log.pending.expire(nowMs)
-    for (const { request } of this.queue.takeExpired(nowMs)) this.#parts.results.refuse(request, late)
+    this.#context.log.pending.expire(nowMs)
+    for (const { request } of this.queue.takeExpired(nowMs)) this.#context.results.refuse(request, late)
   }
 }
 

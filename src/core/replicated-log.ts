@@ -6,7 +6,7 @@ import type { Input, Now, Poll, Publish, Resubscribe, Status, Subscriber } from 
 import type { Results } from './results.js'
 
 /** What a log receives from the engine. */
-export interface LogOptions {
+export interface LogContext {
   readonly self: NodeId
   readonly options: CoreOptions
   /** Returns numbers in [0, 1). */

@@ -94,14 +94,14 @@ export const isNull = (reader: JsonReader): boolean => {
  * Control characters and unpaired surrogates. UTF-8 has no form for the latter, so different names could become
  * equal.
  */
-const unfit = /[\p{Cc}\p{Cs}]/u
+const forbidden = /[\p{Cc}\p{Cs}]/u
 
 /** Matches ASCII names, whose length in bytes equals their length in characters. */
 const plain = /^[ -~]+$/
 
 const fits = (text: string, bytesMax: number): boolean => {
   if (text === '' || text.length > bytesMax) return false
-  return plain.test(text) || (Buffer.byteLength(text) <= bytesMax && !unfit.test(text))
+  return plain.test(text) || (Buffer.byteLength(text) <= bytesMax && !forbidden.test(text))
 }
 
 /** Maximum length of names, in bytes. */

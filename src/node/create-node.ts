@@ -11,8 +11,8 @@ import type { ProcessRole } from './process-role.js'
 const backendFor = async (options: Options, role?: ProcessRole): Promise<CreateBackend> => {
   if (role?.part === 'worker') return workerBackend(options, role.member)
   if (options.jetstream === '') return (parts) => new Mesh(meshOptionsFor(options), parts)
-  const { loadStreams } = await import('../backend/jetstream/streams.js')
-  return loadStreams(options)
+  const { loadJetStream } = await import('../backend/jetstream/streams.js')
+  return loadJetStream(options)
 }
 
 /** Follows the member on this machine. */

@@ -7,7 +7,7 @@ import type { Status } from '../../src/core/protocol.js'
 const histogramOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
-  return histogram.spread()
+  return histogram.data()
 }
 
 const snapshotOf = (name: string, n: number): Snapshot => ({

@@ -9,7 +9,7 @@ import { TestServer } from '../support/test-server.js'
 const histogramOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
-  return histogram.spread()
+  return histogram.data()
 }
 
 const member = (name: string, state: Status['members'][number]['state'], lag: number): Status['members'][number] => ({

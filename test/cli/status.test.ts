@@ -30,7 +30,7 @@ const status: Status = {
   counters: {},
   gauges: {},
   log: { kind: 'mesh' },
-  times: { publish: new Histogram().spread(), delivery: new Histogram().spread() },
+  times: { publish: new Histogram().data(), delivery: new Histogram().data() },
 }
 
 test('the status lists each node with its subscribers, and what is wrong', (t) => {

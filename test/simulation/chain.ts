@@ -314,7 +314,7 @@ export class Chain {
     for (const attempt of this.#facts.truth.stamped()) {
       const isMine = attempt.sentMs > fromMs && this.#channels.has(attempt.payload.channel)
       if (!isMine || this.seen.has(attempt) || this.#excused(attempt)) continue
-      if (attempt.claims.some((members) => members.some((id) => alive.has(id))))
+      if (attempt.states.some((members) => members.some((id) => alive.has(id))))
         this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
     }
   }

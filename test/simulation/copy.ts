@@ -1,4 +1,4 @@
-import { Refusal } from '../../src/backend/mesh/close-codes.js'
+import { PeerError } from '../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../src/backend/wire/codec.js'
 import type { Message } from '../../src/core/mesh/message.js'
 import { Violation } from './violation.js'
@@ -20,5 +20,5 @@ const copyOf = (value: unknown): unknown => {
 /** Checks that peers can decode a message. They would close the link otherwise. */
 export const checkWire = (message: Message): void => {
   const read = decode(encode(message))
-  if (read instanceof Refusal) throw new Violation('wire', `${message.type}: ${read.message}`)
+  if (read instanceof PeerError) throw new Violation('wire', `${message.type}: ${read.message}`)
 }

@@ -136,7 +136,7 @@ const nothingLost = (run: Run): void => {
     for (const attempt of attempts) {
       const any = [attempt, ...attempt.rivals]
       if (rings.every(({ kept }) => any.some((each) => kept.has(each)))) continue
-      const holders = attempt.claims.find((members) => members.some((id) => alive.has(id)))
+      const holders = attempt.states.find((members) => members.some((id) => alive.has(id)))
       if (isRepeat(run, attempt, (each) => eviction.may(each))) continue
       if (holders && !eviction.may(attempt)) throw new Violation('C1', `${attempt} is gone; ${holders} had it`)
     }

@@ -66,7 +66,7 @@ export class Attempt {
   /** Nodes that have delivered it, with the time of the first delivery. */
   readonly shownBy = new Map<NodeId, number>()
   /** For each response with this message: the members that must hold it. */
-  readonly claims: (readonly NodeId[])[] = []
+  readonly states: (readonly NodeId[])[] = []
 
   constructor(
     readonly payload: Payload,
@@ -104,8 +104,8 @@ export class Attempt {
     return sizeOf(this.message)
   }
 
-  claim(members: readonly NodeId[]): void {
-    if (this.claims.at(-1) !== members) this.claims.push(members)
+  state(members: readonly NodeId[]): void {
+    if (this.states.at(-1) !== members) this.states.push(members)
   }
 
   toString(): string {

@@ -147,7 +147,7 @@ export class Publisher {
     const holders = job.ack === 'all' ? members : [life.id]
     job.told = attempts.map((attempt, i) => this.#told(attempt, life, outcome, i, job.ack === 'local'))
     for (const each of job.told) {
-      if (!isObserver) each?.claim(holders)
+      if (!isObserver) each?.state(holders)
       if (job.ack === 'all' && each) this.#run.truth.show(each, life.id, this.#run.world.nowMs)
     }
     if (job.ack === 'all') this.#inTurn(job)

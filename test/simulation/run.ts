@@ -98,7 +98,7 @@ export class Run {
         if (input.type === 'received') this.#forwarded(life, input.message)
         this.truth.learn(life.id, effects)
         this.views.stepped(life, effects)
-        if (scenario.observers > 0 && !life.host.isObserver) this.#claim(life, effects)
+        if (scenario.observers > 0 && !life.host.isObserver) this.#state(life, effects)
       },
       sends: (to, message) => (message.type === 'forward' ? this.#again(to, message) : message),
       changed: () => this.views.reach.changed(),
@@ -128,7 +128,7 @@ export class Run {
   }
 
   /** What a member tells observers is held by all members of its view (promise 4). */
-  #claim(life: Life, effects: readonly Effect[]): void {
+  #state(life: Life, effects: readonly Effect[]): void {
     const { members } = this.views.of(life)
     const observers = this.world.lives.filter(({ host }) => host.isObserver)
     for (const effect of effects) {
@@ -140,7 +140,7 @@ export class Run {
           : message.type === 'committed'
             ? message.runs.flatMap(({ records }) => records)
             : []
-      for (const record of records) if (record.tail !== '') this.truth.of(record).claim(members)
+      for (const record of records) if (record.tail !== '') this.truth.of(record).state(members)
     }
   }
 
@@ -209,7 +209,7 @@ export class Run {
     for (const shown of answer.messages) {
       const attempt = this.truth.of(shown)
       if (attempt.origin === undefined) this.locate(life, attempt)
-      if (!life.host.isObserver) attempt.claim(members)
+      if (!life.host.isObserver) attempt.state(members)
       this.truth.show(attempt, life.id, this.world.nowMs)
     }
     const given = { by: life.id, atMs: this.world.nowMs }

@@ -25,7 +25,7 @@ const status: Status = {
   counters: { published: 7 },
   gauges: { subscribers: 0 },
   log: { kind: 'mesh' },
-  times: { publish: new Histogram().spread(), delivery: new Histogram().spread() },
+  times: { publish: new Histogram().data(), delivery: new Histogram().data() },
 }
 
 export const empty: Answer = { messages: [], cursor: '1.a' }

@@ -181,16 +181,16 @@ export class JetStreamClient {
       database,
       async () => {
         const stream = streamOf(this.#prefix, database)
-        const tell = (result: DatabaseResult): void => this.#dependencies.heard({ database, ...result } as LogEvent)
+        const emit = (result: DatabaseResult): void => this.#dependencies.heard({ database, ...result } as LogEvent)
         const consumer = new StreamConsumer({
           ...this.#access,
           stream,
           database,
           from,
           on: {
-            arrived: (packets) => tell({ is: 'arrived', epoch, packets }),
-            idle: (delivery) => tell({ is: 'idle', epoch, delivery }),
-            broken: (reason) => tell(broken(reason)),
+            arrived: (packets) => emit({ is: 'arrived', epoch, packets }),
+            idle: (delivery) => emit({ is: 'idle', epoch, delivery }),
+            broken: (reason) => emit(broken(reason)),
           },
         })
         this.#consumers.set(database, consumer)

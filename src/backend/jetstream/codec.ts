@@ -1,5 +1,5 @@
 import { type Batch, messagesMax, type Presence } from '../../core/jetstream/port.js'
-import { badFrame, Refusal } from '../mesh/close-codes.js'
+import { badFrame, PeerError } from '../mesh/close-codes.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, nodeId, struct, text } from '../wire/fields.js'
 import { messageList } from '../wire/records.js'
@@ -27,7 +27,7 @@ const parse = <T>(field: Field<T>, bytes: Uint8Array): T | undefined => {
     if (number !== version) throw badFrame('another version')
     return field.parse(value)
   })
-  return read instanceof Refusal ? undefined : read
+  return read instanceof PeerError ? undefined : read
 }
 
 export const encodeBatch = (value: Batch): Uint8Array => pack(batch, value)

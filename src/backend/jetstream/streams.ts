@@ -11,7 +11,7 @@ import { loadNats, type Nats } from './nats.js'
 import { connectionOptions, type JetStreamOptions } from './settings.js'
 
 /** The backend for NATS JetStream. */
-export class Streams implements Backend {
+export class JetStreamBackend implements Backend {
   readonly counters = {}
   readonly warnings = []
   readonly founds = true
@@ -52,8 +52,10 @@ export class Streams implements Backend {
 }
 
 /** Loads the NATS packages and the files with credentials. */
-export const loadStreams = async (options: JetStreamOptions): Promise<(parts: BackendOptions) => Streams> => {
+export const loadJetStream = async (
+  options: JetStreamOptions,
+): Promise<(dependencies: BackendOptions) => JetStreamBackend> => {
   const nats = await loadNats()
   const connection = { ...(await connectionOptions(options, nats)), name: `carillon ${options.name}`.trim() }
-  return (parts) => new Streams(nats, connection, options, parts)
+  return (dependencies) => new JetStreamBackend(nats, connection, options, dependencies)
 }

@@ -3,7 +3,7 @@ import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Tls } from '../../runtime/tls.js'
 import { agree, type Protocols } from '../wire/protocol.js'
-import { closeCodes, isAnswer, meaningOf, Refusal } from './close-codes.js'
+import { closeCodes, isAnswer, meaningOf, PeerError } from './close-codes.js'
 import { dial, type Failure } from './dial.js'
 import type { Outcome } from './dialer.js'
 import { Handshake, type Hello, nonceBytes, type Role } from './handshake.js'
@@ -38,7 +38,7 @@ const unreported = new Set<number | string>([
   'ECONNREFUSED',
 ])
 
-const alreadyLinked = new Refusal(closeCodes.doubled, 'linked already')
+const alreadyLinked = new PeerError(closeCodes.doubled, 'linked already')
 
 /** Runs handshakes in both directions and decides which connections become links. */
 export class LinkAcceptor {
@@ -63,10 +63,10 @@ export class LinkAcceptor {
   }
 
   /** Runs the handshake. Returns a function that refuses the peer, for when it takes too long. */
-  accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: Refusal) => void {
+  accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: PeerError) => void {
     const { options, protocols, met, refused } = this.#dependencies
     const agreed = agree(protocols, announced)
-    const protocol = agreed instanceof Refusal ? protocols.max : agreed
+    const protocol = agreed instanceof PeerError ? protocols.max : agreed
     const handshake = this.#handshake('accept', protocol)
     const greeting = new HandshakeSession({
       socket,
@@ -87,7 +87,7 @@ export class LinkAcceptor {
         },
       },
     })
-    if (agreed instanceof Refusal) greeting.refuse(agreed)
+    if (agreed instanceof PeerError) greeting.refuse(agreed)
     return (refusal) => greeting.refuse(refusal)
   }
 
@@ -126,11 +126,11 @@ export class LinkAcceptor {
   }
 
   /** Returns a reason to refuse this peer before any proof, or undefined. */
-  #reasonToRefuse(peer: NodeId): Refusal | undefined {
+  #reasonToRefuse(peer: NodeId): PeerError | undefined {
     const { self, links, options } = this.#dependencies
-    if (peer === self.id) return new Refusal(closeCodes.itself, 'itself')
-    if (this.#dependencies.blockedMs(peer) > 0) return new Refusal(closeCodes.tryLater, 'kept away')
-    if (links.size >= options.linksMax && !links.has(peer)) return new Refusal(closeCodes.tryLater, 'too many links')
+    if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
+    if (this.#dependencies.blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'kept away')
+    if (links.size >= options.linksMax && !links.has(peer)) return new PeerError(closeCodes.tryLater, 'too many links')
     return undefined
   }
 
@@ -139,7 +139,7 @@ export class LinkAcceptor {
    * An old link that this side dialled may work if both dialled at once. If it is the one to keep, it is tested with
    * a ping.
    */
-  #admit(peer: NodeId, decide: (refusal?: Refusal) => void): void {
+  #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#dependencies.links.get(peer)
     if (!old?.partner.dialled || old.isQuiet || peer < this.#dependencies.self.id) decide()
     else old.probe((alive) => decide(alive ? alreadyLinked : undefined))

@@ -55,7 +55,7 @@ export const meaningOf = (code: number | string): string => {
 }
 
 /** An error of a peer with the code to close its link. Parsers throw it; `attempt` turns it into a return value. */
-export class Refusal extends Error {
+export class PeerError extends Error {
   override readonly name = 'Refusal'
   constructor(
     readonly code: number,
@@ -65,4 +65,4 @@ export class Refusal extends Error {
   }
 }
 
-export const badFrame = (reason: string): Refusal => new Refusal(closeCodes.badFrame, reason)
+export const badFrame = (reason: string): PeerError => new PeerError(closeCodes.badFrame, reason)

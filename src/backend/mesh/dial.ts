@@ -6,17 +6,17 @@ import { parseAddress } from '../../runtime/address.js'
 import { dayOf, peerDial } from '../../runtime/tls.js'
 import { agree, announce, protocolHeader } from '../wire/protocol.js'
 import type { LinkAcceptorDependencies } from './accept-link.js'
-import { closeCodes, isAnswer, Refusal } from './close-codes.js'
+import { closeCodes, isAnswer, PeerError } from './close-codes.js'
 import type { Handshake, Hello } from './handshake.js'
 import { HandshakeSession } from './handshake-session.js'
 import { socketOptions } from './limits.js'
 
-interface DialParts extends Pick<LinkAcceptorDependencies, 'self' | 'protocols' | 'options' | 'tls' | 'signal'> {
+interface DialDependencies extends Pick<LinkAcceptorDependencies, 'self' | 'protocols' | 'options' | 'tls' | 'signal'> {
   readonly address: string
   /** One of the IP addresses of the name in `address`. */
   readonly ip: string | undefined
   handshake(protocol: number): Handshake
-  met(hello: Hello): Refusal | undefined
+  met(hello: Hello): PeerError | undefined
   greeted(hello: Hello, socket: WebSocket, protocol: number): void
 }
 
@@ -29,7 +29,7 @@ export interface Failure {
 
 const codeOf = (error: Error): string => ('code' in error ? String(error.code) : error.message)
 
-const tooSlow = new Refusal(closeCodes.tooSlow, 'too slow')
+const tooSlow = new PeerError(closeCodes.tooSlow, 'too slow')
 
 /** Names the node in the logs of proxies. Names may contain any text, so encode them for the header. */
 export const userAgentOf = (name: string): string => `carillon (${encodeURIComponent(name)})`
@@ -45,7 +45,7 @@ const answering =
 
 /** One attempt to link an address: connect, run the handshake, and report one result. */
 class Dial {
-  readonly #parts: DialParts
+  readonly #dependencies: DialDependencies
   readonly #socket: WebSocket
   #raw: Socket | undefined
   #announced: unknown
@@ -56,13 +56,13 @@ class Dial {
   #isConnected = false
   #isExpired = false
 
-  constructor(parts: DialParts) {
-    this.#parts = parts
-    const { address, self, tls, protocols } = parts
+  constructor(dependencies: DialDependencies) {
+    this.#dependencies = dependencies
+    const { address, self, tls, protocols } = dependencies
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/`, {
       ...(tls ? peerDial(tls) : {}),
-      ...socketOptions(parts.options),
-      ...(parts.ip && { lookup: answering(parts.ip) }),
+      ...socketOptions(dependencies.options),
+      ...(dependencies.ip && { lookup: answering(dependencies.ip) }),
       headers: { 'User-Agent': userAgentOf(self.name), [protocolHeader]: announce(protocols) },
       finishRequest: (request) => {
         request.on('socket', (raw) => {
@@ -81,7 +81,7 @@ class Dial {
   }
 
   run(): Promise<Failure | undefined> {
-    const { options, signal } = this.#parts
+    const { options, signal } = this.#dependencies
     const socket = this.#socket
     return new Promise((resolve) => {
       const abort = (): void => socket.terminate()
@@ -107,7 +107,13 @@ class Dial {
 
   /** The address accepted a connection without TLS and closed it without a response. */
   get isCutOff(): boolean {
-    return this.#isConnected && !this.#isExpired && !this.#parts.tls && !this.#raw && !this.#parts.signal.aborted
+    return (
+      this.#isConnected &&
+      !this.#isExpired &&
+      !this.#dependencies.tls &&
+      !this.#raw &&
+      !this.#dependencies.signal.aborted
+    )
   }
 
   /** Only the first failure counts. The others follow from it. */
@@ -127,10 +133,10 @@ class Dial {
   }
 
   #greet(done: () => void): void {
-    const { protocols, handshake, options, met, greeted } = this.#parts
+    const { protocols, handshake, options, met, greeted } = this.#dependencies
     if (!this.#raw) return
     const protocol = agree(protocols, this.#announced)
-    if (protocol instanceof Refusal) {
+    if (protocol instanceof PeerError) {
       this.#fail(protocol)
       this.#socket.close(protocol.code)
       return
@@ -161,7 +167,7 @@ interface TlsServer {
  * Returns undefined if no server at this address speaks TLS. A server with TLS closes an unencrypted connection without
  * a response, like a proxy without a server behind it.
  */
-const detectTls = async ({ address, ip, options, signal }: DialParts): Promise<TlsServer | undefined> => {
+const detectTls = async ({ address, ip, options, signal }: DialDependencies): Promise<TlsServer | undefined> => {
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
   // Nothing is sent, so the certificate does not matter.
   const socket = connect({ host, port, ...(ip && { lookup: answering(ip) }), rejectUnauthorized: false })
@@ -184,12 +190,12 @@ const expired = (endMs = Number.POSITIVE_INFINITY): string =>
   endMs < Date.now() ? `its certificate expired on ${dayOf(endMs)}: renew it` : 'the CA of its certificate has expired'
 
 /** Returns why there is no link, or undefined if there is one. */
-export const dial = async (parts: DialParts): Promise<Failure | undefined> => {
-  const attempt = new Dial(parts)
+export const dial = async (dependencies: DialDependencies): Promise<Failure | undefined> => {
+  const attempt = new Dial(dependencies)
   const failure = await attempt.run()
   const hasExpired = failure?.code === 'CERT_HAS_EXPIRED'
   if (!failure || (!hasExpired && (isAnswer(failure.code) || !attempt.isCutOff))) return failure
-  const server = await detectTls(parts)
+  const server = await detectTls(dependencies)
   if (hasExpired) return { ...failure, reason: expired(server?.certificateEndMs) }
   return server ? { code: 'TLS_MISSING' } : failure
 }

@@ -2,7 +2,7 @@ import type { NodeId } from '../../core/log/node-id.js'
 import { isLoopback, parseAddress } from '../../runtime/address.js'
 import type { PeerOptions } from './limits.js'
 import type { LinksOptions } from './links.js'
-import { Names, type Resolve } from './resolve-names.js'
+import { NameResolver, type Resolve } from './resolve-names.js'
 
 /** Result of one attempt to reach an address. */
 export type Outcome =
@@ -58,7 +58,7 @@ export class Dialer {
   /** The refusals that were last reported. */
   #reported = JSON.stringify([[], false])
 
-  readonly #names: Names
+  readonly #names: NameResolver
   /** Loopback addresses at which this node found itself. */
   readonly #selfAddresses = new Set<string>()
 
@@ -66,7 +66,7 @@ export class Dialer {
     this.#dependencies = dependencies
     const { options, resolve } = dependencies
     const found = (address: string, ips: readonly string[]): void => this.#resolved(address, ips)
-    this.#names = new Names({ everyMs: options.resolveMs, resolve, found })
+    this.#names = new NameResolver({ everyMs: options.resolveMs, resolve, found })
   }
 
   get all(): readonly { readonly address: string; readonly peer: NodeId | undefined; readonly attempts: number }[] {

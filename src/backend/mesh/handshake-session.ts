@@ -1,21 +1,21 @@
 import type { Socket } from 'node:net'
 import type { RawData, WebSocket } from 'ws'
-import { badFrame, Refusal } from './close-codes.js'
+import { badFrame, PeerError } from './close-codes.js'
 import type { Handshake, Hello } from './handshake.js'
 import type { PeerOptions } from './limits.js'
 import { frameOf } from './link.js'
 
-const tooManyBytes = (): Refusal => badFrame('too much before the proof')
+const tooManyBytes = (): PeerError => badFrame('too much before the proof')
 
 export interface HandshakeSessionEvents {
   /** The peer has named itself, without proof. A returned refusal ends the handshake. */
-  met(hello: Hello): Refusal | undefined
+  met(hello: Hello): PeerError | undefined
   /** The accepting side has verified the peer and may decide later. The dialling side does not decide. */
-  admit?(hello: Hello, decide: (refusal: Refusal | undefined) => void): void
+  admit?(hello: Hello, decide: (refusal: PeerError | undefined) => void): void
   /** Both sides are verified. The socket is now a link, and its next frame is a message. */
   greeted(hello: Hello): void
   /** This side refused the peer and closed the socket. */
-  refused(refusal: Refusal): void
+  refused(refusal: PeerError): void
 }
 
 interface HandshakeSessionOptions {
@@ -52,7 +52,7 @@ export class HandshakeSession {
   }
 
   /** Closes the socket with this reason, unless the handshake has ended. */
-  refuse(refusal: Refusal): void {
+  refuse(refusal: PeerError): void {
     if (this.#isOver) return
     this.#isOver = true
     this.#dependencies.socket.off('message', this.#onFrame)
@@ -68,22 +68,22 @@ export class HandshakeSession {
     this.#dependencies.socket.pause()
   }
 
-  #receive(frame: Uint8Array | Refusal): void {
+  #receive(frame: Uint8Array | PeerError): void {
     if (this.#isOver) return
-    const refusal = frame instanceof Refusal ? frame : this.#handle(frame)
+    const refusal = frame instanceof PeerError ? frame : this.#handle(frame)
     if (refusal) this.refuse(refusal)
   }
 
-  #handle(frame: Uint8Array): Refusal | undefined {
+  #handle(frame: Uint8Array): PeerError | undefined {
     if (frame.length > this.#dependencies.options.preauthBytes) return tooManyBytes()
     if (this.#isDeciding) return badFrame('a frame too early')
     return this.#hello ? this.#verify(this.#hello, frame) : this.#readHello(frame)
   }
 
-  #readHello(frame: Uint8Array): Refusal | undefined {
+  #readHello(frame: Uint8Array): PeerError | undefined {
     const { socket, handshake, on } = this.#dependencies
     const hello = handshake.meet(frame)
-    if (hello instanceof Refusal) return hello
+    if (hello instanceof PeerError) return hello
     this.#hello = hello
     // The dialling side always learns which node it reached, because it may be itself.
     if (handshake.role === 'accept') socket.send(handshake.hello)
@@ -92,7 +92,7 @@ export class HandshakeSession {
     return refusal
   }
 
-  #verify(hello: Hello, frame: Uint8Array): Refusal | undefined {
+  #verify(hello: Hello, frame: Uint8Array): PeerError | undefined {
     const { socket, handshake, on } = this.#dependencies
     const refusal = handshake.verify(frame)
     if (refusal) return refusal

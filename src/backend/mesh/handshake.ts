@@ -2,7 +2,7 @@ import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { NodeId } from '../../core/log/node-id.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, bytes, count, flag, nodeId, struct, text } from '../wire/fields.js'
-import { badFrame, closeCodes, Refusal, secretsDiffer } from './close-codes.js'
+import { badFrame, closeCodes, PeerError, secretsDiffer } from './close-codes.js'
 
 export const nonceBytes = 32
 
@@ -39,7 +39,7 @@ const parseHello = (frame: Uint8Array, protocol: number): Hello => {
   const [word, spoken, ...fields] = array(unpack(frame), 2, 16)
   if (word !== magic) throw badFrame('no greeting')
   if (count.parse(spoken) !== protocol)
-    throw new Refusal(closeCodes.wrongVersion, `it greets by protocol ${spoken}, not ${protocol}`)
+    throw new PeerError(closeCodes.wrongVersion, `it greets by protocol ${spoken}, not ${protocol}`)
   return hello.parse(fields)
 }
 
@@ -76,10 +76,10 @@ export class Handshake {
     this.hello = packValue([magic, options.protocol, ...(hello.pack(options.self) as unknown[])])
   }
 
-  meet(frame: Uint8Array): Hello | Refusal {
+  meet(frame: Uint8Array): Hello | PeerError {
     const theirs = attempt(() => parseHello(frame, this.protocol))
-    if (theirs instanceof Refusal) return theirs
-    if (theirs.cluster !== this.#cluster) return new Refusal(closeCodes.wrongCluster, 'another cluster')
+    if (theirs instanceof PeerError) return theirs
+    if (theirs.cluster !== this.#cluster) return new PeerError(closeCodes.wrongCluster, 'another cluster')
     this.#theirHello = frame
     return theirs
   }
@@ -91,14 +91,14 @@ export class Handshake {
   }
 
   /** Checks the proof of the other side against all own secrets. Secrets can thus be replaced node by node. */
-  verify(frame: Uint8Array): Refusal | undefined {
+  verify(frame: Uint8Array): PeerError | undefined {
     const theirs = attempt(() => proof.parse(unpack(frame)))
-    if (theirs instanceof Refusal) return theirs
+    if (theirs instanceof PeerError) return theirs
     const role = otherRole(this.role)
     const known = this.#secrets.filter((secret) => isSame(theirs.mac, this.#mac(secret, role)))
     this.provenSecret = known[0]
     const open = this.#secrets.length === 0 && theirs.mac.length === 0
-    return this.provenSecret || open ? undefined : new Refusal(closeCodes.wrongSecret, secretsDiffer)
+    return this.provenSecret || open ? undefined : new PeerError(closeCodes.wrongSecret, secretsDiffer)
   }
 
   #mac(secret: Uint8Array, role: Role): Uint8Array {

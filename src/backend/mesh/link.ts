@@ -2,7 +2,7 @@ import type { RawData, WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Message } from '../../core/mesh/message.js'
 import { decode } from '../wire/codec.js'
-import { badFrame, closeCodes, Refusal } from './close-codes.js'
+import { badFrame, closeCodes, PeerError } from './close-codes.js'
 import type { PeerOptions } from './limits.js'
 
 /** The authenticated peer of a link. */
@@ -26,7 +26,7 @@ interface LinkDependencies {
 export interface LinkEvents {
   message(link: Link, message: Message): void
   /** The peer sent an invalid message. The link is still open. */
-  broken(link: Link, refusal: Refusal): void
+  broken(link: Link, refusal: PeerError): void
   /** The send queue is full and the link is closing. */
   full(link: Link): void
   closed(link: Link, code: number): void
@@ -49,7 +49,7 @@ const quietAfter = 4
 const eagerChecks = 16
 
 /** Returns the bytes of a binary frame. Refuses text frames. */
-export const frameOf = (data: RawData, isBinary: boolean): Uint8Array | Refusal =>
+export const frameOf = (data: RawData, isBinary: boolean): Uint8Array | PeerError =>
   isBinary && data instanceof Uint8Array ? data : badFrame('a frame of text')
 
 /**
@@ -166,11 +166,11 @@ export class Link {
     this.#silentChecks = 0
   }
 
-  #receive(frame: Uint8Array | Refusal): void {
+  #receive(frame: Uint8Array | PeerError): void {
     this.#resetSilence()
     if (this.#ignoresMessages) return
-    const message = frame instanceof Refusal ? frame : decode(frame)
-    if (message instanceof Refusal) this.#on.broken(this, message)
+    const message = frame instanceof PeerError ? frame : decode(frame)
+    if (message instanceof PeerError) this.#on.broken(this, message)
     else this.#on.message(this, message)
   }
 }

@@ -8,7 +8,7 @@ import { listenToo } from '../../runtime/listening.js'
 import { endsOf, peerPort, type Tls } from '../../runtime/tls.js'
 import { announce, protocolHeader } from '../wire/protocol.js'
 import type { LinkAcceptorDependencies } from './accept-link.js'
-import { closeCodes, Refusal } from './close-codes.js'
+import { closeCodes, PeerError } from './close-codes.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
 /** A WebSocket whose peer has not proven the secret yet. */
@@ -26,7 +26,7 @@ export interface UnauthenticatedPeer {
 
 export interface PeerListenerEvents {
   /** Starts the handshake. Returns a function that ends it, for when it takes too long. */
-  accepted(peer: UnauthenticatedPeer): (refusal: Refusal) => void
+  accepted(peer: UnauthenticatedPeer): (refusal: PeerError) => void
   refused(from: string, reason: string, code: number): void
 }
 
@@ -35,7 +35,7 @@ interface Handshaking {
   readonly from: string
   readonly sinceMs: number
   readonly timer: NodeJS.Timeout
-  refuse(refusal: Refusal): void
+  refuse(refusal: PeerError): void
 }
 
 interface BeforeTls extends Pick<Handshaking, 'raw' | 'from' | 'sinceMs'> {
@@ -47,7 +47,7 @@ interface ParseError extends NodeJS.ErrnoException {
   readonly rawPacket?: Buffer
 }
 
-const tooSlow = new Refusal(closeCodes.tooSlow, 'too slow')
+const tooSlow = new PeerError(closeCodes.tooSlow, 'too slow')
 
 /** The first byte of a TLS connection. */
 const tlsHandshake = 22
@@ -177,7 +177,7 @@ export class PeerListener {
     const oldest = oldestOfBusiest(this.#unauthenticated.values())
     if (!oldest) return
     this.#release(oldest.raw)
-    oldest.refuse(new Refusal(closeCodes.tryLater, 'too many unauthenticated peers'))
+    oldest.refuse(new PeerError(closeCodes.tryLater, 'too many unauthenticated peers'))
   }
 
   #release(raw: Socket): void {

@@ -13,7 +13,7 @@ export const resolveHost: Resolve = async (host) => {
 /** True if the host of this address is a name, which may stand for several nodes. */
 export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
 
-interface NamesOptions {
+interface NameResolverOptions {
   readonly everyMs: number
   readonly resolve: Resolve
   /** Called after each lookup. An unknown name has no IP addresses. */
@@ -21,12 +21,12 @@ interface NamesOptions {
 }
 
 /** Looks up the names in `--join` at regular intervals. One name may stand for all nodes of a cluster. */
-export class Names {
-  readonly #options: NamesOptions
+export class NameResolver {
+  readonly #options: NameResolverOptions
   readonly #unresolved = new Set<string>()
   #timer: NodeJS.Timeout | undefined
 
-  constructor(options: NamesOptions) {
+  constructor(options: NameResolverOptions) {
     this.#options = options
   }
 

@@ -11,7 +11,7 @@ import type {
   ViewId,
 } from '../../core/mesh/message.js'
 import { isOfObserver } from '../../core/observer/message.js'
-import { badFrame, Refusal } from '../mesh/close-codes.js'
+import { badFrame, PeerError } from '../mesh/close-codes.js'
 import {
   array,
   ascends,
@@ -38,7 +38,7 @@ import { scan } from './scan.js'
  * Only this file checks the form of peers' messages. The core checks what depends on the state of the cluster.
  */
 const idsMax = 4096
-const claimsMax = 4096
+const statesMax = 4096
 const floorsMax = 65_536
 
 const ids = list(nodeId, idsMax)
@@ -48,7 +48,7 @@ const floors = list(struct<Floor>({ database: name, channel: name, seq: count })
 
 const clocks = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 
-const claim = struct<MemberState>({
+const state = struct<MemberState>({
   id: nodeId,
   name: text(512),
   address: text(512),
@@ -115,7 +115,7 @@ type Of<Type extends Message['type']> = Body<Extract<Message, { type: Type }>>
 const shape = <Type extends Message['type']>(fields: Fields<Of<Type>>): Field<Of<Type>> => struct(fields)
 
 const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
-  heartbeat: [1, shape<'heartbeat'>({ claims: list(claim, claimsMax) })],
+  heartbeat: [1, shape<'heartbeat'>({ states: list(state, statesMax) })],
   batch: [2, batch],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
   nack: [4, shape<'nack'>({ id: viewId, ballot: count })],
@@ -190,7 +190,7 @@ const packr = new Packr({ useRecords: false })
 const unpackr = new Unpackr({ useRecords: false })
 
 /**
- * Decodes plain values only: numbers, text, bytes, flags, nil and lists of them. Throws `Refusal` for anything else.
+ * Decodes plain values only: numbers, text, bytes, flags, nil and lists of them. Throws `PeerError` for anything else.
  */
 export const unpack = (bytes: Uint8Array): unknown => {
   const wrong = scan(bytes)
@@ -202,15 +202,15 @@ export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
 export const encode = (message: Message): Uint8Array => packValue(pack(message))
 
-/** Calls `read` and returns the `Refusal` that it throws. */
-export const attempt = <T>(read: () => T): T | Refusal => {
+/** Calls `read` and returns the `PeerError` that it throws. */
+export const attempt = <T>(read: () => T): T | PeerError => {
   try {
     return read()
   } catch (error) {
-    if (error instanceof Refusal) return error
+    if (error instanceof PeerError) return error
     throw error
   }
 }
 
 /** Decodes a message. Returns a refusal for invalid bytes and never throws. */
-export const decode = (bytes: Uint8Array): Message | Refusal => attempt(() => parse(unpack(bytes)))
+export const decode = (bytes: Uint8Array): Message | PeerError => attempt(() => parse(unpack(bytes)))

@@ -1,14 +1,14 @@
 import { clockMostMs } from '../../core/log/lamport-order.js'
 import { type NodeId, parseNodeId } from '../../core/log/node-id.js'
-import { badFrame, type Refusal } from '../mesh/close-codes.js'
+import { badFrame, type PeerError } from '../mesh/close-codes.js'
 
-/** Encodes and checks one type of value. `parse` throws `Refusal` for invalid values. */
+/** Encodes and checks one type of value. `parse` throws `PeerError` for invalid values. */
 export interface Field<T> {
   pack(value: T): unknown
   parse(raw: unknown): T
 }
 
-const notValid = (what: string): Refusal => badFrame(`not ${what}`)
+const notValid = (what: string): PeerError => badFrame(`not ${what}`)
 
 const asIs = <T>(what: string, holds: (raw: unknown) => raw is T): Field<T> => ({
   pack: (value) => value,

@@ -1,4 +1,4 @@
-import { badFrame, closeCodes, Refusal } from '../mesh/close-codes.js'
+import { badFrame, closeCodes, PeerError } from '../mesh/close-codes.js'
 
 /** A range of protocol versions, including both ends. */
 export interface Protocols {
@@ -25,10 +25,10 @@ const rangeOf = (header: unknown): Protocols | undefined => {
 const inWords = ({ min, max }: Protocols): string => (min === max ? `protocol ${min}` : `protocols ${min} to ${max}`)
 
 /** Returns the highest protocol that both sides support, or a refusal. */
-export const agree = (own: Protocols, header: unknown): number | Refusal => {
+export const agree = (own: Protocols, header: unknown): number | PeerError => {
   const theirs = rangeOf(header)
   if (!theirs) return badFrame('no range of protocols')
   const highest = Math.min(own.max, theirs.max)
   if (highest >= Math.max(own.min, theirs.min)) return highest
-  return new Refusal(closeCodes.wrongVersion, `it speaks ${inWords(theirs)}, and this node ${inWords(own)}`)
+  return new PeerError(closeCodes.wrongVersion, `it speaks ${inWords(theirs)}, and this node ${inWords(own)}`)
 }

@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer'
 
-/** Maximum nesting. The deepest message uses six levels: frame, relayed message, claims, claim, log ends, log end. */
+/** Maximum nesting. The deepest message uses six levels: frame, relayed message, states, state, log ends, log end. */
 const depthMax = 8
 /** Maximum values in a frame. Each may take one byte on the wire but eight in memory. */
 const itemsMax = 2 ** 19

@@ -4,7 +4,7 @@ import type { Position } from '../log/record.js'
 import type { Entry } from '../log/store/entry.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { Channel } from './channel.js'
-import type { StoreParts } from './message-store.js'
+import type { StoreContext } from './message-store.js'
 import { endsAt, gapOf, oldest, recent, toDelivered, unread } from './read-messages.js'
 import { ReadPosition } from './read-position.js'
 import type { Subscription } from './subscription.js'
@@ -14,16 +14,16 @@ export class AnswerBuilder {
   /** The last parsed cursor. Many subscribers return with the same one. */
   #parsed: { readonly text: string; readonly cursor: Cursor } | undefined
 
-  constructor(readonly parts: StoreParts) {}
+  constructor(readonly context: StoreContext) {}
 
   /** The end of the order on this node. */
   get tip(): ReadPosition {
-    const { orderedLog } = this.parts
+    const { orderedLog } = this.context
     return new ReadPosition(orderedLog, orderedLog.lastTime, orderedLog.committed.slice())
   }
 
   #at(position: Position | Cursor): ReadPosition {
-    return ReadPosition.at(this.parts.orderedLog, position, this.parts.unknownOrigins)
+    return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins)
   }
 
   /** Returns where this poll starts. Undefined if its cursor is invalid. */
@@ -33,7 +33,7 @@ export class AnswerBuilder {
       if (cursor) return this.#at(cursor)
       if (lenientMs === undefined) return undefined
     }
-    const start = from === 'now' ? this.tip : new ReadPosition(this.parts.orderedLog)
+    const start = from === 'now' ? this.tip : new ReadPosition(this.context.orderedLog)
     start.isFresh = true
     if (typeof from === 'object') start.recentMs = 'recentMs' in from ? from.recentMs : lenientMs
     return start
@@ -41,7 +41,7 @@ export class AnswerBuilder {
 
   #parse(text: string): Cursor | undefined {
     if (this.#parsed?.text === text) return this.#parsed.cursor
-    const { orderedLog, options } = this.parts
+    const { orderedLog, options } = this.context
     const cursor = parseCursor(text, options.cursorOriginsMax, orderedLog.ids)
     if (cursor) this.#parsed = { text, cursor }
     return cursor
@@ -63,7 +63,7 @@ export class AnswerBuilder {
 
   /** Leaves out forgotten origins that this node had yet to fetch. A subscriber that was ahead has not missed them. */
   #without(before: Position, ahead: Cursor): Position {
-    const { orderedLog } = this.parts
+    const { orderedLog } = this.context
     const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? 0]))
     const isBehind = (id: NodeId, i: number): boolean =>
       !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? 0)
@@ -81,7 +81,7 @@ export class AnswerBuilder {
   }
 
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] {
-    const { options, results } = this.parts
+    const { options, results } = this.context
     const bytesMax = bytes ?? options.answerBytes
     return start.recentMs === undefined
       ? unread(channels, start, limit, bytesMax)
@@ -90,7 +90,7 @@ export class AnswerBuilder {
 
   /** What this poll gets now, if anything. All that it has not read yet is in the channels that have changed. */
   offer(poll: Subscription, channels: readonly Channel[], before: Position): Answer | undefined {
-    const { options } = this.parts
+    const { options } = this.context
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, poll.limit, options.answerBytes)
     const gap = poll.gap ?? gapOf(channels, reading)
@@ -100,7 +100,7 @@ export class AnswerBuilder {
 
   /** Returns all messages since `before`. Streams stay open, so long answers are split. */
   *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
-    const { options } = this.parts
+    const { options } = this.context
     const at = this.#at(before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, options.streamBatchMax, options.answerBytes)
@@ -117,7 +117,7 @@ export class AnswerBuilder {
     entries: readonly Entry[],
     gap: GapReason | undefined,
   ): Answer {
-    const { orderedLog, results } = this.parts
+    const { orderedLog, results } = this.context
     if (gap === 'unknown_origin') reading.markGapReported()
     // The subscriber hears of deleted messages once.
     reading.missed = undefined

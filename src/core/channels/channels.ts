@@ -170,15 +170,16 @@ export class Channels extends ChannelMap {
   adopt(entry: Entry, nowMs: number): void {
     this.#nowMs = nowMs
     if (entry.extra.key !== undefined) this.keys.hold(entry)
-    if (entry.weight > 0) this.#insert(entry)
+    if (entry.contentBytes > 0) this.#insert(entry)
     else this.#discard(entry)
   }
 
   #insert(entry: Entry): void {
-    const { home } = entry
+    const { channelRef } = entry
     // Usually the channel existed when the message arrived.
-    const channel = home instanceof Channel && !home.gone ? home : this.open(entry.database, entry.channel)
-    entry.home = channel
+    const channel =
+      channelRef instanceof Channel && !channelRef.gone ? channelRef : this.open(entry.database, entry.channel)
+    entry.channelRef = channel
     this.#count(channel)
     channel.ring.insert(entry)
     entry.kept = true
@@ -208,7 +209,7 @@ export class Channels extends ChannelMap {
 
   /** Removes a message from its ring, and remembers that it existed. */
   #evict(entry: Entry): void {
-    const channel = entry.home as Channel
+    const channel = entry.channelRef as Channel
     channel.ring.remove(entry)
     entry.kept = false
     channel.raise(entry.origin, entry.seq, this.#nowMs)

@@ -27,7 +27,7 @@ interface MessageStoreOptions {
 }
 
 /** What the parts of a store share. */
-export interface StoreParts extends MessageStoreOptions {
+export interface StoreContext extends MessageStoreOptions {
   readonly orderedLog: OrderedLog
   readonly channels: Channels
 }
@@ -39,14 +39,14 @@ export class MessageStore {
   readonly subscribers: Subscribers
   listener: CommitListener | undefined
 
-  constructor(readonly parts: MessageStoreOptions) {
+  constructor(readonly context: MessageStoreOptions) {
     const { orderedLog } = this
-    this.channels = new Channels(orderedLog, parts.options, parts.usage, parts.results.counters)
-    this.subscribers = new Subscribers({ ...parts, orderedLog, channels: this.channels })
+    this.channels = new Channels(orderedLog, context.options, context.usage, context.results.counters)
+    this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
   }
 
   commit(entry: Entry): Entry | undefined {
-    const { results, options, ageMs } = this.parts
+    const { results, options, ageMs } = this.context
     const age = Math.max(0, ageMs(entry))
     if (age < options.retentionMs) results.deliveryTimes.add(age)
     results.counters.committed++
@@ -58,12 +58,12 @@ export class MessageStore {
 
   /** Adds a message that other nodes have committed. What they decided about its key stands. */
   adopt(entry: Entry): void {
-    this.channels.adopt(entry, this.parts.results.nowMs)
+    this.channels.adopt(entry, this.context.results.nowMs)
   }
 
   /** Other nodes evicted messages that never came here: those below the floors, and all up to `lost`. */
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
-    for (const floor of floors) this.channels.raise(origin, floor, this.parts.results.nowMs)
+    for (const floor of floors) this.channels.raise(origin, floor, this.context.results.nowMs)
     if (lost <= origin.evictedUpTo) return
     origin.evictedUpTo = lost
     this.channels.touchAll()

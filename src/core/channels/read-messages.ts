@@ -72,7 +72,7 @@ const uncovered = (
   for (let i = from; i < ring.length && !reading.hasMore; i++) {
     const entry = ring.at(i)
     if (!entry || reading.covers(entry)) continue
-    left -= entry.weight
+    left -= entry.contentBytes
     if (!found) found = [entry]
     else if (left >= 0) found.push(entry)
     else reading.hasMore = true
@@ -86,7 +86,7 @@ const first = (entries: Iterable<Entry>, reading: ReadPosition, limit: number, b
   const found: Entry[] = []
   let left = bytes
   for (const entry of entries) {
-    left -= entry.weight
+    left -= entry.contentBytes
     reading.hasMore = left < 0 && found.length > 0
     if (reading.hasMore) break
     found.push(entry)
@@ -133,7 +133,7 @@ const headOf = (ring: Ring, from: number, reading: ReadPosition): Head | undefin
 }
 
 /** Restores the order of a binary heap below this index. The oldest message is at index 0. */
-const sink = (heap: Head[], from: number): void => {
+const siftDown = (heap: Head[], from: number): void => {
   const moved = heap[from]
   if (!moved) return
   let at = from
@@ -155,13 +155,13 @@ const sink = (heap: Head[], from: number): void => {
  * messages each, and takes only the first ones.
  */
 function* merged(heads: Head[], reading: ReadPosition): Generator<Entry> {
-  for (let at = heads.length >> 1; at >= 0; at--) sink(heads, at)
+  for (let at = heads.length >> 1; at >= 0; at--) siftDown(heads, at)
   for (let first = heads[0]; first; first = heads[0]) {
     yield first.entry
     const next = headOf(first.ring, first.at + 1, reading)
     const last = next ?? heads.pop()
     if (last && heads.length > 0) heads[0] = last
-    sink(heads, 0)
+    siftDown(heads, 0)
   }
 }
 

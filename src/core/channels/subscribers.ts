@@ -6,7 +6,7 @@ import type { Results } from '../results.js'
 import { AnswerBuilder } from './answer-builder.js'
 import { type Audience, audiencesOf, PostponedSubscriptions } from './audiences.js'
 import type { Channel } from './channel.js'
-import type { StoreParts } from './message-store.js'
+import type { StoreContext } from './message-store.js'
 import { gapOf } from './read-messages.js'
 import type { ReadPosition } from './read-position.js'
 import { Subscription, WaitingList } from './subscription.js'
@@ -49,10 +49,10 @@ export class Subscribers {
   readonly #postponed = new PostponedSubscriptions()
   #last: LastPoll | undefined
 
-  constructor(readonly parts: StoreParts) {
-    this.#results = parts.results
-    this.builder = new AnswerBuilder(parts)
-    this.#waiting = new WaitingList(parts.channels)
+  constructor(readonly context: StoreContext) {
+    this.#results = context.results
+    this.builder = new AnswerBuilder(context)
+    this.#waiting = new WaitingList(context.channels)
   }
 
   /** Polls and streams. */
@@ -88,7 +88,7 @@ export class Subscribers {
 
   #read(poll: Poll, start: ReadPosition): void {
     this.cancel(poll.subscriber)
-    const channels = this.parts.channels.those(poll)
+    const channels = this.context.channels.those(poll)
     const found = this.builder.find(poll, start, channels)
     const gap = gapOf(channels, start)
     if (found.length > 0 || (gap && poll.lenientMs === undefined) || poll.waitMs <= 0) {
@@ -100,7 +100,7 @@ export class Subscribers {
     }
     if (!this.#admits(poll)) return
     const ahead = this.#aheadOf(start, gap)?.cursor()
-    const all = channels.length === poll.channels.length ? channels : this.parts.channels.openAll(poll)
+    const all = channels.length === poll.channels.length ? channels : this.context.channels.openAll(poll)
     this.#wait(poll, all, ahead, gap)
     if (!ahead && !gap) this.#last = { poll, channels: all }
   }
@@ -126,7 +126,7 @@ export class Subscribers {
     if (!ahead) return
     // The subscriber is ahead of this node, so it waits alone, for one answer.
     this.cancel(subscriber)
-    this.#wait(poll, this.parts.channels.openAll(poll), ahead.cursor())
+    this.#wait(poll, this.context.channels.openAll(poll), ahead.cursor())
   }
 
   /** Returns the subscription of this stream, a new one if it has other channels now, or none if it is refused. */
@@ -140,7 +140,7 @@ export class Subscribers {
     if (!this.#admits(poll)) return undefined
     const stream = new Subscription(
       subscriber,
-      this.parts.channels.openAll(poll),
+      this.context.channels.openAll(poll),
       poll.limit,
       0,
       false,
@@ -176,7 +176,7 @@ export class Subscribers {
 
   /** Returns whether this subscriber may wait. If not, refuses it. */
   #admits({ subscriber, database, channels }: Poll): boolean {
-    const limit = this.parts.usage.limitFor(subscriber, database, channels.length)
+    const limit = this.context.usage.limitFor(subscriber, database, channels.length)
     if (limit) this.#refuse(subscriber, limit)
     return limit === undefined
   }
@@ -196,7 +196,7 @@ export class Subscribers {
 
   /** Offers the messages since `before` to the subscribers of the changed channels. */
   wake(before: Position): void {
-    const changed = this.parts.channels.takeDirty()
+    const changed = this.context.channels.takeDirty()
     if (changed.length === 0) return
     this.#postponed.work = 0
     for (const audience of audiencesOf(changed)) this.#wakeAudience(audience, before)

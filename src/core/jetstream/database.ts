@@ -2,7 +2,7 @@ import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Poll, StreamStatus, Subscriber } from '../protocol.js'
 import { Publishing, stopping } from '../publishing.js'
-import type { LogOptions } from '../replicated-log.js'
+import type { LogContext } from '../replicated-log.js'
 import { History, unreadable } from './history.js'
 import type { JetStreamLog } from './jetstream-log.js'
 import type { DatabaseEvent, StreamMessage } from './port.js'
@@ -24,14 +24,14 @@ export class Database {
   constructor(
     readonly name: string,
     readonly log: JetStreamLog,
-    readonly parts: LogOptions,
+    readonly context: LogContext,
   ) {
-    this.order = new StreamLog('' as NodeId, parts)
+    this.order = new StreamLog('' as NodeId, context)
     this.follow = new StreamReader(this)
     this.history = new History(this)
     this.#stores = new StoreRequests(this)
     this.publishing = new Publishing({
-      ...parts,
+      ...context,
       log: this.#stores,
       channels: () => this.order.store.channels,
       refusal: () => log.away ?? this.#refusal,
@@ -73,17 +73,17 @@ export class Database {
   }
 
   poll(poll: Poll): void {
-    const { results } = this.parts
+    const { results } = this.context
     const { subscribers } = this.order.store
     this.cancel(poll.subscriber)
-    const { isLoaded, state, reason, lookedMs, stream } = this.follow
+    const { isLoaded, state, reason, checkedMs, stream } = this.follow
     if (!isLoaded) {
       if (state === 'lost') results.refuse(poll, unreadable(reason))
       else this.publishing.queue.addPoll(poll, results.nowMs)
       return
     }
     const start = this.order.before(poll, stream?.first ?? 1)
-    if (this.order.takeNewer() && results.nowMs - lookedMs > freshMs) {
+    if (this.order.takeNewer() && results.nowMs - checkedMs > freshMs) {
       this.follow.open()
       results.refuse(poll, { code: 'not_ready', reason: 'the cursor names a newer stream; this node looks for it now' })
     } else if (!start) subscribers.poll(poll)
@@ -112,7 +112,7 @@ export class Database {
   }
 
   tick(): void {
-    const { nowMs } = this.parts.results
+    const { nowMs } = this.context.results
     this.follow.tick()
     this.#stores.retry(nowMs)
     this.history.tick()
@@ -137,7 +137,7 @@ export class Database {
     this.order.store.channels.close(this.name)
     this.history.endAll({ code: 'not_ready', reason: 'the stream was deleted and created again' })
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
-    this.order = new StreamLog(stream, this.parts)
+    this.order = new StreamLog(stream, this.context)
   }
 
   /** All messages are read that were in the stream when the reading began. */
@@ -148,7 +148,7 @@ export class Database {
   }
 
   #refuseQueued(refusal: Refusal): void {
-    for (const { request } of this.publishing.queue.takeAll()) this.parts.results.refuse(request, refusal)
+    for (const { request } of this.publishing.queue.takeAll()) this.context.results.refuse(request, refusal)
   }
 
   status(): StreamStatus {

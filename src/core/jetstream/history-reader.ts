@@ -1,7 +1,7 @@
 import type { ReadPosition } from '../channels/read-position.js'
 import type { OwnedMessage } from '../log/record.js'
 import type { DeliveredMessage, GapReason, Poll } from '../protocol.js'
-import type { LogOptions } from '../replicated-log.js'
+import type { LogContext } from '../replicated-log.js'
 import type { StreamMessage } from './port.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
@@ -34,7 +34,7 @@ export class HistoryReader {
     readonly poll: Poll,
     start: ReadPosition,
     readonly order: StreamLog,
-    { options, results }: LogOptions,
+    { options, results }: LogContext,
   ) {
     this.untilMs = results.nowMs + poll.waitMs
     this.#bytesMax = poll.bytes ?? options.answerBytes

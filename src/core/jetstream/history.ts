@@ -15,7 +15,7 @@ const subscribersMax = 1000
 interface Page {
   readonly number: number
   readonly from: number
-  readonly subscribers: HistoryReader[]
+  readonly readers: HistoryReader[]
   /** Infinite until the page is requested. */
   untilMs: number
 }
@@ -48,43 +48,43 @@ export class History {
   }
 
   read(poll: Poll, start: ReadPosition): void {
-    const { order, parts } = this.database
+    const { order, context } = this.database
     if (this.#subscribers.size >= subscribersMax) {
-      parts.results.refuse(poll, overloaded('history', 'too many clients read old messages from JetStream'))
+      context.results.refuse(poll, overloaded('history', 'too many clients read old messages from JetStream'))
       return
     }
-    const subscriber = new HistoryReader(poll, start, order, parts)
-    this.#subscribers.set(poll.subscriber, subscriber)
-    this.#want(subscriber)
+    const reader = new HistoryReader(poll, start, order, context)
+    this.#subscribers.set(poll.subscriber, reader)
+    this.#want(reader)
   }
 
   cancel(subscriber: Subscriber): void {
     this.#subscribers.delete(subscriber)
   }
 
-  #want(subscriber: HistoryReader): void {
-    const from = subscriber.loadFrom
+  #want(reader: HistoryReader): void {
+    const from = reader.loadFrom
     for (const page of this.#pages.values())
       if (page.from === from) {
-        page.subscribers.push(subscriber)
+        page.readers.push(reader)
         return
       }
     const number = ++this.#number
-    this.#pages.set(number, { number, from, subscribers: [subscriber], untilMs: Number.POSITIVE_INFINITY })
+    this.#pages.set(number, { number, from, readers: [reader], untilMs: Number.POSITIVE_INFINITY })
     this.#fetch()
   }
 
   /** Requests pages in order of arrival, up to the limit. */
   #fetch(): void {
-    const { name, parts } = this.database
+    const { name, context } = this.database
     let count = 0
     for (const page of this.#pages.values()) {
       if (++count > pagesMax) return
       if (page.untilMs < Number.POSITIVE_INFINITY) continue
-      page.untilMs = parts.results.nowMs + pageMs
+      page.untilMs = context.results.nowMs + pageMs
       this.fetches++
       const request = { is: 'fetch', database: name, fetch: page.number, from: page.from } as const
-      parts.results.emit({ type: 'log', request })
+      context.results.emit({ type: 'log', request })
     }
   }
 
@@ -95,23 +95,23 @@ export class History {
     this.#pages.delete(page.number)
     if (event.is === 'unfetched') this.#fail(page, event.reason)
     else if (event.stream !== this.database.order.origin.id) this.#fail(page, 'the stream was created again')
-    else for (const subscriber of page.subscribers) this.#read(subscriber, event.packets, event.ends)
+    else for (const reader of page.readers) this.#read(reader, event.packets, event.ends)
     this.#fetch()
   }
 
-  #fail({ subscribers }: Page, reason: string): void {
-    for (const { poll } of subscribers)
-      if (this.#subscribers.delete(poll.subscriber)) this.database.parts.results.refuse(poll, unreadable(reason))
+  #fail({ readers }: Page, reason: string): void {
+    for (const { poll } of readers)
+      if (this.#subscribers.delete(poll.subscriber)) this.database.context.results.refuse(poll, unreadable(reason))
   }
 
-  #read(subscriber: HistoryReader, packets: readonly StreamMessage[], ends: boolean): void {
-    const { poll, found } = subscriber
-    const { results } = this.database.parts
-    if (this.#subscribers.get(poll.subscriber) !== subscriber) return
-    subscriber.read(packets, ends)
-    const { gap, cursor } = subscriber
-    if (found.length === 0 && !gap && !subscriber.isThrough) {
-      this.#want(subscriber)
+  #read(reader: HistoryReader, packets: readonly StreamMessage[], ends: boolean): void {
+    const { poll, found } = reader
+    const { results } = this.database.context
+    if (this.#subscribers.get(poll.subscriber) !== reader) return
+    reader.read(packets, ends)
+    const { gap, cursor } = reader
+    if (found.length === 0 && !gap && !reader.isThrough) {
+      this.#want(reader)
       return
     }
     this.#subscribers.delete(poll.subscriber)
@@ -119,7 +119,7 @@ export class History {
       results.answer([poll.subscriber], results.makeAnswer(found, cursor, gap, found[0]?.id), poll.isStream)
       return
     }
-    const waitMs = Math.max(0, subscriber.untilMs - results.nowMs)
+    const waitMs = Math.max(0, reader.untilMs - results.nowMs)
     // The subscribers report the gap together with the messages that are kept.
     const from = gap ? poll.from : { cursor }
     this.database.order.store.subscribers.poll({ ...poll, from, waitMs })
@@ -127,7 +127,7 @@ export class History {
 
   tick(): void {
     for (const page of this.#pages.values()) {
-      if (page.untilMs > this.database.parts.results.nowMs) continue
+      if (page.untilMs > this.database.context.results.nowMs) continue
       this.#pages.delete(page.number)
       this.#fail(page, 'the log does not answer')
       this.#fetch()
@@ -136,7 +136,7 @@ export class History {
 
   /** Refuses all subscribers that wait for a page. */
   endAll(refusal: Refusal): void {
-    for (const { poll } of this.#subscribers.values()) this.database.parts.results.refuse(poll, refusal)
+    for (const { poll } of this.#subscribers.values()) this.database.context.results.refuse(poll, refusal)
     this.#subscribers.clear()
     this.#pages.clear()
   }

@@ -1,7 +1,7 @@
 import type { MessageStore } from '../channels/message-store.js'
 import { overloaded, type Refusal } from '../errors.js'
 import type { Now, Poll, Publish, Resubscribe, Subscriber } from '../protocol.js'
-import type { LogInput, LogOptions, LogState, ReplicatedLog } from '../replicated-log.js'
+import type { LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { Database } from './database.js'
 import type { LogEvent, LogRequest, Presence } from './port.js'
 import { Presences } from './presences.js'
@@ -24,8 +24,8 @@ export class JetStreamLog implements ReplicatedLog {
   /** True once this node was ready. From then on, a new database does not make it unready. */
   #wasReady = false
 
-  constructor(readonly parts: LogOptions) {
-    this.now = parts.now
+  constructor(readonly context: LogContext) {
+    this.now = context.now
   }
 
   get stores(): readonly MessageStore[] {
@@ -86,7 +86,7 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   #refuse(request: Poll | Publish): void {
-    this.parts.results.refuse(request, this.away ?? tooManyDatabases)
+    this.context.results.refuse(request, this.away ?? tooManyDatabases)
   }
 
   cancel(subscriber: Subscriber): void {
@@ -107,8 +107,8 @@ export class JetStreamLog implements ReplicatedLog {
   /** Opens the database at its first use. Undefined if JetStream is away or there are too many databases. */
   #open(name: string): Database | undefined {
     const known = this.#databases.get(name)
-    if (known || this.#databases.size >= this.parts.options.databasesMax || this.away) return known
-    const database = new Database(name, this, this.parts)
+    if (known || this.#databases.size >= this.context.options.databasesMax || this.away) return known
+    const database = new Database(name, this, this.context)
     this.#databases.set(name, database)
     database.follow.open()
     return database
@@ -128,7 +128,7 @@ export class JetStreamLog implements ReplicatedLog {
     switch (event.is) {
       case 'connected':
         this.#awayReason = undefined
-        this.#presences.tell(this.now.ms)
+        this.#presences.announce(this.now.ms)
         this.ask({ is: 'list' })
         for (const { follow } of this.#databases.values()) follow.open()
         break
@@ -151,7 +151,7 @@ export class JetStreamLog implements ReplicatedLog {
 
   /** The limits for kept messages hold for all databases together. The largest loses its oldest messages. */
   #evict(): void {
-    const { options, usage } = this.parts
+    const { options, usage } = this.context
     for (;;) {
       const all = this.stores.map(({ channels }) => channels)
       const bytes = all.reduce((sum, channels) => sum + channels.bytes, 0)
@@ -174,7 +174,7 @@ export class JetStreamLog implements ReplicatedLog {
   leave(): void {
     for (const { publishing } of this.#databases.values()) publishing.expire(Number.POSITIVE_INFINITY)
     this.#leaving = true
-    this.#presences.tell(this.now.ms)
+    this.#presences.announce(this.now.ms)
   }
 
   /** Nodes confirm nothing to each other. */
@@ -183,12 +183,12 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   ask(request: LogRequest): void {
-    this.parts.results.emit({ type: 'log', request })
+    this.context.results.emit({ type: 'log', request })
   }
 
   /** What this node tells the others. */
   get presence(): Presence {
-    const { self, options } = this.parts
+    const { self, options } = this.context
     const subscribers = this.#sum(({ waiting }) => waiting)
     const ready = this.unready === undefined
     return { id: self, name: options.name, url: options.url, ready, leaving: this.#leaving, subscribers }

@@ -3,7 +3,7 @@ import type { JetStreamLog } from './jetstream-log.js'
 import type { Presence } from './port.js'
 
 /** A node announces itself once in this many heartbeats. */
-const beatsEach = 4
+const heartbeatsPerAnnouncement = 4
 /** Limit of remembered nodes. */
 const othersMax = 4096
 
@@ -15,23 +15,23 @@ interface Other {
 /** The other nodes on the same log. They are shown in the status, and clients spread over them. The order does not need them. */
 export class Presences {
   readonly #others = new Map<string, Other>()
-  #tellMs = Number.NEGATIVE_INFINITY
+  #announcedMs = Number.NEGATIVE_INFINITY
 
   constructor(readonly log: JetStreamLog) {}
 
   get nextMs(): number {
-    return this.#tellMs + beatsEach * this.log.parts.options.heartbeatMs
+    return this.#announcedMs + heartbeatsPerAnnouncement * this.log.context.options.heartbeatMs
   }
 
-  tell(nowMs: number): void {
-    this.#tellMs = nowMs
+  announce(nowMs: number): void {
+    this.#announcedMs = nowMs
     this.log.ask({ is: 'announce', presence: this.log.presence })
   }
 
   tick(nowMs: number): void {
     if (nowMs < this.nextMs) return
-    this.tell(nowMs)
-    const { retentionMs } = this.log.parts.options
+    this.announce(nowMs)
+    const { retentionMs } = this.log.context.options
     for (const [id, { heardMs }] of this.#others) if (nowMs - heardMs > retentionMs) this.#others.delete(id)
   }
 
@@ -49,10 +49,10 @@ export class Presences {
     const { leaving: _, ...own } = this.log.presence
     const mine: MemberStatus = { ...own, ...rest, self: true, state: 'alive', inView: true, heardMs: 0 }
     const others = [...this.#others.values()].map(({ presence, heardMs }): MemberStatus => {
-      const { leaving, ...told } = presence
-      const isAlive = !leaving && nowMs - heardMs < this.log.parts.options.suspectMs
+      const { leaving, ...announced } = presence
+      const isAlive = !leaving && nowMs - heardMs < this.log.context.options.suspectMs
       const state = leaving ? 'down' : isAlive ? 'alive' : 'suspect'
-      return { ...told, ...rest, self: false, state, inView: isAlive, heardMs: Math.round(nowMs - heardMs) }
+      return { ...announced, ...rest, self: false, state, inView: isAlive, heardMs: Math.round(nowMs - heardMs) }
     })
     return [mine, ...others].sort((a, b) => (a.name < b.name ? -1 : 1))
   }

@@ -36,7 +36,7 @@ export class StoreRequests implements PublishLog {
   #number = 0
 
   constructor(readonly database: Database) {
-    const { results, options } = database.parts
+    const { results, options } = database.context
     const timedOut = (publish: PendingPublish) => this.#timedOut(publish)
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
   }
@@ -49,10 +49,10 @@ export class StoreRequests implements PublishLog {
   }
 
   append(publish: PendingPublish, messages: readonly NewMessage[]): void {
-    const { name, parts, follow } = this.database
+    const { name, context, follow } = this.database
     const fresh = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
     const number = ++this.#number
-    const token = `${parts.self}${number}`
+    const token = `${context.self}${number}`
     const batch = { token, seen: follow.next - 1, messages: fresh }
     const request = { is: 'store', database: name, ticket: number, id: token, batch } as const
     const bytes = sizeOfAll(messages)
@@ -60,12 +60,12 @@ export class StoreRequests implements PublishLog {
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
     this.pending.add(publish)
     this.bytes += bytes
-    parts.results.emit({ type: 'log', request })
+    context.results.emit({ type: 'log', request })
   }
 
   /** The messages of a batch were read from the stream. */
   committed({ token }: Batch, messages: readonly CommittedMessage[], copies: number): void {
-    const { self } = this.database.parts
+    const { self } = this.database.context
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
     if (!stored) return
     for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, entry, first)
@@ -90,13 +90,13 @@ export class StoreRequests implements PublishLog {
     stored.maybeStored ||= !sure
     if (code !== undefined && !stored.maybeStored) this.#settle(stored, { ok: false, code, reason, unknown: false })
     else {
-      stored.retryAtMs = this.database.parts.results.nowMs + retryMs
+      stored.retryAtMs = this.database.context.results.nowMs + retryMs
       this.#retries.add(stored)
     }
   }
 
   retry(nowMs: number): void {
-    const { results } = this.database.parts
+    const { results } = this.database.context
     const duplicateMs = this.database.follow.stream?.duplicateMs ?? 0
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue

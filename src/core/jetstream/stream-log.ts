@@ -4,7 +4,7 @@ import { formatPosition } from '../log/cursor.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import { type Entry, entryOf } from '../log/store/entry.js'
 import type { Now, Poll } from '../protocol.js'
-import type { LogOptions } from '../replicated-log.js'
+import type { LogContext } from '../replicated-log.js'
 import type { StreamMessage } from './port.js'
 import { StreamOrigin } from './stream-origin.js'
 
@@ -44,7 +44,7 @@ export class StreamLog {
   /** Age of the message that is being read, by the clocks of the servers and of this node. */
   #ageMs = 0
 
-  constructor(stream: NodeId, parts: LogOptions) {
+  constructor(stream: NodeId, context: LogContext) {
     const originStatus = (id: NodeId): OriginStatus => {
       if (!isStreamId(id)) return 'other_log'
       this.#metNewer ||= id > stream
@@ -55,9 +55,9 @@ export class StreamLog {
       viewSince: () => 0,
       latestMs: () => Number.POSITIVE_INFINITY,
       graceMs: 0,
-      originsMax: parts.options.cursorOriginsMax,
+      originsMax: context.options.cursorOriginsMax,
     })
-    this.store = new MessageStore({ ...parts, unknownOrigins, ageMs: () => this.#ageMs })
+    this.store = new MessageStore({ ...context, unknownOrigins, ageMs: () => this.#ageMs })
     const { orderedLog } = this.store
     this.origin = orderedLog.put(new StreamOrigin(stream, orderedLog.slabs))
   }
@@ -95,7 +95,7 @@ export class StreamLog {
     const { orderedLog } = this.store
     this.origin.append(entry)
     orderedLog.advance(entry)
-    entry.place = orderedLog.placeOf(entry)
+    entry.positionSource = orderedLog.positionSourceOf(entry)
     return this.store.commit(entry)
   }
 

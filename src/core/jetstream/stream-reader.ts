@@ -6,7 +6,7 @@ import type { DatabaseEvent, LogRequest, Stream, StreamMessage } from './port.js
 /** A reading starts again after this silence. JetStream sends a message or a heartbeat every second. */
 const silentMs = 3500
 /** How often to check whether the stream is still the same, and which messages it has. */
-const lookMs = 5000
+const checkMs = 5000
 /** The first and the longest pause before a failed stream is opened again. */
 const pauseMs = { first: 250, most: 4000 }
 /** A reading starts this much before the oldest kept message, so that repeated keys are recognized. */
@@ -24,7 +24,7 @@ export class StreamReader {
   restarts = 0
   holes = 0
   /** When the identity of the stream was last checked. */
-  lookedMs = Number.NEGATIVE_INFINITY
+  checkedMs = Number.NEGATIVE_INFINITY
   /** True once the messages of this stream were read. */
   isLoaded = false
   /** Why it cannot be read. */
@@ -34,7 +34,7 @@ export class StreamReader {
   #epoch = 0
   #delivery = 0
   #heardMs = 0
-  #lookAtMs = Number.NEGATIVE_INFINITY
+  #checkAtMs = Number.NEGATIVE_INFINITY
   #pauseMs = pauseMs.first
   /** When the `open` request was sent that has no answer yet. */
   #openingMs: number | undefined
@@ -51,11 +51,11 @@ export class StreamReader {
 
   get nextMs(): number {
     const silence = this.#isReading ? this.#heardMs + silentMs : Number.POSITIVE_INFINITY
-    return Math.min(this.#openingMs === undefined ? this.#lookAtMs : this.#openingMs + silentMs, silence)
+    return Math.min(this.#openingMs === undefined ? this.#checkAtMs : this.#openingMs + silentMs, silence)
   }
 
   get #nowMs(): number {
-    return this.database.parts.results.nowMs
+    return this.database.context.results.nowMs
   }
 
   get #isReading(): boolean {
@@ -69,17 +69,17 @@ export class StreamReader {
   }
 
   #ask(request: LogRequest): void {
-    this.database.parts.results.emit({ type: 'log', request })
+    this.database.context.results.emit({ type: 'log', request })
   }
 
   lose(reason: string): void {
-    const { name, parts } = this.database
-    if (this.state !== 'lost') parts.results.report('stream_lost', { database: name, why: reason })
+    const { name, context } = this.database
+    if (this.state !== 'lost') context.results.report('stream_lost', { database: name, why: reason })
     this.state = 'lost'
     this.reason = reason
     this.#openingMs = undefined
     this.#epoch++
-    this.#lookAtMs = this.#nowMs + this.#pauseMs
+    this.#checkAtMs = this.#nowMs + this.#pauseMs
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
   }
 
@@ -102,7 +102,7 @@ export class StreamReader {
     if (this.#openingMs !== undefined) {
       if (nowMs >= this.#openingMs + silentMs) this.#failed('the log does not answer')
     } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) this.#failed('the log is silent')
-    else if (nowMs >= this.#lookAtMs) this.open()
+    else if (nowMs >= this.#checkAtMs) this.open()
   }
 
   heard(event: DatabaseEvent): void {
@@ -132,11 +132,11 @@ export class StreamReader {
   #opened(stream: Stream): void {
     if (this.#openingMs === undefined) return
     this.#openingMs = undefined
-    this.lookedMs = this.#nowMs
-    this.#lookAtMs = this.#nowMs + lookMs
+    this.checkedMs = this.#nowMs
+    this.#checkAtMs = this.#nowMs + checkMs
     const isOther = this.stream?.id !== stream.id
     if (isOther && this.stream)
-      this.database.parts.results.report('stream_replaced', { database: this.database.name, stream: stream.name })
+      this.database.context.results.report('stream_replaced', { database: this.database.name, stream: stream.name })
     this.stream = stream
     if (isOther) {
       this.isLoaded = false
@@ -159,9 +159,9 @@ export class StreamReader {
     this.#epoch++
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
-    const { name, parts } = this.database
+    const { name, context } = this.database
     // This node's own clock may be wrong. The time of the last message is earlier than the servers' present time.
-    const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - parts.options.retentionMs - marginMs)
+    const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
     this.#ask({ is: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
 

@@ -82,13 +82,13 @@ export const formatPosition = ({ time, origins, seqs }: Position): string => for
  * later, so they are not stored.
  */
 export const idOf = (entry: Entry): string => {
-  const { origin, seq, place } = entry
+  const { origin, seq, positionSource } = entry
   if (origin.namedSeq === seq) return origin.name
-  if (place === undefined) return ''
+  if (positionSource === undefined) return ''
   origin.name =
-    place instanceof PositionRun
-      ? format(entry.time, place.origins, place.seqs, place.slot, seq)
-      : formatPosition(place)
+    positionSource instanceof PositionRun
+      ? format(entry.time, positionSource.origins, positionSource.seqs, positionSource.slot, seq)
+      : formatPosition(positionSource)
   origin.namedSeq = seq
   return origin.name
 }
@@ -99,7 +99,7 @@ const nought = alphabet.charCodeAt(0)
 const digitsMax = 9
 
 /** Reads the numbers of a cursor. */
-class Walk {
+class CursorParser {
   at = version.length
 
   constructor(readonly text: string) {}
@@ -133,8 +133,8 @@ const originAt = (text: string, from: number, expected: NodeId | undefined): Nod
 export const parseCursor = (text: string, originsMax: number, known: readonly NodeId[] = none): Cursor | undefined => {
   const end = text.length - checksumLength
   if (text.length > lengthMax || !text.startsWith(version)) return undefined
-  const walk = new Walk(text)
-  const time = walk.number()
+  const parser = new CursorParser(text)
+  const time = parser.number()
   if (time === undefined) return undefined
   // Most cursors have exactly the known origins. V8 reserves 17 places when it pushes to an empty array.
   const origins = new Array<NodeId>(known.length)
@@ -143,13 +143,13 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
   let count = 0
   let previous = ''
   let isKnown = true
-  for (; walk.at < end; count++) {
-    const { at } = walk
+  for (; parser.at < end; count++) {
+    const { at } = parser
     const mark = markAt(text, at + 1)
     const from = at + 1 + mark
     const origin = originAt(text, from, known[count])
-    walk.at = from + idLength
-    const seq = walk.number()
+    parser.at = from + idLength
+    const seq = parser.number()
     if (text.charCodeAt(at) !== point || !origin || !seq || previous >= origin || count === originsMax) return undefined
     origins[count] = origin
     seqs[count] = seq
@@ -157,7 +157,7 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
     previous = origin
     isKnown &&= origin === known[count]
   }
-  if (walk.at > end || !text.endsWith(checksum(hashText(emptyHash, text, end)))) return undefined
+  if (parser.at > end || !text.endsWith(checksum(hashText(emptyHash, text, end)))) return undefined
   if (isKnown && count === known.length) return { time, origins: known, seqs, marks }
   for (const list of [origins, seqs, marks]) list.length = count
   return { time, origins, seqs, marks }

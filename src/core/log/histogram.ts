@@ -22,7 +22,7 @@ export class Histogram {
     this.#sum += ms
   }
 
-  spread(): HistogramData {
+  data(): HistogramData {
     return { bounds: boundsMs, counts: [...this.#counts], sum: this.#sum }
   }
 }

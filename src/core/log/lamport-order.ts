@@ -64,8 +64,8 @@ export class Lamport {
   }
 
   /** `toldMs`: a later clock of another node, if known. */
-  admits(time: number, nowMs: number, toldMs = 0): boolean {
-    const latest = Math.max(this.at(nowMs), toldMs * ticksPerMs)
+  admits(time: number, nowMs: number, peerClockMs = 0): boolean {
+    const latest = Math.max(this.at(nowMs), peerClockMs * ticksPerMs)
     return Number.isSafeInteger(time) && time >= 0 && time <= latest + aheadMaxMs * ticksPerMs
   }
 }

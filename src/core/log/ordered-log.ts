@@ -78,7 +78,7 @@ export class OrderedLog {
     this.passTime(this.horizon)
   }
 
-  /** Everything up to this Lamport time is shown or gone. */
+  /** Everything up to this Lamport time is committed or gone. */
   passTime(time: number): void {
     if (this.lastTime >= time) return
     this.lastTime = time
@@ -128,7 +128,7 @@ export class OrderedLog {
   }
 
   /** Returns the position of the record that was committed last. */
-  placeOf(entry: Entry): PositionSource {
+  positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
     this.#run ??= new PositionRun(entry.origin, this.ids, this.committed.slice())
     return this.#run

@@ -67,11 +67,11 @@ export class CatchUp {
   ahead(): void {
     const { staging, members, options, viewChange, isCaughtUp, now } = this.#mesh
     if (now.ms - this.#askedMs < patienceMs || staging.bytes > options.retentionBytes) return
-    const outsiders = members.reachable(now.ms).filter((peer) => !sameView(peer.claim.view, viewChange.view.id))
+    const outsiders = members.reachable(now.ms).filter((peer) => !sameView(peer.state.view, viewChange.view.id))
     // Another node that joins has only a part.
-    const sources = outsiders.filter((peer) => isCaughtUp || peer.claim.ready)
+    const sources = outsiders.filter((peer) => isCaughtUp || peer.state.ready)
     const best = sources.map((peer) => ({ peer, wants: this.#wants(peer) })).filter(({ wants }) => wants.length > 0)
-    best.sort((a, b) => Number(b.peer.claim.ready) - Number(a.peer.claim.ready))
+    best.sort((a, b) => Number(b.peer.state.ready) - Number(a.peer.state.ready))
     const [first] = best
     if (!first) return
     this.#askedMs = now.ms
@@ -80,7 +80,7 @@ export class CatchUp {
   }
 
   #wants(peer: Member): FetchRequest['wants'] {
-    return peer.claim.have.flatMap(([origin, to]) => {
+    return peer.state.have.flatMap(([origin, to]) => {
       const after = this.#reach(origin)
       return origin !== this.#mesh.self && after < to ? [{ origin, after, to }] : []
     })
@@ -90,7 +90,7 @@ export class CatchUp {
   take(from: NodeId, copies: FetchResponse): boolean {
     const { staging, tombstones, members, self, now } = this.#mesh
     if (!this.#expected.has(from)) return false
-    const view = members.get(from)?.claim.members ?? []
+    const view = members.get(from)?.state.members ?? []
     this.#committedBy = this.#committedBy?.filter((id) => view.includes(id)) ?? view
     this.#settle(copies)
     if (copies.origin !== self) staging.add(copies, tombstones.held(copies.origin), now.ms, from)
@@ -109,7 +109,7 @@ export class CatchUp {
     for (let seq = Math.max(after, origin.committed) + 1; seq <= end; seq++) {
       const entry = origin.at(seq)
       const copy = copies.get(seq)
-      if (!entry || entry.place) continue
+      if (!entry || entry.positionSource) continue
       if (!copy) origin.drop(seq)
       else if (copy.position) entry.decide(copy)
     }
@@ -193,7 +193,7 @@ export class CatchUp {
     if (ours) return this.#reach(id)
     for (let seq = (origin?.committed ?? 0) + 1; origin && seq <= Math.min(decided, origin.received); seq++) {
       const entry = origin.at(seq)
-      if (entry && !entry.place) return seq - 1
+      if (entry && !entry.positionSource) return seq - 1
     }
     staging.dropUndecided(id, decided)
     return this.#reach(id)

@@ -10,7 +10,7 @@ import type { Forward, KnownMember, ObserverState, Pulse, SourceClocks } from '.
 import type { CoreOptions } from '../options.js'
 import type { Now, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import { stopping } from '../publishing.js'
-import type { LogOptions } from '../replicated-log.js'
+import type { LogContext } from '../replicated-log.js'
 import type { Results } from '../results.js'
 import { Tombstones } from './tombstones.js'
 
@@ -38,7 +38,7 @@ export abstract class ClusterLog {
   readonly #unknownOrigins: UnknownOrigins
 
   /** `silenceMs`: how long a silent node may go unnoticed. */
-  constructor({ self, options, random, now, results, usage }: LogOptions, silenceMs: number) {
+  constructor({ self, options, random, now, results, usage }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
     this.options = options
@@ -61,7 +61,7 @@ export abstract class ClusterLog {
   }
 
   /** Why polls and publishes are refused while this node is not caught up. */
-  abstract readonly behind: Refusal
+  abstract readonly notCaughtUp: Refusal
   /** When the view began, by the earliest clock of all nodes. */
   abstract readonly viewSinceMs: number
   /** The latest time that any node's clock shows. */
@@ -79,7 +79,7 @@ export abstract class ClusterLog {
   /** Why this node takes no requests. */
   get refusal(): Refusal | undefined {
     if (this.draining) return stopping
-    return this.isCaughtUp && !this.isRefused ? undefined : this.behind
+    return this.isCaughtUp && !this.isRefused ? undefined : this.notCaughtUp
   }
 
   get unready(): string | undefined {

@@ -3,7 +3,7 @@ import { adoptFetched } from './install-view.js'
 import { sameView } from './member.js'
 import type { MeshLog } from './mesh-log.js'
 import type { Batch, Direct, FetchResponse, MemberMessage } from './message.js'
-import { orderly } from './staging.js'
+import { isInOrder } from './staging.js'
 import { serve } from './state-transfer.js'
 
 /**
@@ -28,7 +28,7 @@ const take = (mesh: MeshLog, from: NodeId, message: Direct): void => {
   switch (message.type) {
     case 'heartbeat':
       mesh.gossip.receive(from, message)
-      viewChange.look()
+      viewChange.check()
       break
     case 'batch':
       takeBatch(mesh, from, message)
@@ -75,8 +75,8 @@ const takeBatch = (mesh: MeshLog, from: NodeId, batch: Batch): void => {
 
 const takeCopies = (mesh: MeshLog, from: NodeId, copies: FetchResponse): void => {
   const { catchUp, viewChange, lamport, members, now, results } = mesh
-  const toldMs = members.get(from)?.claim.clocks.clusterMs
-  if (!orderly(copies) || !lamport.admits(copies.time, now.ms, toldMs)) {
+  const peerClockMs = members.get(from)?.state.clocks.clusterMs
+  if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
     results.hangup(from, 'copies out of order')
     return
   }
@@ -90,7 +90,7 @@ const takeCopies = (mesh: MeshLog, from: NodeId, copies: FetchResponse): void =>
 
 const takeLeave = ({ members, gossip, viewChange, now }: MeshLog, from: NodeId): void => {
   const peer = members.get(from)
-  peer?.update({ ...peer.claim, leaving: true, counter: Number.MAX_SAFE_INTEGER }, now.ms)
+  peer?.update({ ...peer.state, leaving: true, counter: Number.MAX_SAFE_INTEGER }, now.ms)
   gossip.touch()
-  viewChange.look()
+  viewChange.check()
 }

@@ -29,7 +29,7 @@ export class FailureDetector {
 
   /** False if the node leaves, refuses connections, or has been silent for `silenceMs`. */
   showsLife(peer: Member, nowMs: number, silenceMs = this.options.suspectMs): boolean {
-    return !peer.claim.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
+    return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
   get(id: NodeId): Member | undefined {
@@ -90,11 +90,11 @@ export class FailureDetector {
 
   /** Returns the nodes that are new or known again, and those that were replaced by a restart. */
   learn(heartbeat: Heartbeat, nowMs: number) {
-    for (const claim of heartbeat.claims) {
-      if (claim.id === this.self) continue
-      const known = this.#peers.get(claim.id)
-      if (known) known.update(claim, nowMs)
-      else if (this.#makeRoom(nowMs)) this.#admit(new Member(claim, nowMs), nowMs)
+    for (const state of heartbeat.states) {
+      if (state.id === this.self) continue
+      const known = this.#peers.get(state.id)
+      if (known) known.update(state, nowMs)
+      else if (this.#makeRoom(nowMs)) this.#admit(new Member(state, nowMs), nowMs)
     }
     this.#countHearers()
     return this.#judgeNames(nowMs)
@@ -110,14 +110,14 @@ export class FailureDetector {
   #judgeNames(nowMs: number) {
     const holders = new Map<string, Member>()
     for (const peer of this.#peers.values()) {
-      const holder = holders.get(peer.claim.name)
-      if (!holder || this.#outranks(peer, holder, nowMs)) holders.set(peer.claim.name, peer)
+      const holder = holders.get(peer.state.name)
+      if (!holder || this.#outranks(peer, holder, nowMs)) holders.set(peer.state.name, peer)
     }
     const fresh: Member[] = []
     const replaced: Member[] = []
     for (const peer of this.#peers.values()) {
       // A node with the name of this one is never its peer: one of the two stops.
-      const superseded = peer.claim.name === this.options.name || holders.get(peer.claim.name) !== peer
+      const superseded = peer.state.name === this.options.name || holders.get(peer.state.name) !== peer
       if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
       else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
       peer.superseded = superseded
@@ -133,7 +133,7 @@ export class FailureDetector {
   #outranks(a: Member, b: Member, nowMs: number): boolean {
     const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
     if (aLives !== bLives) return aLives === true
-    return a.claim.ready === b.claim.ready ? a.id > b.id : a.claim.ready
+    return a.state.ready === b.state.ready ? a.id > b.id : a.state.ready
   }
 
   #makeRoom(nowMs: number): boolean {
@@ -155,7 +155,7 @@ export class FailureDetector {
     const recentMs = nowMs - gossipLives * this.options.suspectMs
     return [...this.#peers.values()]
       .filter((peer) => !peer.superseded && peer.aliveMs > recentMs)
-      .map((peer) => peer.claim)
+      .map((peer) => peer.state)
   }
 
   /** Returns the nodes that this node hears over its own links. */
@@ -230,8 +230,8 @@ export class FailureDetector {
   /** Notes which nodes may serve clients in another view. */
   noteOtherViews(view: readonly NodeId[], nowMs: number): void {
     for (const peer of this.#peers.values()) {
-      const { claim, superseded, refused, id } = peer
-      if (claim.ready && !claim.leaving && !superseded && !refused && !view.includes(id)) peer.otherViewMs = nowMs
+      const { state, superseded, refused, id } = peer
+      if (state.ready && !state.leaving && !superseded && !refused && !view.includes(id)) peer.otherViewMs = nowMs
     }
   }
 
@@ -240,8 +240,8 @@ export class FailureDetector {
    * A silent node may be cut off, until `goneMs` have passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
-    for (const { claim, superseded, refused, id, aliveMs } of this.#peers.values())
-      if (!claim.leaving && !superseded && !refused && !view.includes(id) && nowMs - aliveMs < this.options.goneMs)
+    for (const { state, superseded, refused, id, aliveMs } of this.#peers.values())
+      if (!state.leaving && !superseded && !refused && !view.includes(id) && nowMs - aliveMs < this.options.goneMs)
         return true
     return false
   }

@@ -16,17 +16,17 @@ const wholeEvery = 4
 export class Gossip {
   readonly #mesh: MeshLog
   #counter = 0
-  #toldMs = Number.NEGATIVE_INFINITY
-  #told = ''
+  #sentMs = Number.NEGATIVE_INFINITY
+  #sentHears = ''
   #news = true
-  #beats = 0
+  #count = 0
 
   constructor(mesh: MeshLog) {
     this.#mesh = mesh
   }
 
   get nextMs(): number {
-    return this.#toldMs + (this.#news ? newsMs : this.#mesh.options.heartbeatMs)
+    return this.#sentMs + (this.#news ? newsMs : this.#mesh.options.heartbeatMs)
   }
 
   /** Something should be sent before the next heartbeat. */
@@ -37,13 +37,13 @@ export class Gossip {
   receive(from: NodeId, heartbeat: Heartbeat): void {
     const { members, options, results, clocks, now, self } = this.#mesh
     const { fresh, replaced } = members.learn(heartbeat, now.ms)
-    for (const { claim, id } of fresh) results.emit({ type: 'dial', peer: id, address: claim.address })
-    for (const { claim, id } of replaced) results.emit({ type: 'forget', peer: id, address: claim.address })
+    for (const { state, id } of fresh) results.emit({ type: 'dial', peer: id, address: state.address })
+    for (const { state, id } of replaced) results.emit({ type: 'forget', peer: id, address: state.address })
     // Believe only the node itself, because others may still describe a life that has ended.
-    const own = heartbeat.claims.find(({ id }) => id === from)
+    const own = heartbeat.states.find(({ id }) => id === from)
     if (own) clocks.heard(own)
     if (own && own.name === options.name && own.id !== self && !own.leaving) this.#mesh.resolveDuplicateName(own)
-    if (fresh.length > 0 || members.heard(now.ms).join() !== this.#told) this.touch()
+    if (fresh.length > 0 || members.heard(now.ms).join() !== this.#sentHears) this.touch()
   }
 
   /** Sends a heartbeat if it is time. Returns true if it did. */
@@ -51,12 +51,12 @@ export class Gossip {
     const { members, now, results } = this.#mesh
     if (now.ms < this.nextMs) return false
     const hears = members.heard(now.ms)
-    this.#told = hears.join()
-    this.#toldMs = now.ms
-    const whole = this.#news || ++this.#beats % wholeEvery === 0 || members.hasBrokenLinks(now.ms)
+    this.#sentHears = hears.join()
+    this.#sentMs = now.ms
+    const whole = this.#news || ++this.#count % wholeEvery === 0 || members.hasBrokenLinks(now.ms)
     this.#news = false
     const own = memberState(this.#mesh, hears, ++this.#counter)
-    const message: Heartbeat = { type: 'heartbeat', claims: whole ? [own, ...members.gossip(now.ms)] : [own] }
+    const message: Heartbeat = { type: 'heartbeat', states: whole ? [own, ...members.gossip(now.ms)] : [own] }
     if (members.links.length > 0) results.emit({ type: 'send', to: members.links, message })
     return true
   }

@@ -89,9 +89,9 @@ const merge = (mesh: MeshLog, decisions: readonly Decision[]): void => {
   const { orderedLog, store } = mesh
   const byId = new Map(decisions.map((decision) => [decision.id, decision]))
   const entries = uncommitted(orderedLog.origins, byId)
-  const isOurs = ({ origin, seq, place }: Entry): boolean => {
+  const isOurs = ({ origin, seq, positionSource }: Entry): boolean => {
     const decision = byId.get(origin.id)
-    return place === undefined && decision?.ours === true && seq <= decision.decided
+    return positionSource === undefined && decision?.ours === true && seq <= decision.decided
   }
   const confirm = (entry: Entry, first: Entry | undefined): void => {
     if (entry.origin === mesh.origin) mesh.own.committed(entry, first)
@@ -100,18 +100,18 @@ const merge = (mesh: MeshLog, decisions: readonly Decision[]): void => {
     const inOrder = orderedLog.inOrder(entry)
     if (inOrder) for (const { id, to } of decisions) passHoles(orderedLog, id, to, entry.time)
     orderedLog.advance(entry)
-    entry.place = inOrder ? orderedLog.placeOf(entry) : orderedLog.cut(entry)
+    entry.positionSource = inOrder ? orderedLog.positionSourceOf(entry) : orderedLog.cut(entry)
     confirm(entry, store.commit(entry))
   }
-  const decided = entries.filter(({ place }) => place !== undefined)
+  const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
   for (const entry of entries.filter(isOurs)) commit(entry)
   for (const entry of decided) {
-    if (entry.position) entry.place = intern(entry.position, orderedLog.ids)
+    if (entry.position) entry.positionSource = intern(entry.position, orderedLog.ids)
     orderedLog.advance(entry)
     store.adopt(entry)
     confirm(entry, undefined)
   }
-  for (const entry of entries) if (entry.place === undefined) commit(entry)
+  for (const entry of entries) if (entry.positionSource === undefined) commit(entry)
   for (const { id, to } of decisions) {
     const origin = orderedLog.get(id)
     if (origin) orderedLog.advanceTo(origin, Math.min(to, origin.received))

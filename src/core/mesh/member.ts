@@ -41,25 +41,25 @@ export class Member {
   readonly hears: Set<NodeId>
 
   constructor(
-    public claim: MemberState,
+    public state: MemberState,
     /** When its heartbeat counter last rose. */
     public aliveMs: number,
   ) {
-    this.hears = new Set(claim.hears)
+    this.hears = new Set(state.hears)
   }
 
   get id(): NodeId {
-    return this.claim.id
+    return this.state.id
   }
 
   /** Takes a state. Returns false if it is not newer. */
-  update(claim: MemberState, nowMs: number): boolean {
-    if (claim.counter <= this.claim.counter) return false
-    this.claim = claim
+  update(state: MemberState, nowMs: number): boolean {
+    if (state.counter <= this.state.counter) return false
+    this.state = state
     this.aliveMs = nowMs
     this.refusals = 0
     this.hears.clear()
-    for (const id of claim.hears) this.hears.add(id)
+    for (const id of state.hears) this.hears.add(id)
     return true
   }
 

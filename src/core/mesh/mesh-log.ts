@@ -7,7 +7,7 @@ import { publishOf } from '../observer/forward-parts.js'
 import { type Forward, isOfObserver, type KnownMember, type Pulse, type SourceClocks } from '../observer/message.js'
 import type { Now, Publish } from '../protocol.js'
 import { Publishing } from '../publishing.js'
-import type { LogInput, LogOptions, LogState, ReplicatedLog } from '../replicated-log.js'
+import type { LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { CatchUp } from './catch-up.js'
 import { Clocks } from './clocks.js'
 import { ClusterLog } from './cluster-log.js'
@@ -25,8 +25,8 @@ import { statusOf } from './status.js'
 import { ViewChange } from './view-change.js'
 
 /** How often the cluster checks itself: normally, and during a change. */
-const choreMs = 100
-const busyChoreMs = 20
+const checkMs = 100
+const busyCheckMs = 20
 /** After a step that comes this late, the process was paused, and the silence of others means nothing. */
 const pauseMs = 1000
 const leaseMs = 10_000
@@ -36,7 +36,7 @@ const leaseMs = 10_000
  * mesh, which find each other here: link → gossip → membership → view → replication.
  */
 export class MeshLog extends ClusterLog implements ReplicatedLog {
-  readonly behind: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
+  readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
   /** The log of this node. */
   readonly origin: OriginLog
   readonly lamport: Lamport
@@ -50,12 +50,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
   readonly replication: Replication
   readonly catchUp: CatchUp
   readonly gossip: Gossip
-  #choresMs = Number.NEGATIVE_INFINITY
+  #checkedMs = Number.NEGATIVE_INFINITY
   #pulses = 0
 
-  constructor(parts: LogOptions) {
-    super(parts, parts.options.suspectMs)
-    const { self, options, now } = parts
+  constructor(context: LogContext) {
+    super(context, context.options.suspectMs)
+    const { self, options, now } = context
     this.isCaughtUp = options.founder
     this.orderedLog.own = self
     this.origin = this.orderedLog.add(self)
@@ -66,7 +66,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     this.viewChange = new ViewChange(this)
     this.own = new OwnLog(this)
     this.publishing = new Publishing({
-      ...parts,
+      ...context,
       log: this.own,
       channels: () => this.store.channels,
       refusal: () => this.refusal,
@@ -99,8 +99,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
 
   get viewMembers(): readonly KnownMember[] {
     return this.viewChange.view.members.flatMap((id) => {
-      const claim = id === this.self ? this.options : this.members.get(id)?.claim
-      return claim ? [{ id, name: claim.name, address: claim.address, url: claim.url }] : []
+      const state = id === this.self ? this.options : this.members.get(id)?.state
+      return state ? [{ id, name: state.name, address: state.address, url: state.url }] : []
     })
   }
 
@@ -112,14 +112,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     return this.lamport.clockMs(this.now.ms) - time / ticksPerMs
   }
 
-  get #nextChoresMs(): number {
-    return this.#choresMs + (this.viewChange.busy ? busyChoreMs : choreMs)
+  get #nextCheckMs(): number {
+    return this.#checkedMs + (this.viewChange.busy ? busyCheckMs : checkMs)
   }
 
   get nextMs(): number {
     const { gossip, replication, publishing, followers } = this
     return Math.min(
-      this.#nextChoresMs,
+      this.#nextCheckMs,
       gossip.nextMs,
       replication.replicator.nextMs,
       publishing.nextMs,
@@ -169,7 +169,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
         break
       case 'refused':
         this.members.refused(input.peer)
-        this.viewChange.look()
+        this.viewChange.check()
         break
       case 'dialled':
         this.readiness.dialled = input
@@ -191,24 +191,24 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     const { ms } = this.now
     // The row goes with each heartbeat, because it may be lost like any message.
     if (this.gossip.tick()) this.replication.replicator.touch()
-    if (ms >= this.#nextChoresMs) this.#chores(ms)
+    if (ms >= this.#nextCheckMs) this.#check(ms)
     this.publishing.expire(ms)
     this.replication.flush()
   }
 
-  #chores(nowMs: number): void {
-    this.#choresMs = nowMs
+  #check(nowMs: number): void {
+    this.#checkedMs = nowMs
     const { members, replication, viewChange } = this
     const { replicator } = replication
     for (const id of members.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     members.noteOtherViews(viewChange.view.members, nowMs)
-    this.tombstones.look(nowMs)
+    this.tombstones.findLaterRecords(nowMs)
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
     viewChange.tick()
     if (!viewChange.frozen) this.catchUp.ahead()
     replication.resend()
     this.staging.clear(nowMs - leaseMs)
-    if (this.readiness.look()) this.clocks.start()
+    if (this.readiness.check()) this.clocks.start()
     this.clocks.check()
   }
 
@@ -232,7 +232,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
   }
 
   get hasLeft(): boolean {
-    return !this.members.living(this.now.ms).some(({ claim }) => claim.members.includes(this.self))
+    return !this.members.living(this.now.ms).some(({ state }) => state.members.includes(this.self))
   }
 
   #sayGoodbye(): void {
@@ -254,7 +254,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
   }
 
   nameOf(id: NodeId): string {
-    return id === this.self ? this.options.name : (this.members.get(id)?.claim.name ?? id)
+    return id === this.self ? this.options.name : (this.members.get(id)?.state.name ?? id)
   }
 
   /**

@@ -47,7 +47,7 @@ export interface Floor {
 /** Sent at every heartbeat interval: the state of the sender, and sometimes those of all nodes that it knows. */
 export interface Heartbeat {
   readonly type: 'heartbeat'
-  readonly claims: readonly MemberState[]
+  readonly states: readonly MemberState[]
 }
 
 /** New records of the sender, starting at `first`, and its row: how far it holds the log of each member. */

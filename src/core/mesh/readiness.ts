@@ -46,19 +46,19 @@ export class Readiness {
   }
 
   /** Returns true if this node has just become the first ready node of its cluster. */
-  look(): boolean {
+  check(): boolean {
     this.#checkRefusals()
     const { members, options, viewChange, now, self } = this.#mesh
     if (this.#mesh.isCaughtUp || viewChange.frozen) return false
     const { view } = viewChange
     const alive = members.living(now.ms)
-    const ready = alive.filter((peer) => peer.claim.ready)
+    const ready = alive.filter((peer) => peer.state.ready)
     // A ready node that has fallen silent may still be alive. Starting without it could create a second cluster.
     const mayReturn = [...members.all()].some(
-      (peer) => peer.claim.ready && !peer.superseded && members.showsLife(peer, now.ms, silences * options.suspectMs),
+      (peer) => peer.state.ready && !peer.superseded && members.showsLife(peer, now.ms, silences * options.suspectMs),
     )
     if (ready.length > 0 || mayReturn)
-      this.#mesh.isCaughtUp = ready.some(({ id, claim }) => view.members.includes(id) && sameView(claim.view, view.id))
+      this.#mesh.isCaughtUp = ready.some(({ id, state }) => view.members.includes(id) && sameView(state.view, view.id))
     else if (now.ms - this.#startedMs >= options.bootstrapMs && this.#isAlone) {
       if (!alive.every(({ id }) => id > self)) return false
       this.#mesh.catchUp.dropOrphans([])

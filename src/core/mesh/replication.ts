@@ -121,7 +121,7 @@ export class Replication {
     }
     own.uncommittedBytes -= entry.size
     orderedLog.advance(entry)
-    entry.place = orderedLog.placeOf(entry)
+    entry.positionSource = orderedLog.positionSourceOf(entry)
     const first = store.commit(entry)
     if (entry.origin === origin) own.committed(entry, first)
   }

@@ -5,7 +5,7 @@ import type { CoreOptions } from '../options.js'
 import type { Batch } from './message.js'
 import type { View } from './view-change.js'
 
-interface Line {
+interface Progress {
   readonly peer: NodeId
   /** The last of our records that was sent. */
   sent: number
@@ -28,7 +28,7 @@ const recordsMax = 2000
  * same publishers. So frames grow with the load. Unconfirmed records are sent again, one frame at a time.
  */
 export class Replicator {
-  readonly #lines: Line[]
+  readonly #members: Progress[]
   /** True if others may wait for the row of this node. */
   #owesRow = true
   #flushedMs = Number.NEGATIVE_INFINITY
@@ -56,7 +56,7 @@ export class Replicator {
       resentMs: nowMs,
       rerouted: false,
     }
-    this.#lines = view.members.filter((id) => id !== origin.id).map((peer) => ({ peer, ...start }))
+    this.#members = view.members.filter((id) => id !== origin.id).map((peer) => ({ peer, ...start }))
   }
 
   /** Sends the row soon, with or without records. */
@@ -66,11 +66,11 @@ export class Replicator {
 
   /** When `flush` is needed next. */
   get nextMs(): number {
-    return this.#lines.length === 0 ? Number.POSITIVE_INFINITY : Math.min(this.#rowMs, this.#recordsMs)
+    return this.#members.length === 0 ? Number.POSITIVE_INFINITY : Math.min(this.#rowMs, this.#recordsMs)
   }
 
   get #isConfirmed(): boolean {
-    return this.#lines.every(({ sent, confirmed }) => confirmed >= sent)
+    return this.#members.every(({ sent, confirmed }) => confirmed >= sent)
   }
 
   /** Others wait for the row, so it goes at once. Among several busy nodes, it waits a little for other rows. */
@@ -98,25 +98,25 @@ export class Replicator {
     this.#flushedMs = nowMs
     if (this.#waiting > 0) this.#sentTogether = this.#waiting
     this.#sent = this.origin.received
-    for (const [sent, lines] of this.#groups()) {
+    for (const [sent, members] of this.#groups()) {
       let from = sent
-      const to = lines.map(({ peer }) => peer)
+      const to = members.map(({ peer }) => peer)
       do {
         const records = this.#records(from + 1)
         send(to, { type: 'batch', view: this.view.id, row, first: from + 1, records })
         from += records.length
         if (records.length === 0) break
       } while (from < this.origin.received)
-      for (const line of lines) line.sent = from
+      for (const member of members) member.sent = from
     }
   }
 
-  #groups(): Map<number, Line[]> {
-    const groups = new Map<number, Line[]>()
-    for (const line of this.#lines) {
-      const group = groups.get(line.sent)
-      if (group) group.push(line)
-      else groups.set(line.sent, [line])
+  #groups(): Map<number, Progress[]> {
+    const groups = new Map<number, Progress[]>()
+    for (const member of this.#members) {
+      const group = groups.get(member.sent)
+      if (group) group.push(member)
+      else groups.set(member.sent, [member])
     }
     return groups
   }
@@ -135,14 +135,14 @@ export class Replicator {
   }
 
   confirm(peer: NodeId, seq: number, nowMs: number): void {
-    const line = this.#line(peer)
-    if (!line || seq <= line.confirmed) return
-    line.confirmed = seq
-    line.sent = Math.max(line.sent, seq)
-    line.stillMs = nowMs
-    line.retryMs = this.options.retransmitMs
-    line.resentMs = nowMs
-    line.rerouted = false
+    const member = this.#member(peer)
+    if (!member || seq <= member.confirmed) return
+    member.confirmed = seq
+    member.sent = Math.max(member.sent, seq)
+    member.stillMs = nowMs
+    member.retryMs = this.options.retransmitMs
+    member.resentMs = nowMs
+    member.rerouted = false
     this.#confirmedMs = nowMs
     // Publishers that get their result now are likely to publish again.
     this.#expected = this.#waiting + this.#sentTogether
@@ -150,11 +150,11 @@ export class Replicator {
 
   /** The link is new, so frames on the old one are lost. The pauses between retries start again, too. */
   relinked(peer: NodeId, nowMs: number): void {
-    const line = this.#line(peer)
-    if (!line) return
-    line.sent = line.confirmed
-    line.retryMs = this.options.retransmitMs
-    line.resentMs = nowMs
+    const member = this.#member(peer)
+    if (!member) return
+    member.sent = member.confirmed
+    member.retryMs = this.options.retransmitMs
+    member.resentMs = nowMs
     this.#owesRow = true
   }
 
@@ -163,47 +163,47 @@ export class Replicator {
    * them.
    */
   rerouted(peer: NodeId, nowMs: number): void {
-    const line = this.#line(peer)
-    if (!line) return
+    const member = this.#member(peer)
+    if (!member) return
     this.relinked(peer, nowMs)
-    if (line.rerouted) return
-    line.rerouted = true
-    line.stillMs = nowMs
+    if (member.rerouted) return
+    member.rerouted = true
+    member.stillMs = nowMs
   }
 
   /** Sends records again that were not confirmed for a while. */
   retransmit(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: Batch) => void): void {
-    for (const line of this.#lines) {
-      if (line.confirmed >= line.sent) {
-        line.stillMs = nowMs
-        line.resentMs = nowMs
-      } else if (nowMs - line.resentMs >= line.retryMs) {
-        line.resentMs = nowMs
-        line.retryMs = Math.min(retryMostMs, line.retryMs * 2)
-        const records = this.#records(line.confirmed + 1)
-        send([line.peer], { type: 'batch', view: this.view.id, row, first: line.confirmed + 1, records })
+    for (const member of this.#members) {
+      if (member.confirmed >= member.sent) {
+        member.stillMs = nowMs
+        member.resentMs = nowMs
+      } else if (nowMs - member.resentMs >= member.retryMs) {
+        member.resentMs = nowMs
+        member.retryMs = Math.min(retryMostMs, member.retryMs * 2)
+        const records = this.#records(member.confirmed + 1)
+        send([member.peer], { type: 'batch', view: this.view.id, row, first: member.confirmed + 1, records })
       }
     }
   }
 
   /** Returns members that have confirmed nothing for this long, although they should have. */
   stalled(nowMs: number, longMs: number): NodeId[] {
-    return this.#lines
+    return this.#members
       .filter(({ confirmed, sent, stillMs }) => confirmed < sent && nowMs - stillMs >= longMs)
       .map(({ peer }) => peer)
   }
 
   /** This node was paused, so the silence of the others does not count. */
   resetTimers(nowMs: number): void {
-    for (const line of this.#lines) line.stillMs = nowMs
+    for (const member of this.#members) member.stillMs = nowMs
   }
 
   lag(peer: NodeId): number {
-    const line = this.#line(peer)
-    return line ? this.origin.received - line.confirmed : 0
+    const member = this.#member(peer)
+    return member ? this.origin.received - member.confirmed : 0
   }
 
-  #line(peer: NodeId): Line | undefined {
-    return this.#lines.find((line) => line.peer === peer)
+  #member(peer: NodeId): Progress | undefined {
+    return this.#members.find((member) => member.peer === peer)
   }
 }

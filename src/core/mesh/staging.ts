@@ -86,7 +86,7 @@ export class Staging {
       if (copy.seq <= origin.received) continue
       if (copy.seq > origin.received + 1) origin.skip(copy.seq - 1, origin.time, nowMs)
       const entry = entryOf(origin, copy.seq, copy.time, copy, bornMs)
-      entry.place = copy.position
+      entry.positionSource = copy.position
       origin.append(entry)
     }
     if (origin.received < to) origin.skip(to, staged.time, nowMs)
@@ -134,7 +134,7 @@ export class Staging {
 }
 
 /** True if the records are in ascending order, within their bounds, and not later than the last one. */
-export const orderly = ({ after, to, time, records, lost }: FetchResponse): boolean => {
+export const isInOrder = ({ after, to, time, records, lost }: FetchResponse): boolean => {
   let seq = after
   let at = 0
   for (const record of records) {

@@ -23,18 +23,18 @@ export const serve = (
 ): FetchResponse[] => {
   const { orderedLog, options, now } = log
   const share = Math.ceil(itemsMax / wants.length)
-  const parcels = wants.flatMap(({ origin, after, to }) => {
+  const ranges = wants.flatMap(({ origin, after, to }) => {
     const known = orderedLog.get(origin)
     const last = known ? Math.min(to, frozen ? known.received : known.committed) : 0
     if (!known || after >= last) return []
     const end = Math.min(last, after + share)
     return [{ origin: known, after, last, end, time: known.timeAt(end) }]
   })
-  const time = Math.min(...parcels.map((parcel) => parcel.time))
-  const gone = goneOf(new Set(parcels.map(({ origin }) => origin)), log, held)
-  const frames = parcels.flatMap(({ origin, after, last, end, time: endTime }) => {
+  const time = Math.min(...ranges.map((range) => range.time))
+  const gone = goneOf(new Set(ranges.map(({ origin }) => origin)), log, held)
+  const frames = ranges.flatMap(({ origin, after, last, end, time: endTime }) => {
     const to = endTime === time ? end : Math.min(last, origin.upTo(time))
-    return after < to ? [cut(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })] : []
+    return after < to ? [frameOf(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })] : []
   })
   return frames.map((frame, i) => ({ ...frame, last: i === frames.length - 1 }))
 }
@@ -56,7 +56,7 @@ const goneOf = (
   }
 }
 
-const cut = (
+const frameOf = (
   origin: OriginLog,
   after: number,
   end: number,

@@ -46,8 +46,8 @@ const memberStatuses = (mesh: MeshLog, nowMs: number): MemberStatus[] => {
 }
 
 const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonly NodeId[]): MemberStatus => {
-  const { id, claim, aliveMs, hears } = peer
-  const { name, address, url, ready, subscribers } = claim
+  const { id, state, aliveMs, hears } = peer
+  const { name, address, url, ready, subscribers } = state
   return {
     id,
     name,
@@ -65,6 +65,6 @@ const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonl
 }
 
 const stateOf = ({ members, viewChange }: MeshLog, peer: Member, nowMs: number): MemberStatus['state'] => {
-  if (members.isAlive(peer, nowMs)) return sameView(peer.claim.view, viewChange.view.id) ? 'alive' : 'apart'
-  return peer.claim.leaving || peer.refused ? 'down' : 'suspect'
+  if (members.isAlive(peer, nowMs)) return sameView(peer.state.view, viewChange.view.id) ? 'alive' : 'apart'
+  return peer.state.leaving || peer.refused ? 'down' : 'suspect'
 }

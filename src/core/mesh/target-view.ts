@@ -39,15 +39,15 @@ export class TargetView {
       if (chosen.every((other) => this.members.connected(other, peer, nowMs))) chosen.push(peer)
     }
     const ids = [this.members.self, ...chosen.map(({ id }) => id)].sort()
-    if (isReady || !reachable.some(({ claim }) => claim.ready)) return ids
+    if (isReady || !reachable.some(({ state }) => state.ready)) return ids
     // A node that joins waits for a ready one, which has the messages, and for all members of that node's view.
-    const canJoin = ({ claim }: Member): boolean => claim.ready && claim.members.every((id) => ids.includes(id))
+    const canJoin = ({ state }: Member): boolean => state.ready && state.members.every((id) => ids.includes(id))
     return chosen.some(canJoin) ? ids : [this.members.self]
   }
 
   #caughtUp(peer: Member, mine: Map<NodeId, number>, nowMs: number): boolean {
-    const theirs = new Map(peer.claim.have)
-    const behind = missing([...mine], (id) => theirs.get(id) ?? 0) + missing(peer.claim.have, (id) => mine.get(id) ?? 0)
+    const theirs = new Map(peer.state.have)
+    const behind = missing([...mine], (id) => theirs.get(id) ?? 0) + missing(peer.state.have, (id) => mine.get(id) ?? 0)
     if (behind === 0) {
       // It stays caught up while it lacks few records. Otherwise each new message would delay the view again.
       this.#closest.set(peer.id, { behind, sinceMs: nowMs - fewMs })
@@ -71,7 +71,7 @@ export class TargetView {
   divided(view: View, nowMs: number): boolean {
     return view.members.some((id) => {
       const peer = this.members.get(id)
-      return peer !== undefined && this.members.isAlive(peer, nowMs) && !sameView(peer.claim.view, view.id)
+      return peer !== undefined && this.members.isAlive(peer, nowMs) && !sameView(peer.state.view, view.id)
     })
   }
 }

@@ -86,7 +86,10 @@ export class Tombstones {
     const isOver = (origin: OriginLog): boolean =>
       crowding.has(origin)
         ? this.#hasLater(origin) || !missed(origin)
-        : mayForget && origin.touchedMs < atMs && !origin.oldest() && (this.#isTold(origin, nowMs) || isRead(origin))
+        : mayForget &&
+          origin.touchedMs < atMs &&
+          !origin.oldest() &&
+          (this.#isGapRevealed(origin, nowMs) || isRead(origin))
     return dead.filter(isOver).map(({ id, time }) => [id, time])
   }
 
@@ -111,7 +114,7 @@ export class Tombstones {
    * True if cursors that never knew the end of this origin hear of a gap anyway. They also lack a later record of a
    * member, which is evicted by now.
    */
-  #isTold({ id }: OriginLog, nowMs: number): boolean {
+  #isGapRevealed({ id }: OriginLog, nowMs: number): boolean {
     const later = this.#ends.get(id)?.later
     return later !== undefined && nowMs - later.sinceMs > laterLives * this.options.retentionMs
   }
@@ -119,7 +122,7 @@ export class Tombstones {
   /** True if this origin is forgotten because nobody has missed its end. See `expired`. */
   #isMissedByNone(origin: OriginLog | undefined, nowMs: number): boolean {
     const isEarly = origin === undefined || origin.touchedMs >= nowMs - lives * this.options.retentionMs
-    return !isEarly && !this.#isTold(origin, nowMs)
+    return !isEarly && !this.#isGapRevealed(origin, nowMs)
   }
 
   /**
@@ -144,7 +147,7 @@ export class Tombstones {
   }
 
   /** Finds for each dead origin a record that came after it. */
-  look(nowMs: number): void {
+  findLaterRecords(nowMs: number): void {
     for (const end of this.#ends.values()) {
       if (end.later && this.orderedLog.has(end.later.member)) continue
       // The members are in the order in which they met its end. The record of the first one is the earliest.

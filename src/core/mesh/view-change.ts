@@ -78,7 +78,7 @@ export class ViewChange {
   }
 
   /** Checks the members at once, because a node came or went. */
-  look(): void {
+  check(): void {
     if (!this.frozen && !this.#proposal && !this.isOut) this.#watch()
   }
 
@@ -175,11 +175,11 @@ export class ViewChange {
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
     const peer = this.#mesh.members.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs) return true
-    const isJoining = !peer?.claim.ready && !this.view.members.includes(from)
+    const isJoining = !peer?.state.ready && !this.view.members.includes(from)
     return this.view.members.some((id) => {
       const member = this.#mesh.members.get(id)
       return (
-        (id < from || (isJoining && member?.claim.ready)) &&
+        (id < from || (isJoining && member?.state.ready)) &&
         !members.includes(id) &&
         member?.mayJoin(this.#nowMs) &&
         this.#mesh.members.direct(member, this.#nowMs)
@@ -289,7 +289,7 @@ export class ViewChange {
     for (const id of ids) {
       const peer = this.#mesh.members.get(id)
       if (!peer?.mayJoin(this.#nowMs) || !this.#mesh.members.isAlive(peer, this.#nowMs)) continue
-      if (!sameView(peer.claim.view, this.view.id)) continue
+      if (!sameView(peer.state.view, this.view.id)) continue
       peer.exclude(this.#nowMs, excludeLeastMs, excludeMostMs)
       this.#mesh.results.report('member_stalled', { node: id })
     }

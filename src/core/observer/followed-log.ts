@@ -4,7 +4,7 @@ import { type Entry, entryOf } from '../log/store/entry.js'
 import type { ClusterLog } from '../mesh/cluster-log.js'
 import { uncommitted } from '../mesh/install-view.js'
 import type { FetchResponse, LogEnd } from '../mesh/message.js'
-import { type HeldFloors, intern, orderly, Staging } from '../mesh/staging.js'
+import { type HeldFloors, intern, isInOrder, Staging } from '../mesh/staging.js'
 import { withoutKey } from './followers.js'
 import type { Committed, Following } from './message.js'
 
@@ -43,7 +43,7 @@ export class FollowedLog {
 
   /** Stages copies until the answer is complete. False if they are out of order. */
   stage(copies: FetchResponse, nowMs: number): boolean {
-    if (!orderly(copies)) return false
+    if (!isInOrder(copies)) return false
     this.#staging.add(
       { ...copies, records: copies.records.map(withoutKey) },
       this.#log.tombstones.held(copies.origin),
@@ -62,7 +62,7 @@ export class FollowedLog {
       tombstones.revive(id, nowMs)
       orderedLog.add(id)
     }
-    this.#show(this.#staging.commit(orderedLog, committed, nowMs))
+    this.#commit(this.#staging.commit(orderedLog, committed, nowMs))
     this.#staging.clear()
     committed.forEach(([id], i) => {
       const origin = orderedLog.add(id)
@@ -80,12 +80,12 @@ export class FollowedLog {
   }
 
   /** Commits the new records in order, and then applies their floors. */
-  #show(held: readonly HeldFloors[]): void {
+  #commit(held: readonly HeldFloors[]): void {
     const { orderedLog, store } = this.#log
     for (const entry of uncommitted(orderedLog.origins)) {
       const { position } = entry
       orderedLog.advance(entry)
-      entry.place = position ? intern(position, orderedLog.ids) : orderedLog.cut(entry)
+      entry.positionSource = position ? intern(position, orderedLog.ids) : orderedLog.cut(entry)
       store.adopt(entry)
     }
     for (const origin of orderedLog.origins) orderedLog.advanceTo(origin, origin.received)
@@ -121,8 +121,8 @@ export class FollowedLog {
         const entry = entryOf(origin, record.seq, record.time, record, nowMs, channel)
         origin.append(entry)
         orderedLog.advance(entry)
-        entry.place = isSame
-          ? orderedLog.placeOf(entry)
+        entry.positionSource = isSame
+          ? orderedLog.positionSourceOf(entry)
           : intern({ time: record.time, origins: ids, seqs: seqs.slice() }, orderedLog.ids)
         this.#keep(entry, record)
       }

@@ -171,23 +171,23 @@ export class Followers implements CommitListener {
 export class KnownObservers {
   readonly #self: NodeId
   /** What each follower said last: itself and its own followers. */
-  readonly #told = new Map<NodeId, readonly ObserverState[]>()
+  readonly #byFollower = new Map<NodeId, readonly ObserverState[]>()
 
   constructor(self: NodeId) {
     this.#self = self
   }
 
   heard(from: NodeId, observers: readonly ObserverState[]): void {
-    this.#told.set(from, observers)
+    this.#byFollower.set(from, observers)
   }
 
   unlinked(peer: NodeId): void {
-    this.#told.delete(peer)
+    this.#byFollower.delete(peer)
   }
 
   /** Each one once, and without this node: observers may follow each other in a ring. */
   get all(): readonly ObserverState[] {
-    const byId = new Map([...this.#told.values()].flat().map((observer) => [observer.id, observer]))
+    const byId = new Map([...this.#byFollower.values()].flat().map((observer) => [observer.id, observer]))
     byId.delete(this.#self)
     return [...byId.values()]
   }

@@ -16,7 +16,7 @@ interface Pending {
   readonly bytes: number
   /** How often it was sent to a source. */
   tries: number
-  /** Known, but not yet shown here. */
+  /** Known, but not yet committed here. */
   outcome?: Outcome
 }
 
@@ -125,7 +125,7 @@ export class Forwards {
     if (!isOwn || !outcome.ok) {
       this.#remove(name)
       results.published(publisher, outcome, sinceMs)
-    } else if (forward.ack === 'local' || this.#shows(outcome.ids)) {
+    } else if (forward.ack === 'local' || this.#hasCommitted(outcome.ids)) {
       this.#remove(name)
       const isOfClient = ({ key = observerKeyMark }: OwnedMessage): boolean => !key.startsWith(observerKeyMark)
       const duplicates = forward.messages.map((message, i) => isOfClient(message) && outcome.duplicates[i] === true)
@@ -133,7 +133,7 @@ export class Forwards {
     }
   }
 
-  #shows(ids: readonly string[]): boolean {
+  #hasCommitted(ids: readonly string[]): boolean {
     const { orderedLog, tombstones, options } = this.#observer
     return ids.every((id) => {
       const cursor = parseCursor(id, options.cursorOriginsMax, orderedLog.ids)

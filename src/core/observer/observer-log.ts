@@ -5,7 +5,7 @@ import type { Entry } from '../log/store/entry.js'
 import { ClusterLog } from '../mesh/cluster-log.js'
 import type { Message } from '../mesh/message.js'
 import type { DialRefusal, Now, Publish } from '../protocol.js'
-import type { LogInput, LogOptions, LogState, ReplicatedLog } from '../replicated-log.js'
+import type { LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 import {
@@ -32,7 +32,7 @@ const presenceMs = 1000
  * to it. It takes no part in views: it applies decisions and makes none.
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
-  readonly behind: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
+  readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []
   /** Addresses where something answers and does not let this node in. */
   refusals: readonly DialRefusal[] = []
@@ -47,13 +47,13 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   #clocks: SourceClocks
   #clocksMs: number
 
-  constructor(parts: LogOptions) {
-    super(parts, 2 * parts.options.suspectMs)
-    const { ms, wall } = parts.now
+  constructor(context: LogContext) {
+    super(context, 2 * context.options.suspectMs)
+    const { ms, wall } = context.now
     this.#clocks = { clusterMs: wall, viewSinceMs: wall, latestMs: wall }
     this.#clocksMs = ms
     this.log = new FollowedLog(this)
-    this.source = new Source(parts)
+    this.source = new Source(context)
     this.forwards = new Forwards(this)
   }
 

@@ -1,5 +1,5 @@
 import type { NodeId } from '../log/node-id.js'
-import type { LogOptions } from '../replicated-log.js'
+import type { LogContext } from '../replicated-log.js'
 import type { Pulse } from './message.js'
 
 /** How long a node is not asked again after it was not ready. */
@@ -12,7 +12,7 @@ const pulsesMax = 64
  * heard through it for the suspicion time. So observers that follow each other in a ring notice that they are cut off.
  */
 export class Source {
-  readonly #parts: LogOptions
+  readonly #context: LogContext
   /** Linked nodes that may be followed, and until when they are avoided. */
   readonly #candidates = new Map<NodeId, number>()
   /** The last counter of each member. */
@@ -26,12 +26,12 @@ export class Source {
   /** When a member was last heard through this source, or when it was chosen. */
   #heardMs = Number.NEGATIVE_INFINITY
 
-  constructor(parts: LogOptions) {
-    this.#parts = parts
+  constructor(context: LogContext) {
+    this.#context = context
   }
 
   get nextMs(): number {
-    if (this.id) return this.#heardMs + this.#parts.options.suspectMs
+    if (this.id) return this.#heardMs + this.#context.options.suspectMs
     return Math.min(...this.#candidates.values())
   }
 
@@ -57,7 +57,7 @@ export class Source {
   /** Chooses one of the nodes that may be followed now. */
   choose(nowMs: number): NodeId | undefined {
     const able = [...this.#candidates].filter(([, untilMs]) => untilMs <= nowMs).map(([id]) => id)
-    this.id = able[Math.floor(this.#parts.random() * able.length)]
+    this.id = able[Math.floor(this.#context.random() * able.length)]
     this.#heardMs = nowMs
     return this.id
   }

@@ -21,7 +21,7 @@ import { Histogram } from '../../../src/core/log/histogram.js'
 const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['spread']> => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
-  return histogram.spread()
+  return histogram.data()
 }
 
 test('below which value a share of the times lies', (t) => {

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { pack } from 'msgpackr'
 import { test } from 'tap'
-import { closeCodes, Refusal } from '../../../src/backend/mesh/close-codes.js'
+import { closeCodes, PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { Handshake, type Hello, nonceBytes, type Role } from '../../../src/backend/mesh/handshake.js'
 import { protocols } from '../../../src/backend/wire/protocol.js'
 import { idOf, secret } from './support.js'
@@ -19,10 +19,10 @@ const side = (role: Role, number: number, given: { cluster?: string; secrets?: U
 }
 
 const meet = (a: Handshake, b: Handshake): void => {
-  for (const hello of [a.meet(b.hello), b.meet(a.hello)]) if (hello instanceof Refusal) throw hello
+  for (const hello of [a.meet(b.hello), b.meet(a.hello)]) if (hello instanceof PeerError) throw hello
 }
 
-const codeOf = (answer: unknown): number | undefined => (answer instanceof Refusal ? answer.code : undefined)
+const codeOf = (answer: unknown): number | undefined => (answer instanceof PeerError ? answer.code : undefined)
 
 test('both sides learn each other’s name and prove that they know the secret', (t) => {
   const [a, b] = [side('dial', 1), side('accept', 2)]

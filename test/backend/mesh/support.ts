@@ -116,4 +116,4 @@ export const open = async (t: Test, given: Given = {}): Promise<Side> => {
   return side
 }
 
-export const heartbeat: Message = { type: 'heartbeat', claims: [] }
+export const heartbeat: Message = { type: 'heartbeat', states: [] }

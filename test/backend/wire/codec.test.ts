@@ -2,15 +2,15 @@ import { deepStrictEqual } from 'node:assert'
 import fc from 'fast-check'
 import { pack } from 'msgpackr'
 import { test } from 'tap'
-import { closeCodes, Refusal } from '../../../src/backend/mesh/close-codes.js'
+import { closeCodes, PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import type { Batch } from '../../../src/core/mesh/message.js'
 import { idOf } from '../mesh/support.js'
 import { anyMessage } from './messages.js'
 
-const refusalOf = (bytes: Uint8Array): Refusal => {
+const refusalOf = (bytes: Uint8Array): PeerError => {
   const message = decode(bytes)
-  if (message instanceof Refusal) return message
+  if (message instanceof PeerError) return message
   throw new Error(`taken: ${JSON.stringify(message)}`)
 }
 
@@ -28,7 +28,7 @@ test('every message is decoded as it was encoded', (t) => {
   fc.assert(
     fc.property(anyMessage, (message) => {
       const decoded = decode(encode(message))
-      if (decoded instanceof Refusal) throw decoded
+      if (decoded instanceof PeerError) throw decoded
       deepStrictEqual(plain(decoded), plain(message))
     }),
     { numRuns: 500 },
@@ -53,8 +53,8 @@ test('names keep a byte order mark, however long they are', (t) => {
 test('whatever the bytes are, the answer is a message or a refusal', (t) => {
   const check = (bytes: Uint8Array): void => {
     const message = decode(bytes)
-    if (message instanceof Refusal && message.code !== closeCodes.badFrame) throw message
-    if (!(message instanceof Refusal)) encode(message)
+    if (message instanceof PeerError && message.code !== closeCodes.badFrame) throw message
+    if (!(message instanceof PeerError)) encode(message)
   }
   const frame = anyMessage.map((message) => Uint8Array.from(encode(message)))
   const wild = fc.oneof(fc.nat(255), fc.constantFrom(0xc1, 0xdd, 0xdf, 0xc9, 0xcf, 0xd9, 0x81, 0xcb, 0xff))

@@ -24,7 +24,7 @@ const forwardId = { observer: b, number: 8 }
 
 const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { type: Type }>, 'type'> } = {
   heartbeat: {
-    claims: [
+    states: [
       {
         ...member,
         counter: 1,

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { pack, unpack } from 'msgpackr'
 import { test } from 'tap'
-import { closeCodes, Refusal } from '../../../src/backend/mesh/close-codes.js'
+import { closeCodes, PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import type { Message } from '../../../src/core/mesh/message.js'
 import type { Prng } from '../../../src/verify/prng.js'
@@ -65,10 +65,10 @@ test('any bytes are a valid message or are refused', async (t) => {
   const counts = { taken: 0, refused: 0 }
   await fuzz(t, 0.4, (prng, n) => {
     const whole = encode(sampleOf(prng, n))
-    must(!(decode(whole) instanceof Refusal), 'a good one is refused', Buffer.from(whole).toString('hex'))
+    must(!(decode(whole) instanceof PeerError), 'a good one is refused', Buffer.from(whole).toString('hex'))
     const bytes = frameOf(prng, n)
     const message = decode(bytes)
-    if (message instanceof Refusal) {
+    if (message instanceof PeerError) {
       must(message.code === closeCodes.badFrame, 'another code', message.code)
       counts.refused++
       return
@@ -88,7 +88,7 @@ const disturb = (net: SimulatedNetwork, prng: Prng, rate: number): void => {
     const spoilt = prng.chance(0.5) ? mutated(bytes, prng, words) : pack(bent(unpack(bytes), prng))
     const read = decode(spoilt)
     // The receiver cuts a link after a malformed frame.
-    if (!(read instanceof Refusal)) net.step(to, { type: 'received', from: from.id, message: read })
+    if (!(read instanceof PeerError)) net.step(to, { type: 'received', from: from.id, message: read })
     return true
   }
 }

@@ -25,7 +25,7 @@ const name = fc.oneof(
   fc.constantFrom('main', 'user:1', 'x'.repeat(256), `\ufeff${'é'.repeat(126)}`),
 )
 
-const claim: Arbitrary<MemberState> = fc.record({
+const state: Arbitrary<MemberState> = fc.record({
   id,
   name: text,
   address: text,
@@ -91,7 +91,7 @@ const copies = (after: number): Arbitrary<ReplicatedRecord[]> =>
 const floor: Arbitrary<Floor> = fc.record({ database: name, channel: name, seq: count })
 
 const direct: readonly Arbitrary<Direct>[] = [
-  fc.record({ type: fc.constant('heartbeat'), claims: fc.array(claim, { maxLength: 4 }) }),
+  fc.record({ type: fc.constant('heartbeat'), states: fc.array(state, { maxLength: 4 }) }),
   small.chain((first) =>
     fc.record({
       type: fc.constant('batch'),

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { closeCodes, Refusal } from '../../../src/backend/mesh/close-codes.js'
+import { closeCodes, PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { agree, announce, protocols } from '../../../src/backend/wire/protocol.js'
 import { type Limit, overloaded } from '../../../src/core/errors.js'
@@ -24,7 +24,7 @@ test('two nodes speak the highest protocol that both know', (t) => {
   t.match(agree(own, '1-1'), { code: closeCodes.wrongVersion, message: /^it speaks protocol 1,/ })
   for (const header of [undefined, '', '3', '4-3', '1-', '1-2, 1-2', 'a-b', '1-99999999']) {
     const answer = agree(own, header)
-    t.equal(answer instanceof Refusal && answer.code, closeCodes.badFrame, JSON.stringify(header))
+    t.equal(answer instanceof PeerError && answer.code, closeCodes.badFrame, JSON.stringify(header))
   }
   t.end()
 })

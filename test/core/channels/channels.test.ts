@@ -16,13 +16,13 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
     return entry
   }
   const [first, second] = [accept(1), accept(2)]
-  t.equal(first.home, before)
+  t.equal(first.channelRef, before)
   for (let i = 0; i < 2; i++) channels.tidy(0)
   t.equal(channels.find('main', 'a'), undefined, 'nobody waits on it, and it has nothing')
   channels.keep(first, 0)
   const after = channels.find('main', 'a')
   t.ok(after && after !== before)
-  t.equal(first.home, after)
+  t.equal(first.channelRef, after)
   channels.keep(second, 0)
   t.equal(after?.ring.length, 2)
   t.equal(before.ring.length, 0)

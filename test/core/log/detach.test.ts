@@ -27,7 +27,7 @@ test('a slice of a read buffer is kept as the text that it was', (t) => {
     t.equal(entry.size, sizeOf({ ...message, tail: text }))
     // The next request overwrites the buffer.
     bytes.fill('?')
-    t.ok(entry.tail === text && entry.weight === text.length)
+    t.ok(entry.tail === text && entry.contentBytes === text.length)
     t.ok(kept.tail === text)
   }
   t.end()

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Refusal } from '../../../src/backend/mesh/close-codes.js'
+import { PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import type { Message } from '../../../src/core/mesh/message.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -388,7 +388,7 @@ test('messages that are kept for their key alone are copied, too', (t) => {
   const c = net.add('c', { founder: false, ...limits })
   net.link(a, c)
   net.until(() => c.engine.ready)
-  for (const message of sent) t.notOk(decode(encode(message)) instanceof Refusal, message.type)
+  for (const message of sent) t.notOk(decode(encode(message)) instanceof PeerError, message.type)
   const again = c.publish(message('a', 0, { key: 'k0', digest: 'd' }))
   net.until(() => c.outcomes.has(again))
   t.match(c.outcomes.get(again), { ok: true, duplicates: [true] })

@@ -101,38 +101,38 @@ export class Entry {
   }
 
   /** Its channel once it is committed. Before that, the channel may be gone by now. */
-  get home(): ChannelRef | undefined {
-    return this.slab.homes[this.index]
+  get channelRef(): ChannelRef | undefined {
+    return this.slab.channelRefs[this.index]
   }
 
-  set home(home: ChannelRef | undefined) {
-    this.slab.homes[this.index] = home
+  set channelRef(channelRef: ChannelRef | undefined) {
+    this.slab.channelRefs[this.index] = channelRef
   }
 
   get database(): string {
-    return this.home?.database ?? ''
+    return this.channelRef?.database ?? ''
   }
 
   get channel(): string {
-    return this.home?.name ?? ''
+    return this.channelRef?.name ?? ''
   }
 
   /** Set when the record is committed. See `position`. */
-  get place(): PositionSource | undefined {
-    return this.slab.places[this.index]
+  get positionSource(): PositionSource | undefined {
+    return this.slab.positionSources[this.index]
   }
 
-  set place(place: PositionSource | undefined) {
-    this.slab.places[this.index] = place
+  set positionSource(positionSource: PositionSource | undefined) {
+    this.slab.positionSources[this.index] = positionSource
   }
 
   /** The position of the record in the order. Undefined before it is committed. */
   get position(): Position | undefined {
-    const { place } = this
-    if (!(place instanceof PositionRun)) return place
-    const seqs = place.seqs.slice()
-    seqs[place.slot] = this.seq
-    return { time: this.time, origins: place.origins, seqs }
+    const { positionSource } = this
+    if (!(positionSource instanceof PositionRun)) return positionSource
+    const seqs = positionSource.seqs.slice()
+    seqs[positionSource.slot] = this.seq
+    return { time: this.time, origins: positionSource.origins, seqs }
   }
 
   get extra(): Extra {
@@ -150,7 +150,7 @@ export class Entry {
 
   /** Takes over the position that another node gave it. If it repeats a key, its content is dropped. */
   decide(copy: ReplicatedRecord): void {
-    this.place = copy.position
+    this.positionSource = copy.position
     if (copy.tail === '') this.strip()
   }
 
@@ -166,7 +166,7 @@ export class Entry {
   }
 
   /** Size of the content in bytes. */
-  get weight(): number {
+  get contentBytes(): number {
     return lengthOf(this)
   }
 
@@ -206,7 +206,7 @@ export class Entry {
 }
 
 /**
- * Stores a record in a free cell. Its origin must then keep it (`append`) and release it (`drop`). `home`: its channel, if
+ * Stores a record in a free cell. Its origin must then keep it (`append`) and release it (`drop`). `channelRef`: its channel, if
  * that exists already.
  */
 export const entryOf = (
@@ -215,7 +215,7 @@ export const entryOf = (
   time: number,
   message: NewMessage & Terms,
   bornMs: number,
-  home: ChannelRef = { database: message.database, name: message.channel },
+  channelRef: ChannelRef = { database: message.database, name: message.channel },
 ): Entry => {
   const entry = origin.slabs.take(origin)
   const { slab, index } = entry
@@ -223,7 +223,7 @@ export const entryOf = (
   slab.times[index] = time
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(message)
-  slab.homes[index] = home
+  slab.channelRefs[index] = channelRef
   const { key, head, tail, traceparent, more } = message
   slab.headLengths[index] = head.length
   if (key !== undefined || traceparent !== undefined || more !== undefined) setExtra(slab, index, extraOf(message))
@@ -239,13 +239,13 @@ const pieceLength = 13
  */
 export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
 
-const bytesApart = (text: string): string =>
+const detachBytes = (text: string): string =>
   text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
 
 /** Returns a message that is valid after the current step. Its content may still be in the buffer of its request. */
 export const detachMessage = (message: NewMessage): OwnedMessage => {
   const { head, tail } = message
-  return { ...message, head: bytesApart(head), tail: typeof tail === 'string' ? bytesApart(tail) : tail.toString() }
+  return { ...message, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
 }
 
 const overhead = 200

@@ -28,8 +28,8 @@ export class Slab {
   readonly ranks = new Int32Array(slabCells)
   /** 1 while a ring holds the record. */
   readonly kept = new Uint8Array(slabCells)
-  readonly homes = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
-  readonly places = new Array<PositionSource | undefined>(slabCells).fill(undefined)
+  readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
+  readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
   extras: (Extra | undefined)[] | undefined
   /** The free cells. The lowest ones are used first. */
   readonly #free = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
@@ -61,8 +61,8 @@ export class Slab {
   give(index: number): void {
     this.seqs[index] = 0
     this.kept[index] = 0
-    this.homes[index] = undefined
-    this.places[index] = undefined
+    this.channelRefs[index] = undefined
+    this.positionSources[index] = undefined
     if (this.extras) this.extras[index] = undefined
     this.#free[this.#freeCount++] = index
   }
