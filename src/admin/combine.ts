@@ -1,4 +1,4 @@
-import type { HistogramData } from '../core/log/histogram.js'
+import type { HistogramData } from '../core/protocol.js'
 import type { SecretUse } from '../http/access/authenticator.js'
 import type { Snapshot, Traffic } from './metrics.js'
 import type { Numbers } from './rates.js'

@@ -1,6 +1,5 @@
 import { AggregatorRegistry, Counter, collectDefaultMetrics, Gauge, type Histogram, Registry } from 'prom-client'
-import type { HistogramData } from '../core/log/histogram.js'
-import type { Status } from '../core/protocol.js'
+import type { HistogramData, Status } from '../core/protocol.js'
 import type { SecretUse } from '../http/access/authenticator.js'
 
 /** Counters of the client port. */

@@ -11,7 +11,7 @@ export interface Self {
   name: string
   /** host:port that other nodes dial. Empty on JetStream. */
   address: string
-  /** It follows other nodes, and is no member. */
+  /** It follows other nodes, and is not a member. */
   readonly observes?: boolean
 }
 

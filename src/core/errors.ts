@@ -63,6 +63,24 @@ export interface Refusal {
   readonly limit?: Limit | undefined
 }
 
+/** The result of a publish. */
+export type Outcome =
+  | {
+      readonly ok: true
+      readonly ids: readonly string[]
+      readonly copies: number
+      /** For each message: true if its key was used before. The id is then that of the first message. */
+      readonly duplicates: readonly boolean[]
+    }
+  /** `unknown`: the message may still be delivered, so retry with the same key. Otherwise nothing was published. */
+  | {
+      readonly ok: false
+      readonly code: Code
+      readonly reason: string
+      readonly unknown: boolean
+      readonly limit?: Limit | undefined
+    }
+
 export const keyConflict: Refusal = { code: 'key_conflict', reason: 'the key was used before for another message' }
 
 export const overloaded = (limit: Limit, reason: string): Refusal => ({ code: 'overloaded', reason, limit })

@@ -3,12 +3,12 @@ import type { Channels } from './channels/channels.js'
 import type { IdempotencyKeys } from './channels/idempotency-keys.js'
 import { precedes } from './log/lamport-order.js'
 import type { OrderedLog } from './log/ordered-log.js'
-import type { OriginLog } from './log/origin-log.js'
+import type { OriginLog } from './log/record-store.js'
 
 /** I1: the vector of committed records. */
 export const auditCommitted = (orderedLog: OrderedLog): string[] =>
   orderedLog.origins.some(({ committed, slot }) => orderedLog.committed[slot] !== committed)
-    ? ['I1: the shown vector is off']
+    ? ['I1: the committed vector is off']
     : []
 
 /** Every text and every cell belongs to a record. Others would never be freed. */
@@ -26,8 +26,8 @@ export const auditMemory = (orderedLog: OrderedLog, keys: IdempotencyKeys): stri
   for (const { origin } of keys.holders()) if (orderedLog.get(origin.id) !== origin) count++
   const broken: string[] = []
   const { arena } = slabs
-  if (bytes !== arena.bytes) broken.push(`I9: of ${arena.bytes} bytes in the arena ${bytes} are anybody's`)
-  if (count !== slabs.count) broken.push(`I9: of ${slabs.count} cells ${count} are anybody's`)
+  if (bytes !== arena.bytes) broken.push(`I9: records own ${bytes} of ${arena.bytes} bytes in the arena`)
+  if (count !== slabs.count) broken.push(`I9: records own ${count} of ${slabs.count} cells`)
   return broken
 }
 
@@ -48,10 +48,10 @@ export const auditChannels = (channels: Channels): string[] => {
 const auditChannel = ({ ring, floors, name }: Channel): string[] => {
   const broken: string[] = []
   for (const [{ id, committed }, { seq }] of floors)
-    if (seq > committed) broken.push(`I7: ${name} floor ${seq} of ${id}, shown ${committed}`)
+    if (seq > committed) broken.push(`I7: ${name} floor ${seq} of ${id}, committed ${committed}`)
   for (let i = 0; i < ring.length; i++) {
     const entry = ring.at(i)
-    if (!entry?.kept || !entry.origin.at(entry.seq)?.is(entry)) broken.push(`I9: ${name} has another's record at ${i}`)
+    if (!entry?.kept || !entry.origin.at(entry.seq)?.is(entry)) broken.push(`I9: ${name} has a foreign record at ${i}`)
   }
   for (let i = 1; i < ring.length; i++) {
     const last = ring.at(i - 1)
@@ -67,8 +67,8 @@ export const auditOrigins = (orderedLog: OrderedLog): string[] => orderedLog.ori
 const auditOrigin = (origin: OriginLog): string[] => {
   const { id, received, committed, evictedUpTo } = origin
   const broken: string[] = []
-  if (committed > received) broken.push(`I1: ${id} shown ${committed} of ${received}`)
-  if (evictedUpTo > committed) broken.push(`I7: ${id} lost ${evictedUpTo}, shown ${committed}`)
+  if (committed > received) broken.push(`I1: ${id} committed ${committed} of ${received}`)
+  if (evictedUpTo > committed) broken.push(`I7: ${id} lost ${evictedUpTo}, committed ${committed}`)
   let time = 0
   for (let seq = origin.first; seq <= received; seq++) {
     const entry = origin.at(seq)

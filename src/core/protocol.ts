@@ -1,13 +1,8 @@
-import type { Code, Limit } from './errors.js'
+import type { Code, Limit, Outcome } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream/port.js'
-import type { HistogramData } from './log/histogram.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
-import type { Message } from './mesh/message.js'
-import type { KnownMember, ObserverState } from './observer/message.js'
-import type { Resubscribe, Subscriber } from './reader.js'
-
-export type { Account, Resubscribe, Subscriber } from './reader.js'
+import type { KnownMember, Message, ObserverState } from './peer-messages.js'
 
 /** The time of a step, in milliseconds. `ms` is monotonic. `wall` is the calendar time, which may jump. */
 export interface Now {
@@ -26,6 +21,33 @@ export interface Publish {
   readonly ack: 'all' | 'local'
   readonly minCopies: number
 }
+
+/** What all requests of one connection take together. The core counts it. */
+export interface Account {
+  subscriptions: number
+}
+
+/** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
+export interface Subscriber {
+  subscription?: object | undefined
+  /** Of its connection. Without one, no limit per connection applies. */
+  readonly account?: Account
+  /** Size of its request line and headers, which stay in memory while it waits. */
+  readonly headBytes?: number
+  /** All subscribers of one subject share a part of the limits. */
+  readonly identity?: { readonly subject?: string | undefined } | undefined
+}
+
+/** Other channels for an open stream. It costs as much as it changes, however many channels the stream has. */
+export interface Resubscribe {
+  readonly type: 'resubscribe'
+  readonly subscriber: Subscriber
+  /** The stream may have some of them already. */
+  readonly add: readonly string[]
+  readonly remove: readonly string[]
+}
+
+export type { Outcome } from './errors.js'
 
 /** Where reading starts: at a cursor, now, at the oldest message, or at the oldest that is younger than `recentMs`. */
 export type From = { readonly cursor: string } | 'now' | 'earliest' | { readonly recentMs: number }
@@ -119,23 +141,6 @@ export interface Answer {
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
 }
-
-export type Outcome =
-  | {
-      readonly ok: true
-      readonly ids: readonly string[]
-      readonly copies: number
-      /** For each message: true if its key was used before. The id is then that of the first message. */
-      readonly duplicates: readonly boolean[]
-    }
-  /** `unknown`: the message may still be delivered, so retry with the same key. Otherwise nothing was published. */
-  | {
-      readonly ok: false
-      readonly code: Code
-      readonly reason: string
-      readonly unknown: boolean
-      readonly limit?: Limit | undefined
-    }
 
 /** An event for the log or a counter. */
 export interface Report {
@@ -318,4 +323,14 @@ export interface ListedChannel {
   readonly subscribers: number
   /** Time since the newest message was accepted. */
   readonly quietMs?: number
+}
+
+/**
+ * A distribution. Each count is for values above the previous bound and up to its own. The last count has no upper
+ * bound.
+ */
+export interface HistogramData {
+  readonly bounds: readonly number[]
+  readonly counts: readonly number[]
+  readonly sum: number
 }

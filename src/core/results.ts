@@ -1,12 +1,12 @@
 import type { Refusal } from './errors.js'
-import { Histogram } from './log/histogram.js'
 import type { NodeId } from './log/node-id.js'
-import { ForwardedPublisher } from './observer/forward-parts.js'
+import type { ForwardId } from './peer-messages.js'
 import type {
   Answer,
   DeliveredMessage,
   Effect,
   GapReason,
+  HistogramData,
   Outcome,
   Poll,
   Publish,
@@ -14,6 +14,34 @@ import type {
   Report,
   Subscriber,
 } from './protocol.js'
+
+/** In milliseconds. */
+const boundsMs: readonly number[] = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]
+
+export class Histogram {
+  readonly #counts = new Array<number>(boundsMs.length + 1).fill(0)
+  #sum = 0
+
+  add(ms: number): void {
+    let i = 0
+    while (i < boundsMs.length && ms > (boundsMs[i] ?? 0)) i++
+    this.#counts[i] = (this.#counts[i] ?? 0) + 1
+    this.#sum += ms
+  }
+
+  data(): HistogramData {
+    return { bounds: boundsMs, counts: [...this.#counts], sum: this.#sum }
+  }
+}
+
+/** An observer that waits for the outcome of a publish. */
+export class ForwardedPublisher {
+  constructor(
+    /** The outcome goes back over the link to this node. */
+    readonly peer: NodeId,
+    readonly id: ForwardId,
+  ) {}
+}
 
 /** Sends the results of requests, and counts them. */
 export class Results {

@@ -1,10 +1,60 @@
 import { isUtf8 } from 'node:buffer'
 import { BusError } from '../core/errors.js'
 import type { Piece } from '../core/log/record.js'
-import { ByteSlice } from './byte-slice.js'
-import { escapes, isDigit, isHex, isSpace, spells } from './characters.js'
-import { type JsonLimits, tooManyValues } from './limits.js'
 import { findStringEnd, placeOf, userOf } from './string-end.js'
+
+/** Characters that may follow a backslash, except `u`. */
+const escapes = new Set(Buffer.from('"\\/bfnrt'))
+
+const isSpace = (code: number): boolean => code === 0x20 || code === 0x0a || code === 0x0d || code === 0x09
+
+const isDigit = (code: number): boolean => code >= 0x30 && code <= 0x39
+
+const isHex = (code: number): boolean => isDigit(code) || ((code | 0x20) >= 0x61 && (code | 0x20) <= 0x66)
+
+const hexValue = (code: number): number => (isDigit(code) ? code - 0x30 : (code | 0x20) - 0x57)
+
+/** True if the valid JSON string between `from` and `to` means `name`, which has letters, digits and `_` only. */
+const spells = (bytes: Buffer, from: number, to: number, name: string): boolean => {
+  let at = from
+  for (let i = 0; i < name.length; i++) {
+    let code = bytes[at++]
+    if (code === 0x5c && bytes[at++] === 0x75) {
+      code = 0
+      for (const end = at + 4; at < end; at++) code = 16 * code + hexValue(bytes[at] ?? 0)
+    }
+    if (code !== name.charCodeAt(i)) return false
+  }
+  return at === to
+}
+
+/** A long text as a range of the received bytes. The store copies it from there, without a string in between. */
+export class ByteSlice implements Piece {
+  readonly bytes: Buffer
+
+  constructor(bytes: Buffer, from: number, to: number) {
+    this.bytes = bytes.subarray(from, to)
+  }
+
+  get length(): number {
+    return this.bytes.length
+  }
+
+  toString(): string {
+    return this.bytes.toString('latin1')
+  }
+}
+
+export interface JsonLimits {
+  readonly jsonDepth: number
+  /** Members, elements and escapes together. The time to read a text depends on these, and hardly on its size. */
+  readonly jsonValues: number
+}
+
+const tooManyValues = ({ jsonValues }: JsonLimits): BusError => {
+  const advice = 'send fewer messages at a time, or raise --max-json-values'
+  return new BusError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
+}
 
 const quote = 0x22
 const comma = 0x2c

@@ -1,4 +1,11 @@
-import { compiled } from './string-end-module.js'
+/** `string-end.wat` in compiled form. If the source changes, test/json/string-end.test.ts shows the new text. */
+export const compiled = [
+  'AGFzbQEAAAABBwFgAn9/AX8DAgEABQQBAQMDBxECBm1lbW9yeQIABGZpbmQAAArXAgHUAgIHewJ/QR/9DyEGQSL9DyEHQdwA/Q8hCAJAA0Ag',
+  'ASAAa0HAAEgNASAA/QAAACIFIAb9KiAFIAf9I/1QIAUgCP0j/VAhAyAFIAL9UCEEIAD9AAAQIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD/VAh',
+  'AyAFIAT9UCEEIAD9AAAgIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD/VAhAyAFIAT9UCEEIAD9AAAwIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD',
+  '/VAhAyAFIAT9UCEEIAP9Uw0BIAQhAiAAQcAAaiEADAALCwNAIAD9AAAAIgUgBv0qIAUgB/0j/VAgBSAI/SP9UP1kIQkgASAAayIKQRBIBEAg',
+  'CUF/IAp0ciEJCyAJRQRAIAIgBf1QIQIgAEEQaiEADAELCyAAIAloaiAC/WQgBf1kQQAgCWsgCXFBAWtxckVFQR90cgs=',
+].join('')
 
 const quote = 0x22
 const backslash = 0x5c

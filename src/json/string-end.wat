@@ -1,6 +1,6 @@
 ;; Finds the end of a JSON string: the next quote, backslash or control character.
 ;; It checks 16 bytes at a time. A loop in JavaScript takes a nanosecond for each byte.
-;; `string-end-module.ts` holds this module in compiled form. A test compares the two.
+;; `string-end.ts` holds this module in compiled form. A test compares the two.
 (module
   ;; The shared read buffer, the copies, and a page so that the search may read past an end. See `string-end.ts`.
   (memory (export "memory") 3 3)

@@ -11,7 +11,7 @@ import type { ProcessRole } from './process-role.js'
 const backendFor = async (options: Options, role?: ProcessRole): Promise<CreateBackend> => {
   if (role?.part === 'worker') return workerBackend(options, role.member)
   if (options.jetstream === '') return (parts) => new Mesh(meshOptionsFor(options), parts)
-  const { loadJetStream } = await import('../backend/jetstream/streams.js')
+  const { loadJetStream } = await import('../backend/jetstream/jetstream-backend.js')
   return loadJetStream(options)
 }
 

@@ -1,4 +1,4 @@
-import { detachMessage } from '../core/log/store/entry.js'
+import { detachMessage } from '../core/log/record-store.js'
 import type { Input } from '../core/protocol.js'
 
 /** Copies the messages of a publish, because their buffers are reused when the call returns. */

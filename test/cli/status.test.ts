@@ -2,7 +2,7 @@ import { stripVTControlCharacters } from 'node:util'
 import { test } from 'tap'
 import { redrawn } from '../../src/cli/status.js'
 import { statusLines } from '../../src/cli/status-text.js'
-import { Histogram } from '../../src/core/log/histogram.js'
+import { Histogram } from '../../src/core/results.js'
 import type { NodeStatus, Status } from '../../src/index.js'
 
 const status: Status = {

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { formatCursor } from '../../src/core/log/cursor.js'
-import { sizeOf } from '../../src/core/log/store/entry.js'
+import { sizeOf } from '../../src/core/log/record-store.js'
 import type { From } from '../../src/core/protocol.js'
 import { message, nodeId, SingleNode, textsOf } from '../support/single-node.js'
 

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Subscription } from '../../src/core/channels/subscription.js'
+import type { Subscription } from '../../src/core/channels/channel.js'
 import type { Answer, Subscriber } from '../../src/core/protocol.js'
 import { message, SingleNode, textsOf } from '../support/single-node.js'
 

@@ -1,8 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import loadWabt from 'wabt'
-import { findStringEnd, placeOf, shared, userOf, walk } from '../../src/json/string-end.js'
-import { compiled } from '../../src/json/string-end-module.js'
+import { compiled, findStringEnd, placeOf, shared, userOf, walk } from '../../src/json/string-end.js'
 import { readText } from '../support/paths.js'
 
 /** Bytes that are nearly all allowed in a string, so the first other byte is far away. Sometimes 64 KiB and more. */

@@ -1,6 +1,6 @@
 import { pack } from 'msgpackr'
-import { closeCodes } from '../../src/backend/mesh/close-codes.js'
 import { encode } from '../../src/backend/wire/codec.js'
+import { closeCodes } from '../../src/backend/wire/peer-error.js'
 import { protocols } from '../../src/backend/wire/protocol.js'
 import { heartbeat, idOf } from '../backend/mesh/support.js'
 import { get, post, upgrade } from './raw-requests.js'

@@ -1,6 +1,6 @@
-import { PeerError } from '../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../src/backend/wire/codec.js'
-import type { Message } from '../../src/core/mesh/message.js'
+import { PeerError } from '../../src/backend/wire/peer-error.js'
+import type { Message } from '../../src/core/peer-messages.js'
 import { Violation } from './violation.js'
 
 /**

@@ -1,4 +1,4 @@
-import type { Message } from '../../src/core/mesh/message.js'
+import type { Message } from '../../src/core/peer-messages.js'
 import type { Life } from './life.js'
 import type { Network } from './network.js'
 

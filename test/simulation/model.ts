@@ -1,8 +1,8 @@
 import { parseCursor } from '../../src/core/log/cursor.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { MessageBody, OwnedMessage, Record } from '../../src/core/log/record.js'
-import { sizeOf } from '../../src/core/log/store/entry.js'
-import type { Message } from '../../src/core/mesh/message.js'
+import { sizeOf } from '../../src/core/log/record-store.js'
+import type { Message } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/protocol.js'
 import { Violation } from './violation.js'
 

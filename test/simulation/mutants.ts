@@ -238,7 +238,7 @@ export const mutants = {
             const { orderedLog, tombstones, store } = this.#log
             const before = orderedLog.position()
             tombstones.revive(origin, nowMs)
-            this.#show(this.#staging.commit(orderedLog, [[origin, to]], nowMs))
+            this.#commit(this.#staging.commit(orderedLog, [[origin, to]], nowMs))
             store.subscribers.wake(before)
           };`,
       ],
@@ -247,7 +247,7 @@ export const mutants = {
   },
   /** An observer answers a publish once it has committed the message itself. */
   showBeforeAck: {
-    edits: [['this.#shows(outcome.ids)', 'true']],
+    edits: [['this.#hasCommitted(outcome.ids)', 'true']],
     caughtBy: ['observers', 1],
   },
   /** An observer names its publishes, so that sending one again does not make it a duplicate. */

@@ -1,6 +1,6 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Message } from '../../src/core/mesh/message.js'
 import { coreDefaults } from '../../src/core/options.js'
+import type { Message } from '../../src/core/peer-messages.js'
 import type { Answer, Effect, From } from '../../src/core/protocol.js'
 import { Prng } from '../../src/verify/prng.js'
 import type { Given, Issued, RunFacts } from './chain.js'

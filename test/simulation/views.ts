@@ -1,6 +1,5 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import { viewText } from '../../src/core/mesh/member.js'
-import type { Message } from '../../src/core/mesh/message.js'
+import { type Message, viewText } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/protocol.js'
 import type { Life } from './life.js'
 import { Reach } from './reach.js'

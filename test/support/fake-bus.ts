@@ -1,6 +1,5 @@
 import type { Bus, ResultHandler } from '../../src/core/bus.js'
 import type { Code } from '../../src/core/errors.js'
-import { Histogram } from '../../src/core/log/histogram.js'
 import type {
   Answer,
   ChannelList,
@@ -13,6 +12,7 @@ import type {
   Status,
   Subscriber,
 } from '../../src/core/protocol.js'
+import { Histogram } from '../../src/core/results.js'
 import { keepable } from '../../src/node/in-flight-publishes.js'
 
 const status: Status = {

@@ -1,5 +1,5 @@
 import type { NewMessage, OwnedMessage } from '../../src/core/log/record.js'
-import { ByteSlice } from '../../src/json/byte-slice.js'
+import { ByteSlice } from '../../src/json/reader.js'
 
 const wire = Buffer.alloc(2 ** 20)
 

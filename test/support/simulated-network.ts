@@ -2,9 +2,9 @@ import { Engine } from '../../src/core/engine.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
-import type { Message } from '../../src/core/mesh/message.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
+import type { Message } from '../../src/core/peer-messages.js'
 import type {
   Answer,
   Effect,

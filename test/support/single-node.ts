@@ -1,12 +1,11 @@
 import { headText } from '../../src/api/poll.js'
 import { Engine } from '../../src/core/engine.js'
 import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
-import type { OriginLog } from '../../src/core/log/origin-log.js'
 import type { NewMessage, OwnedMessage } from '../../src/core/log/record.js'
-import { type Entry, entryOf } from '../../src/core/log/store/entry.js'
+import { type Entry, entryOf, type OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
-import type { Message } from '../../src/core/mesh/message.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
+import type { Message } from '../../src/core/peer-messages.js'
 import type {
   Answer,
   DeliveredMessage,

@@ -1,5 +1,4 @@
-import type { HistogramData } from '../../core/log/histogram.js'
-import type { Status } from '../../core/protocol.js'
+import type { HistogramData, Status } from '../../core/protocol.js'
 
 /** Measured values: rates per second and times in milliseconds. */
 export const measures = [

@@ -1,7 +1,7 @@
 import { type Batch, messagesMax, type Presence } from '../../core/jetstream/port.js'
-import { badFrame, PeerError } from '../mesh/close-codes.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, nodeId, struct, text } from '../wire/fields.js'
+import { badFrame, PeerError } from '../wire/peer-error.js'
 import { messageList } from '../wire/records.js'
 
 /** Version of all messages. They are MessagePack lists that begin with this number. */

@@ -2,14 +2,14 @@ import { randomBytes } from 'node:crypto'
 import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Tls } from '../../runtime/tls.js'
+import type { BackendOptions } from '../backend.js'
+import { closeCodes, isAnswer, meaningOf, PeerError } from '../wire/peer-error.js'
 import { agree, type Protocols } from '../wire/protocol.js'
-import { closeCodes, isAnswer, meaningOf, PeerError } from './close-codes.js'
 import { dial, type Failure } from './dial.js'
 import type { Outcome } from './dialer.js'
-import { Handshake, type Hello, nonceBytes, type Role } from './handshake.js'
-import { HandshakeSession } from './handshake-session.js'
+import { Handshake, HandshakeSession, type Hello, nonceBytes, type Role } from './handshake.js'
+import type { PeerOptions } from './limits.js'
 import type { Link } from './link.js'
-import type { LinksOptions } from './links.js'
 import type { UnauthenticatedPeer } from './listener.js'
 
 /** Which side dialled, and the agreed protocol. */
@@ -18,8 +18,9 @@ export interface LinkOrigin {
   readonly protocol: number
 }
 
-export interface LinkAcceptorDependencies
-  extends Pick<LinksOptions, 'self' | 'cluster' | 'secrets' | 'tls' | 'options'> {
+export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 'secrets' | 'tls'> {
+  readonly cluster: string
+  readonly options: PeerOptions
   readonly protocols: Protocols
   readonly links: ReadonlyMap<NodeId, Link>
   readonly signal: AbortSignal

@@ -4,14 +4,16 @@ import { connect } from 'node:tls'
 import { WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
 import { dayOf, peerDial } from '../../runtime/tls.js'
-import { agree, announce, protocolHeader } from '../wire/protocol.js'
-import type { LinkAcceptorDependencies } from './accept-link.js'
-import { closeCodes, isAnswer, PeerError } from './close-codes.js'
-import type { Handshake, Hello } from './handshake.js'
-import { HandshakeSession } from './handshake-session.js'
-import { socketOptions } from './limits.js'
+import type { BackendOptions } from '../backend.js'
+import { closeCodes, isAnswer, PeerError } from '../wire/peer-error.js'
+import { agree, announce, type Protocols, protocolHeader } from '../wire/protocol.js'
+import { type Handshake, HandshakeSession, type Hello } from './handshake.js'
+import { type PeerOptions, socketOptions } from './limits.js'
 
-interface DialDependencies extends Pick<LinkAcceptorDependencies, 'self' | 'protocols' | 'options' | 'tls' | 'signal'> {
+interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
+  readonly protocols: Protocols
+  readonly options: PeerOptions
+  readonly signal: AbortSignal
   readonly address: string
   /** One of the IP addresses of the name in `address`. */
   readonly ip: string | undefined

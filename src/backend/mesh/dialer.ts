@@ -1,8 +1,67 @@
+import { lookup } from 'node:dns/promises'
+import { isIP } from 'node:net'
 import type { NodeId } from '../../core/log/node-id.js'
 import { isLoopback, parseAddress } from '../../runtime/address.js'
+import type { BackendOptions } from '../backend.js'
 import type { PeerOptions } from './limits.js'
-import type { LinksOptions } from './links.js'
-import { NameResolver, type Resolve } from './resolve-names.js'
+
+/** Resolves a host name to all its IP addresses. */
+export type Resolve = (host: string) => Promise<readonly string[]>
+
+export const resolveHost: Resolve = async (host) => {
+  const found = await lookup(host, { all: true })
+  return [...new Set(found.map(({ address }) => address))]
+}
+
+/** True if the host of this address is a name, which may stand for several nodes. */
+export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
+
+interface NameResolverOptions {
+  readonly everyMs: number
+  readonly resolve: Resolve
+  /** Called after each lookup. An unknown name has no IP addresses. */
+  found(address: string, ips: readonly string[]): void
+}
+
+/** Looks up the names in `--join` at regular intervals. One name may stand for all nodes of a cluster. */
+class NameResolver {
+  readonly #options: NameResolverOptions
+  readonly #unresolved = new Set<string>()
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(options: NameResolverOptions) {
+    this.#options = options
+  }
+
+  /** True until each name has been looked up once. */
+  get isUndecided(): boolean {
+    return this.#unresolved.size > 0
+  }
+
+  /** Starts the lookups. Returns the addresses that need none. */
+  begin(addresses: readonly string[]): readonly string[] {
+    const names = addresses.filter(isNamed)
+    for (const name of names) this.#unresolved.add(name)
+    if (names.length > 0) this.#timer ??= setInterval(() => this.#lookUpAll(names), this.#options.everyMs)
+    this.#lookUpAll(names)
+    return addresses.filter((address) => !names.includes(address))
+  }
+
+  close(): void {
+    clearInterval(this.#timer)
+  }
+
+  #lookUpAll(names: readonly string[]): void {
+    for (const name of names) void this.#lookUp(name)
+  }
+
+  async #lookUp(address: string): Promise<void> {
+    const { resolve, found } = this.#options
+    const ips = await resolve(parseAddress(address)?.host ?? '').catch(() => [])
+    this.#unresolved.delete(address)
+    found(address, ips)
+  }
+}
 
 /** Result of one attempt to reach an address. */
 export type Outcome =
@@ -35,7 +94,9 @@ interface Target {
 
 const observerOnly = 'it is an observer: --join needs the address of a member'
 
-interface DialerDependencies extends Pick<LinksOptions, 'options' | 'random' | 'step'> {
+interface DialerDependencies extends Pick<BackendOptions, 'step'> {
+  readonly options: PeerOptions
+  readonly random: () => number
   linked(peer: NodeId): boolean
   /** True if this node is a member, and the peer a linked observer. */
   cannotJoin?(peer: NodeId): boolean

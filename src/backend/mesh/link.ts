@@ -1,8 +1,8 @@
 import type { RawData, WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
-import type { Message } from '../../core/mesh/message.js'
+import type { Message } from '../../core/peer-messages.js'
 import { decode } from '../wire/codec.js'
-import { badFrame, closeCodes, PeerError } from './close-codes.js'
+import { badFrame, closeCodes, PeerError } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
 
 /** The authenticated peer of a link. */
@@ -11,7 +11,7 @@ export interface PeerInfo {
   readonly name: string
   readonly address: string
   readonly dialled: boolean
-  /** It follows other nodes, and is no member. */
+  /** It follows other nodes, and is not a member. */
   readonly observes: boolean
   readonly protocol: number
 }

@@ -1,21 +1,19 @@
 import { setMaxListeners } from 'node:events'
 import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
-import type { Message } from '../../core/mesh/message.js'
+import type { Message } from '../../core/peer-messages.js'
+import type { Report } from '../../core/protocol.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { encode } from '../wire/codec.js'
+import { closeCodes } from '../wire/peer-error.js'
 import { protocols as ours, type Protocols } from '../wire/protocol.js'
 import { LinkAcceptor, type LinkOrigin } from './accept-link.js'
-import { closeCodes } from './close-codes.js'
-import { Dialer } from './dialer.js'
+import { Dialer, type Resolve, resolveHost } from './dialer.js'
 import type { Hello } from './handshake.js'
 import type { PeerOptions } from './limits.js'
 import { checksUntilSilent, Link, type LinkEvents } from './link.js'
 import { PeerListener } from './listener.js'
-import { RefusalLog } from './refusal-log.js'
-import { type Resolve, resolveHost } from './resolve-names.js'
-import { isNarrower, type Trust, trustOf } from './trust.js'
 
 export interface LinksOptions extends BackendOptions {
   readonly cluster: string
@@ -268,3 +266,52 @@ export class Links {
       if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
   }
 }
+
+const entriesMax = 1024
+
+/** Logs each refusal once per address, reason and interval, so that unknown clients cannot fill the log. */
+export class RefusalLog {
+  readonly #reported = new Map<string, number>()
+  #count = 0
+
+  constructor(
+    readonly everyMs: number,
+    readonly report: (report: Report) => void,
+  ) {}
+
+  /** All refusals, whether logged or not. */
+  get count(): number {
+    return this.#count
+  }
+
+  add(address: string, reason: string, code: number | string): void {
+    this.#count++
+    const now = performance.now()
+    const key = `${address} ${reason}`
+    const last = this.#reported.get(key)
+    if (last !== undefined && now - last < this.everyMs) return
+    // Bounds the memory. With more addresses, refusals are logged more often.
+    if (this.#reported.size >= entriesMax) this.#reported.clear()
+    this.#reported.set(key, now)
+    this.report({ event: 'peer_rejected', detail: { address, reason, code } })
+  }
+}
+
+/** What a node accepts from a peer as proof that it belongs to the cluster. */
+export interface Trust {
+  readonly secrets: readonly Uint8Array[]
+  /** The certificates of `--peer-ca`, as PEM. */
+  readonly authorities: readonly string[]
+}
+
+/** Copies the secrets, because a reload changes their array in place. */
+const trustOf = (secrets: readonly Uint8Array[], tls: Tls | undefined): Trust => ({
+  secrets: [...secrets],
+  authorities: tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? [],
+})
+
+/** True if a peer that was accepted before may be refused now. A node without secrets accepts peers without a proof. */
+const isNarrower = (before: Trust, after: Trust): boolean =>
+  (before.secrets.length === 0 && after.secrets.length > 0) ||
+  before.secrets.some((old) => !after.secrets.some((secret) => Buffer.compare(old, secret) === 0)) ||
+  before.authorities.some((old) => !after.authorities.includes(old))

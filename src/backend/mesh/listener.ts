@@ -5,10 +5,10 @@ import type { AddressInfo, Server as NetServer, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { listenToo } from '../../runtime/listening.js'
-import { endsOf, peerPort, type Tls } from '../../runtime/tls.js'
-import { announce, protocolHeader } from '../wire/protocol.js'
-import type { LinkAcceptorDependencies } from './accept-link.js'
-import { closeCodes, PeerError } from './close-codes.js'
+import type { Tls } from '../../runtime/tls.js'
+import { endsOf, peerPort } from '../../runtime/tls.js'
+import { closeCodes, PeerError } from '../wire/peer-error.js'
+import { announce, type Protocols, protocolHeader } from '../wire/protocol.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
 /** A WebSocket whose peer has not proven the secret yet. */
@@ -91,7 +91,7 @@ export class PeerListener {
   readonly #beforeTls = new Map<string, BeforeTls>()
 
   constructor(
-    { options, tls, protocols }: Pick<LinkAcceptorDependencies, 'options' | 'tls' | 'protocols'>,
+    { options, tls, protocols }: { options: PeerOptions; tls: Tls | undefined; protocols: Protocols },
     on: PeerListenerEvents,
   ) {
     this.#options = options

@@ -3,14 +3,15 @@ import { MeshLog } from '../../core/mesh/mesh-log.js'
 import { ObserverLog } from '../../core/observer/observer-log.js'
 import type { CoreOptions } from '../../core/options.js'
 import type { Effect } from '../../core/protocol.js'
-import { type Address, parseAddress } from '../../runtime/address.js'
+import type { Address } from '../../runtime/address.js'
+import { parseAddress } from '../../runtime/address.js'
 import { clock, random } from '../../runtime/clock.js'
 import { addressesOf } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions } from '../backend.js'
+import { isNamed, resolveHost } from './dialer.js'
 import type { PeerOptions } from './limits.js'
 import { Links } from './links.js'
-import { isNamed, resolveHost } from './resolve-names.js'
 
 export interface MeshOptions {
   readonly cluster: string

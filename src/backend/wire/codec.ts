@@ -1,17 +1,31 @@
 import { Packr, Unpackr } from 'msgpackr'
-import type {
-  Batch,
-  ClockTimes,
-  Direct,
-  FetchRequest,
-  FetchResponse,
-  Floor,
-  MemberState,
-  Message,
-  ViewId,
-} from '../../core/mesh/message.js'
-import { isOfObserver } from '../../core/observer/message.js'
-import { badFrame, PeerError } from '../mesh/close-codes.js'
+import {
+  type Batch,
+  type ClockTimes,
+  type Committed,
+  type CommittedRun,
+  type DeadEnd,
+  type Direct,
+  type FetchRequest,
+  type FetchResponse,
+  type Floor,
+  type Follow,
+  type Following,
+  type Forward,
+  type Forwarded,
+  isOfObserver,
+  type KnownMember,
+  type MemberState,
+  type Message,
+  type ObserverState,
+  type Presence,
+  type Pulse,
+  type SourceClocks,
+  type Unfollow,
+  type Unfollowed,
+  type ViewId,
+} from '../../core/peer-messages.js'
+import type { Outcome } from '../../core/protocol.js'
 import {
   array,
   ascends,
@@ -23,14 +37,112 @@ import {
   list,
   logEnds,
   nodeId,
+  oneOf,
   originsMax,
   struct,
   text,
   where,
+  wholeMs,
 } from './fields.js'
-import { type Body, deadEnds, observerShapes } from './observer-messages.js'
-import { name, packCopies, packRecords, parseCopies, parseRecords } from './records.js'
+import { badFrame, PeerError } from './peer-error.js'
+import { messageList, name, packCopies, packRecords, parseCopies, parseRecords } from './records.js'
 import { scan } from './scan.js'
+
+/** Limits of the lists in messages between observers and their sources. */
+const membersMax = 4096
+const runsMax = 65_536
+const messagesMax = 65_536
+const idBytes = 6144
+
+export type Body<M> = Omit<M, 'type'>
+
+const pulse = struct<Pulse>({ member: nodeId, counter: count })
+const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
+const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }), originsMax)
+const member = struct<KnownMember>({ id: nodeId, name: text(512), address: text(512), url: text(2048) })
+
+const observer = struct<ObserverState>({
+  id: nodeId,
+  name: text(512),
+  url: text(2048),
+  ready: flag,
+  subscribers: count,
+})
+
+const run: Field<CommittedRun> = {
+  pack: ({ origin, first, records }) => [origin, first, packRecords(records)],
+  parse: (raw) => {
+    const [origin, number, records] = array(raw, 3, 3)
+    const first = count.parse(number)
+    return { origin: nodeId.parse(origin), first, records: parseRecords(records, first) }
+  },
+}
+
+const ack: Field<Forward['ack']> = oneOf('all', 'local')
+
+type Accepted = Extract<Outcome, { ok: true }>
+type Refused = Extract<Outcome, { ok: false }>
+
+const accepted = struct<Omit<Accepted, 'ok'>>({
+  ids: list(text(idBytes), messagesMax),
+  copies: count,
+  duplicates: list(flag, messagesMax),
+})
+const code: Field<Refused['code']> = oneOf(
+  ...(['not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'] as const),
+)
+const limits: readonly Refused['limit'][] = [undefined, 'channels', 'publish_queue', 'unacknowledged_bytes', 'memory']
+/** Any other limit is sent without its name. */
+const limit: Field<Refused['limit']> = { ...oneOf(...limits), pack: (name) => Math.max(0, limits.indexOf(name)) }
+const refused = struct<Omit<Required<Refused>, 'ok'>>({ code, reason: text(1024), unknown: flag, limit })
+
+const outcome: Field<Outcome> = {
+  pack: (value) => (value.ok ? [true, accepted.pack(value)] : [false, refused.pack({ limit: undefined, ...value })]),
+  parse: (raw) => {
+    const [ok, rest] = array(raw, 2, 2)
+    return flag.parse(ok) ? { ok: true, ...accepted.parse(rest) } : { ok: false, ...refused.parse(rest) }
+  },
+}
+
+const observerShapes = {
+  follow: [13, struct<Body<Follow>>({ number: count, have: logEnds })],
+  unfollow: [14, struct<Body<Unfollow>>({})],
+  following: [
+    15,
+    where(
+      struct<Body<Following>>({
+        number: count,
+        pulse,
+        committed: logEnds,
+        lost: list(count, originsMax),
+        time: count,
+        forgotten: logEnds,
+        horizon: count,
+        deadEnds,
+        clocks,
+        members: list(member, membersMax),
+      }),
+      'as many items in each list',
+      ({ committed, lost }) => committed.length === lost.length,
+    ),
+  ],
+  committed: [16, struct<Body<Committed>>({ pulse, before: logEnds, runs: list(run, runsMax) })],
+  unfollowed: [17, struct<Body<Unfollowed>>({ ready: flag })],
+  forward: [
+    18,
+    struct<Body<Forward>>({
+      observer: nodeId,
+      number: count,
+      ageMs: wholeMs,
+      ack,
+      minCopies: count,
+      messages: messageList(messagesMax),
+      more: flag,
+    }),
+  ],
+  forwarded: [19, struct<Body<Forwarded>>({ observer: nodeId, number: count, outcome })],
+  presence: [20, struct<Body<Presence>>({ observers: list(observer, membersMax) })],
+} as const
 
 /**
  * Limits of the lists in a message.
@@ -46,9 +158,9 @@ const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const floors = list(struct<Floor>({ database: name, channel: name, seq: count }), floorsMax)
 
-const clocks = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
+const clockTimes = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 
-const state = struct<MemberState>({
+const memberState = struct<MemberState>({
   id: nodeId,
   name: text(512),
   address: text(512),
@@ -61,7 +173,7 @@ const state = struct<MemberState>({
   hears: ids,
   have: logEnds,
   subscribers: count,
-  clocks,
+  clocks: clockTimes,
 })
 
 const want = struct<FetchRequest['wants'][number]>({ origin: nodeId, after: count, to: count })
@@ -115,7 +227,7 @@ type Of<Type extends Message['type']> = Body<Extract<Message, { type: Type }>>
 const shape = <Type extends Message['type']>(fields: Fields<Of<Type>>): Field<Of<Type>> => struct(fields)
 
 const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
-  heartbeat: [1, shape<'heartbeat'>({ states: list(state, statesMax) })],
+  heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, statesMax) })],
   batch: [2, batch],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
   nack: [4, shape<'nack'>({ id: viewId, ballot: count })],
@@ -133,7 +245,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         horizon: count,
         forgotten: logEnds,
       }),
-      'a number shown for each origin',
+      'a committed number for each origin',
       ({ have, committed }) => have.length === committed.length,
     ),
   ],

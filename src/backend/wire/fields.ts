@@ -1,6 +1,6 @@
 import { clockMostMs } from '../../core/log/lamport-order.js'
 import { type NodeId, parseNodeId } from '../../core/log/node-id.js'
-import { badFrame, type PeerError } from '../mesh/close-codes.js'
+import { badFrame, type PeerError } from './peer-error.js'
 
 /** Encodes and checks one type of value. `parse` throws `PeerError` for invalid values. */
 export interface Field<T> {
@@ -72,7 +72,7 @@ export const list = <T>(item: Field<T>, max: number): Field<readonly T[]> => ({
   parse: (raw) => array(raw, 0, max).map((each) => item.parse(each)),
 })
 
-export const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
+const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
   pack: ([first, second]) => [a.pack(first), b.pack(second)],
   parse: (raw) => {
     const [first, second] = array(raw, 2, 2)

@@ -1,4 +1,4 @@
-import { badFrame, closeCodes, PeerError } from '../mesh/close-codes.js'
+import { badFrame, closeCodes, PeerError } from './peer-error.js'
 
 /** A range of protocol versions, including both ends. */
 export interface Protocols {

@@ -1,8 +1,8 @@
 import type { NodeId } from '../../core/log/node-id.js'
 import type { OwnedMessage, Position, Record, ReplicatedRecord, Unfinished } from '../../core/log/record.js'
 import { traceparentOf } from '../../core/log/traceparent.js'
-import { badFrame } from '../mesh/close-codes.js'
 import { array, ascends, bytes, count, type Field, list, nodeId, text, where, wholeMs } from './fields.js'
+import { badFrame } from './peer-error.js'
 
 /**
  * Limits of records in one message.

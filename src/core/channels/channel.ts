@@ -1,9 +1,69 @@
-import type { OriginLog } from '../log/origin-log.js'
-import { type ChannelRef, detachString } from '../log/store/entry.js'
-import type { RecordStore } from '../log/store/record-store.js'
-import { Ring } from '../log/store/ring.js'
-import type { Poll } from '../protocol.js'
-import type { Subscription } from './subscription.js'
+import { Int32Ring } from '../log/arena.js'
+import type { Cursor } from '../log/cursor.js'
+import { precedes } from '../log/lamport-order.js'
+import type { Position } from '../log/record.js'
+import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
+import type { GapReason, Subscriber } from '../protocol.js'
+
+/** This many of the last records are checked one by one. */
+const nearby = 4
+
+/** The messages of one channel in their order, each once (I9). Both ends are fast. */
+export class Ring {
+  readonly #cells = new Int32Ring()
+
+  constructor(readonly slabs: RecordStore) {}
+
+  get length(): number {
+    return this.#cells.length
+  }
+
+  at(index: number): Entry | undefined {
+    const cell = this.#cells.at(index)
+    return cell === undefined ? undefined : this.slabs.entry(cell)
+  }
+
+  insert(entry: Entry): void {
+    const { length } = this
+    const last = length > 0 ? this.at(length - 1) : undefined
+    if (last === undefined || precedes(last, entry)) this.#cells.push(entry.cell)
+    else this.#cells.insert(this.find(entry), entry.cell)
+  }
+
+  /** Removes a record of this ring. */
+  remove(entry: Entry): void {
+    // Usually the oldest record is removed.
+    if (this.#cells.at(0) === entry.cell) this.#cells.shift()
+    else this.#cells.remove(this.find(entry))
+  }
+
+  /** Returns the index of the first record that is not before `entry`. */
+  find(entry: Entry): number {
+    return this.search((candidate) => precedes(candidate, entry))
+  }
+
+  /** Returns the index of the first record with at least this time. */
+  since(time: number): number {
+    // Most subscribers are near the end.
+    const { length } = this
+    for (let index = length; index > 0 && index > length - nearby; index--)
+      if ((this.at(index - 1)?.time ?? 0) < time) return index
+    return this.search((candidate) => candidate.time < time)
+  }
+
+  /** Returns the index of the first record that is not below. All later ones must not be, either. */
+  search(below: (entry: Entry) => boolean): number {
+    let low = 0
+    let high = this.length
+    while (low < high) {
+      const middle = (low + high) >> 1
+      const entry = this.at(middle)
+      if (entry !== undefined && below(entry)) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+}
 
 /** This channel has evicted all messages of an origin up to `seq`. */
 interface LocalFloor {
@@ -99,65 +159,155 @@ export class Channel implements ChannelRef {
   }
 }
 
-interface Database {
-  /** A copy, because the name in a request would keep the whole request in memory. */
-  readonly name: string
-  readonly channels: Map<string, Channel>
+/** A place in a list of subscribers with nearly the same timeout. A waiting poll is one itself, which saves an object. */
+export class TimeoutNode {
+  next: TimeoutNode = this
+  last: TimeoutNode = this
 }
 
-/** Channels by database, then by name: no key has to be put together to look for one. */
-export class ChannelMap {
-  readonly #databases = new Map<string, Database>()
-  /** The database that was used last. */
-  #recent: Database | undefined;
+/**
+ * A subscriber that waits for messages: a poll until it is answered, or a stream. It is at the end of the order of this
+ * node, so it needs no position of its own. A poll from a node that is further has one: `ahead`.
+ */
+export class Subscription extends TimeoutNode {
+  /** A gap that is reported with the next message. */
+  gap: GapReason | undefined
+  /** A stream that still reads what it has missed. It gets no new messages until it has all. */
+  isBehind = false
+  /** It has yet to be offered the messages since this position, because earlier steps had too much to do. */
+  since: Position | undefined
+  /** Only while a step looks for the subscribers of changed channels. */
+  group: AudienceGroup | undefined
+  /** Its place among the subscribers of its first channel, and among those of each channel if it has several. */
+  #place = 0
+  #places: number[] | undefined
 
-  *all(): IterableIterator<Channel> {
-    for (const { channels } of this.#databases.values()) yield* channels.values()
+  constructor(
+    readonly subscriber: Subscriber,
+    /** Polls with the same channels share one list. A stream has its own. */
+    readonly channels: Channel[],
+    readonly limit: number,
+    /** When a poll is answered at the latest. */
+    readonly untilMs: number,
+    readonly lenient: boolean,
+    readonly ahead: Cursor | undefined,
+    readonly isStream = false,
+  ) {
+    super()
   }
 
-  find(database: string, name: string): Channel | undefined {
-    return this.#of(database)?.channels.get(name)
+  /** True for a stream that has received everything so far. */
+  get isCurrent(): boolean {
+    return this.isStream && !this.isBehind && this.since === undefined
   }
 
-  those({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
-    // Most requests name one channel. Waiting polls keep this list, and V8 reserves 17 places when it pushes to an
-    // empty one.
-    const [first = ''] = names
-    if (names.length === 1) {
-      const only = this.find(database, first)
-      return only ? [only] : []
+  join(): void {
+    const { channels } = this
+    const [only] = channels
+    if (only && channels.length === 1) this.#place = only.join(this, 0)
+    else this.#places = channels.map((channel, index) => channel.join(this, index))
+    this.subscriber.subscription = this
+  }
+
+  leave(): void {
+    const { channels } = this
+    for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#placeIn(index))
+    this.subscriber.subscription = undefined
+  }
+
+  add(channel: Channel): void {
+    this.#places ??= [this.#place]
+    this.#places.push(channel.join(this, this.channels.length))
+    this.channels.push(channel)
+  }
+
+  /** For a stream: one channel less. The last one takes its index. */
+  remove(index: number): void {
+    const { channels } = this
+    channels[index]?.leave(this.#placeIn(index))
+    const last = channels.pop()
+    const place = this.#places?.pop() ?? this.#place
+    if (!last || index === channels.length) return
+    channels[index] = last
+    this.moved(index, place)
+    last.reindex(place, index)
+  }
+
+  /** Its place in the channel with this index has changed. */
+  moved(index: number, place: number): void {
+    if (this.#places) this.#places[index] = place
+    else this.#place = place
+  }
+
+  #placeIn(index: number): number {
+    return this.#places?.[index] ?? this.#place
+  }
+}
+
+/** Subscribers to which the same has happened: in these of their channels, and in no others. */
+export interface Audience {
+  readonly channels: readonly Channel[]
+  readonly subscriptions: readonly Subscription[]
+}
+
+/** Up to this many changed channels are listed for a subscriber. Longer lists would take memory for each subscription. */
+export const listedMax = 16
+
+/** Subscribers of the same changed channels. */
+class AudienceGroup implements Audience {
+  readonly subscriptions: Subscription[] = []
+  size = 0
+  /** Takes over the subscribers that also have this channel. */
+  #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
+
+  constructor(
+    private readonly changed: ReadonlySet<Channel>,
+    /** The changed channels of these subscribers. Undefined if they are too many to list. */
+    private listed: readonly Channel[] | undefined,
+  ) {}
+
+  get channels(): readonly Channel[] {
+    return this.listed ?? this.subscriptions[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
+  }
+
+  /** Returns the group of a subscriber of this one that also has `channel`. */
+  with(channel: Channel): AudienceGroup {
+    if (this.#next?.channel !== channel) {
+      const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
+      // Most subscribers with many changed channels are soon alone.
+      if (this.size === 1) {
+        this.listed = listed
+        return this
+      }
+      this.#next = { channel, group: new AudienceGroup(this.changed, listed) }
     }
-    const found: Channel[] = []
-    for (const name of names) {
-      const channel = this.find(database, name)
-      if (channel) found.push(channel)
+    const { group } = this.#next
+    this.size--
+    group.size++
+    return group
+  }
+}
+
+/**
+ * Returns each subscriber of the changed channels once. The cost depends on the changes only, and not on how many other
+ * channels a subscriber has.
+ */
+export const audiencesOf = (changed: readonly Channel[]): readonly Audience[] => {
+  const [only] = changed
+  if (only && changed.length === 1) return [{ channels: changed, subscriptions: only.subscribers.slice() }]
+  const start = new AudienceGroup(new Set(changed), [])
+  const found: Subscription[] = []
+  for (const channel of changed)
+    for (const subscription of channel.subscribers) {
+      if (!subscription.group) found.push(subscription)
+      subscription.group = (subscription.group ?? start).with(channel)
     }
-    return found
+  const groups = new Set<AudienceGroup>()
+  for (const subscription of found) {
+    const { group } = subscription
+    subscription.group = undefined
+    group?.subscriptions.push(subscription)
+    if (group) groups.add(group)
   }
-
-  protected add(database: string, name: string, records: RecordStore): Channel {
-    const { name: own, channels } = this.#of(database) ?? this.#begin(detachString(database))
-    const channel = new Channel(own, detachString(name), records)
-    channels.set(channel.name, channel)
-    return channel
-  }
-
-  protected delete({ database, name }: Channel): void {
-    const channels = this.#of(database)?.channels
-    channels?.delete(name)
-    if (channels?.size !== 0) return
-    this.#databases.delete(database)
-    this.#recent = undefined
-  }
-
-  #of(name: string): Database | undefined {
-    if (this.#recent?.name !== name) this.#recent = this.#databases.get(name)
-    return this.#recent
-  }
-
-  #begin(name: string): Database {
-    const database = { name, channels: new Map<string, Channel>() }
-    this.#databases.set(name, database)
-    return database
-  }
+  return [...groups]
 }

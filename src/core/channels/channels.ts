@@ -1,18 +1,128 @@
 import type { Limit } from '../errors.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { OriginLog } from '../log/origin-log.js'
 import type { NewMessage } from '../log/record.js'
-import type { Entry } from '../log/store/entry.js'
-import type { Floor } from '../mesh/message.js'
+import { detachString, type Entry, type OriginLog, type RecordStore } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
+import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../protocol.js'
-import { Channel, ChannelMap } from './channel.js'
+import { Channel } from './channel.js'
 import { IdempotencyKeys } from './idempotency-keys.js'
-import { Reservations } from './reservations.js'
-import { costs, Usage } from './usage.js'
+import { costs, type SharedLimit, Usage } from './usage.js'
 
-/** Floors live this many retention times. Then `lost` of the origin replaces them. */
+interface Database {
+  /** A copy, because the name in a request would keep the whole request in memory. */
+  readonly name: string
+  readonly channels: Map<string, Channel>
+}
+
+/** Channels by database, then by name: no key has to be put together to look for one. */
+class ChannelMap {
+  readonly #databases = new Map<string, Database>()
+  /** The database that was used last. */
+  #recent: Database | undefined;
+
+  *all(): IterableIterator<Channel> {
+    for (const { channels } of this.#databases.values()) yield* channels.values()
+  }
+
+  find(database: string, name: string): Channel | undefined {
+    return this.#of(database)?.channels.get(name)
+  }
+
+  those({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
+    // Most requests name one channel. Waiting polls keep this list, and V8 reserves 17 places when it pushes to an
+    // empty one.
+    const [first = ''] = names
+    if (names.length === 1) {
+      const only = this.find(database, first)
+      return only ? [only] : []
+    }
+    const found: Channel[] = []
+    for (const name of names) {
+      const channel = this.find(database, name)
+      if (channel) found.push(channel)
+    }
+    return found
+  }
+
+  protected add(database: string, name: string, records: RecordStore): Channel {
+    const { name: own, channels } = this.#of(database) ?? this.#begin(detachString(database))
+    const channel = new Channel(own, detachString(name), records)
+    channels.set(channel.name, channel)
+    return channel
+  }
+
+  protected delete({ database, name }: Channel): void {
+    const channels = this.#of(database)?.channels
+    channels?.delete(name)
+    if (channels?.size !== 0) return
+    this.#databases.delete(database)
+    this.#recent = undefined
+  }
+
+  #of(name: string): Database | undefined {
+    if (this.#recent?.name !== name) this.#recent = this.#databases.get(name)
+    return this.#recent
+  }
+
+  #begin(name: string): Database {
+    const database = { name, channels: new Map<string, Channel>() }
+    this.#databases.set(name, database)
+    return database
+  }
+}
+
+/** Counting takes some milliseconds while a member is silent, so it is not done for each publish. */
+const recountMs = 100
+
+/**
+ * Heap for the channels and keys of uncommitted messages. `Usage` counts those only at their commit, and thousands of
+ * messages may wait for it.
+ */
+class Reservations {
+  readonly #byDatabase = new Map<string, number>()
+  #bytes = 0
+  #countedMs = Number.NEGATIVE_INFINITY
+
+  constructor(
+    private readonly orderedLog: OrderedLog,
+    private readonly channels: ChannelMap,
+    private readonly memory: SharedLimit,
+  ) {}
+
+  /** Returns false and reserves nothing if the database has no room for these bytes. */
+  reserve(database: string, bytes: number, nowMs: number): boolean {
+    const { memory, orderedLog } = this
+    const isSettled = orderedLog.origins.every(({ received, committed }) => received <= committed)
+    if (isSettled || nowMs - this.#countedMs >= recountMs) this.#recount(nowMs)
+    const own = this.#byDatabase.get(database) ?? 0
+    if (!memory.hasRoom(database, own + bytes) || memory.used + this.#bytes + bytes > memory.max) return false
+    this.#add(database, bytes)
+    return true
+  }
+
+  #recount(nowMs: number): void {
+    if (this.#bytes > 0) this.#byDatabase.clear()
+    this.#bytes = 0
+    this.#countedMs = nowMs
+    for (const origin of this.orderedLog.origins)
+      for (let seq = Math.max(origin.committed + 1, origin.first); seq <= origin.received; seq++) {
+        const entry = origin.at(seq)
+        if (!entry) continue
+        const { database, channel, extra } = entry
+        if (!this.channels.find(database, channel)) this.#add(database, costs.channel)
+        if (extra.key !== undefined) this.#add(database, costs.key)
+      }
+  }
+
+  #add(database: string, bytes: number): void {
+    this.#byDatabase.set(database, (this.#byDatabase.get(database) ?? 0) + bytes)
+    this.#bytes += bytes
+  }
+}
+
+/** Floors live this many retention times. Then `evictedUpTo` of the origin replaces them. */
 const floorLives = 3
 /** Number of channels that are checked in each sweep. */
 const sweepCount = 4000

@@ -1,6 +1,5 @@
 import { precedes } from '../log/lamport-order.js'
-import type { OriginLog } from '../log/origin-log.js'
-import type { Entry } from '../log/store/entry.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import { costs } from './usage.js'
 
@@ -33,7 +32,7 @@ export class IdempotencyKeys {
     readonly options: CoreOptions,
     /** Called with an entry that is not needed for its key any more. */
     readonly released: (entry: Entry) => void,
-    /** Called with the heap that a key takes, and with the same below zero when it is let go. */
+    /** Called with the heap that a key takes, and with the negative amount when it is released. */
     readonly count: (database: string, bytes: number) => void,
   ) {}
 
@@ -88,7 +87,7 @@ export class IdempotencyKeys {
     }
   }
 
-  /** Lets go of the messages that are needed for no record any more. */
+  /** Releases the messages that no record can repeat any more. */
   expire(nowMs: number): void {
     for (const table of [this.#clients, this.#observers])
       for (const [name, holder] of table) {
@@ -105,7 +104,7 @@ export class IdempotencyKeys {
     return isFull && nowMs - bornMs > publishTimeoutMs
   }
 
-  /** Lets go of what this origin said up to a record. */
+  /** Releases the keys of this origin up to a record. */
   forget(origin: OriginLog, seq: number): void {
     // Nearly always nothing is held any more.
     if (origin.first > Math.min(seq, origin.received)) return

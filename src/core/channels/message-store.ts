@@ -1,35 +1,16 @@
 import { auditChannels, auditCommitted, auditMemory } from '../invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
-import type { OriginLog } from '../log/origin-log.js'
-import type { Entry } from '../log/store/entry.js'
-import type { Floor } from '../mesh/message.js'
-import type { CoreOptions } from '../options.js'
-import type { Results } from '../results.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
+import type { Floor } from '../peer-messages.js'
+import type { MessageStoreOptions } from './answer-builder.js'
 import { Channels } from './channels.js'
-import type { UnknownOrigins } from './read-position.js'
 import { Subscribers } from './subscribers.js'
-import type { Usage } from './usage.js'
 
-/** Is told of each record that is committed, while it still has its content. */
+/** Is called for each record that is committed, while it still has its content. */
 export interface CommitListener {
   commit(entry: Entry, nowMs: number): void
   /** The last one repeats a key. */
   repeats(): void
-}
-
-interface MessageStoreOptions {
-  readonly options: CoreOptions
-  readonly unknownOrigins: UnknownOrigins
-  readonly results: Results
-  readonly usage: Usage
-  /** Milliseconds since a node accepted this message, by the clocks of both machines. */
-  ageMs(entry: Entry): number
-}
-
-/** What the parts of a store share. */
-export interface StoreContext extends MessageStoreOptions {
-  readonly orderedLog: OrderedLog
-  readonly channels: Channels
 }
 
 /** Messages in one order, with their channels and subscribers. */

@@ -2,7 +2,7 @@ import { type Cursor, formatCursor, idOf, type OriginMark } from '../log/cursor.
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import type { Entry } from '../log/store/entry.js'
+import type { Entry } from '../log/record-store.js'
 import type { GapReason, Now } from '../protocol.js'
 
 interface UnknownOrigin {

@@ -3,13 +3,10 @@ import { type Cursor, formatCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Answer, GapReason, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import type { Results } from '../results.js'
-import { AnswerBuilder } from './answer-builder.js'
-import { type Audience, audiencesOf, PostponedSubscriptions } from './audiences.js'
-import type { Channel } from './channel.js'
-import type { StoreContext } from './message-store.js'
-import { gapOf } from './read-messages.js'
+import { AnswerBuilder, gapOf, type StoreContext } from './answer-builder.js'
+import { type Audience, audiencesOf, type Channel, Subscription } from './channel.js'
 import type { ReadPosition } from './read-position.js'
-import { Subscription, WaitingList } from './subscription.js'
+import { PostponedSubscriptions, WaitingList } from './waiting-list.js'
 
 /**
  * The result of the last poll. Many clients send the same poll one after the other. Until something changes, they all get

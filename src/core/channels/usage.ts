@@ -1,7 +1,8 @@
 import type { Limit } from '../errors.js'
+import type { Cursor } from '../log/cursor.js'
+import type { ChannelRef } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../protocol.js'
-import type { Subscription } from './subscription.js'
 
 /**
  * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are added. A
@@ -24,8 +25,15 @@ export const costs = {
  */
 const messageShare = 0.25
 
+/** What is counted of a subscription. */
+interface Counted {
+  readonly subscriber: Subscriber
+  readonly channels: readonly ChannelRef[]
+  readonly ahead: Cursor | undefined
+}
+
 /** Heap of a subscriber without its subscriptions. Its cursor counts if it names other origins than this node knows. */
-const bytesOf = ({ subscriber, ahead }: Subscription): number =>
+const bytesOf = ({ subscriber, ahead }: Counted): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
 /**
@@ -129,7 +137,7 @@ export class Usage {
   }
 
   /** `count` is 1 for a subscriber that begins to wait, and -1 for one that ends. */
-  countSubscriber(subscription: Subscription, count: 1 | -1): void {
+  countSubscriber(subscription: Counted, count: 1 | -1): void {
     const { subscriber, channels } = subscription
     const bytes = count * bytesOf(subscription)
     this.countSubscriptions(subscriber, channels[0]?.database ?? '', count * channels.length, count, bytes)

@@ -1,9 +1,10 @@
 import type { ReadPosition } from '../channels/read-position.js'
+import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
-import type { Poll, Subscriber } from '../protocol.js'
-import type { Database } from './database.js'
-import { HistoryReader } from './history-reader.js'
+import type { OwnedMessage } from '../log/record.js'
+import type { DeliveredMessage, GapReason, Poll, Subscriber } from '../protocol.js'
 import type { DatabaseEvent, StreamMessage } from './port.js'
+import { type DatabaseContext, endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
 /** Time limit for one page. */
 const pageMs = 5000
@@ -35,7 +36,7 @@ export class History {
   readonly #subscribers = new Map<Subscriber, HistoryReader>()
   #number = 0
 
-  constructor(readonly database: Database) {}
+  constructor(readonly database: DatabaseContext) {}
 
   get waiting(): number {
     return this.#subscribers.size
@@ -139,5 +140,156 @@ export class History {
     for (const { poll } of this.#subscribers.values()) this.database.context.results.refuse(poll, refusal)
     this.#subscribers.clear()
     this.#pages.clear()
+  }
+}
+
+/** How many messages it goes back to find repeated keys, if the sender had not read the whole stream. */
+const backMax = 1000
+
+/**
+ * Collects the answer for one subscriber from pages of old messages. Keys count as in the order: a message is a repetition if
+ * its key was used after the last message that its sender had read.
+ */
+class HistoryReader {
+  readonly found: DeliveredMessage[] = []
+  place: number
+  gap: GapReason | undefined
+  /** True if the answer is full, or nothing more can be added. */
+  done = false
+  /** The next message to fetch, and the first that was fetched. */
+  loadFrom: number
+  #loadedFrom: number
+  #isFresh: boolean
+  #isBack = false
+  #bytes = 0
+  readonly untilMs: number
+  readonly #bytesMax: number
+  readonly #channels: ReadonlySet<string>
+  /** For each key, the place of its last message. */
+  readonly #keys = new Map<string, number>()
+
+  constructor(
+    readonly poll: Poll,
+    start: ReadPosition,
+    readonly order: StreamLog,
+    { options, results }: LogContext,
+  ) {
+    this.untilMs = results.nowMs + poll.waitMs
+    this.#bytesMax = poll.bytes ?? options.answerBytes
+    this.#channels = new Set(poll.channels)
+    this.place = order.reached(start)
+    this.#isFresh = start.isFresh || start.missed !== undefined
+    this.gap = start.missed
+    this.loadFrom = this.from
+    this.#loadedFrom = this.from
+  }
+
+  /** The first message of the stream that the subscriber needs. */
+  get from(): number {
+    return Math.max(1, seqAfter(this.place))
+  }
+
+  /** The cursor for the subscriber's next poll. */
+  get cursor(): string {
+    return this.order.idAt(this.place)
+  }
+
+  /** From this place on, this node keeps all messages. */
+  get #kept(): number {
+    return this.order.keptFrom(this.poll)
+  }
+
+  get isThrough(): boolean {
+    return this.place >= this.#kept
+  }
+
+  /** Reads a page. `ends`: the stream has no more messages. */
+  read(packets: readonly StreamMessage[], ends: boolean): void {
+    for (const packet of packets) {
+      if (packet.seq >= this.from && !this.#pass(packet)) return
+      if (packet.seq < this.from) this.#learn(packet)
+      this.loadFrom = packet.seq + 1
+    }
+    // Answer with the messages first. The next poll hears of the gap after them.
+    if ((ends || packets.length === 0) && this.found.length === 0) this.#jump(this.#kept)
+  }
+
+  /** Returns false if the answer is complete for now. */
+  #pass(packet: StreamMessage): boolean {
+    if (packet.seq > this.from) {
+      const isFirst = this.found.length === 0
+      if (!isFirst && !this.#isFresh) {
+        this.done = true
+        return false
+      }
+      this.#jump(Math.min(endOf(packet.seq - 1), this.#kept))
+    }
+    if (this.isThrough || this.#goesBack(packet)) return false
+    this.#take(packet)
+    return !this.done && !this.isThrough
+  }
+
+  /** The stream has deleted the messages up to this place. */
+  #jump(place: number): void {
+    if (place <= this.place) return
+    if (!this.#isFresh) this.gap ??= 'evicted'
+    this.place = place
+  }
+
+  /** Returns true if older messages are needed first, to find out whether this one repeats their keys. */
+  #goesBack({ batch }: StreamMessage): boolean {
+    const from = (batch?.seen ?? 0) + 1
+    if (this.#isBack || from >= this.#loadedFrom || this.from - from > backMax) return false
+    if (batch?.messages.every(({ key }) => key === undefined)) return false
+    if (this.found.length > 0) this.done = true
+    else {
+      this.#isBack = true
+      this.loadFrom = from
+      this.#loadedFrom = from
+    }
+    return true
+  }
+
+  #learn({ seq, batch }: StreamMessage): void {
+    batch?.messages.forEach((message, i) => {
+      this.#repeats(message, placeOf(seq, i, batch.messages.length), endOf(batch.seen))
+    })
+  }
+
+  #take({ seq, batch }: StreamMessage): void {
+    const messages = batch?.messages ?? []
+    for (const [i, message] of messages.entries()) {
+      const place = placeOf(seq, i, messages.length)
+      const repeats = this.#repeats(message, place, endOf(batch?.seen ?? 0))
+      if (place <= this.place) continue
+      if (!repeats && this.#channels.has(message.channel) && !this.#give(message, place)) return
+      this.place = place
+    }
+    this.place = endOf(seq)
+    this.#isFresh = false
+  }
+
+  #repeats({ key }: OwnedMessage, place: number, seen: number): boolean {
+    if (key === undefined) return false
+    const holder = this.#keys.get(key)
+    if (holder !== undefined && holder > seen) return true
+    this.#keys.set(key, place)
+    return false
+  }
+
+  /** Returns false if the answer has no room for the message. */
+  #give({ channel, head, tail, traceparent }: OwnedMessage, place: number): boolean {
+    const bytes = head.length + tail.length
+    if (this.found.length > 0 && this.#bytes + bytes > this.#bytesMax) {
+      this.done = true
+      return false
+    }
+    this.#bytes += bytes
+    const message = { channel, head, tail, id: this.order.idAt(place), late: false }
+    this.found.push(traceparent === undefined ? message : { ...message, traceparent })
+    if (this.found.length < this.poll.limit) return true
+    this.place = place
+    this.done = true
+    return false
   }
 }

@@ -51,7 +51,7 @@ export interface Presence {
   readonly subscribers: number
 }
 
-/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `push` has no answer. */
+/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `announce` has none. */
 export type LogRequest =
   /** Lists the databases that have a stream. `listed` */
   | { readonly is: 'list' }
@@ -125,3 +125,11 @@ export type DatabaseEvent = { readonly database: string } & (
     }
   | { readonly is: 'unfetched'; readonly fetch: number; readonly reason: string }
 )
+
+// A replica may serve a reading before it has all messages: `findings/nats-consumer-misses-confirmed-messages.sh`.
+
+/** Returns the last message that the stream may have deleted. A later one that does not come at once is only late. */
+export const deletedUpTo = ({ first, last, messages }: Stream): number => (messages > last - first ? first - 1 : last)
+
+/** True if the leader of the stream certainly has this message. */
+export const hasMessage = (stream: Stream, seq: number): boolean => seq > deletedUpTo(stream) && seq <= stream.last

@@ -1,7 +1,7 @@
+import type { NodeId } from '../log/node-id.js'
 import type { StreamStatus } from '../protocol.js'
-import type { Database } from './database.js'
-import { deletedUpTo } from './late-replica.js'
-import type { DatabaseEvent, LogRequest, Stream, StreamMessage } from './port.js'
+import { type DatabaseEvent, deletedUpTo, type LogRequest, type Stream, type StreamMessage } from './port.js'
+import type { DatabaseContext } from './stream-log.js'
 
 /** A reading starts again after this silence. JetStream sends a message or a heartbeat every second. */
 const silentMs = 3500
@@ -11,6 +11,15 @@ const checkMs = 5000
 const pauseMs = { first: 250, most: 4000 }
 /** A reading starts this much before the oldest kept message, so that repeated keys are recognized. */
 const marginMs = 60_000
+
+interface StreamListener extends DatabaseContext {
+  /** Another stream replaces the current one. */
+  begin(stream: NodeId): void
+  /** `ageMs`: time since the message was stored. */
+  take(message: StreamMessage, ageMs: number): void
+  /** All messages are read that were in the stream when the reading began. */
+  loaded(): void
+}
 
 /**
  * Reads a stream message by message. If a reading breaks off, a new one starts after the last message. A missing message
@@ -47,7 +56,7 @@ export class StreamReader {
   /** At the last check, this message was in the stream and not read yet. 0 if there was none. */
   #stuckAt = 0
 
-  constructor(readonly database: Database) {}
+  constructor(readonly database: StreamListener) {}
 
   get nextMs(): number {
     const silence = this.#isReading ? this.#heardMs + silentMs : Number.POSITIVE_INFINITY

@@ -1,6 +1,6 @@
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import type { Position } from './record.js'
-import { type Entry, PositionRun } from './store/entry.js'
+import { type Entry, PositionRun } from './record-store.js'
 
 /**
  * A cursor is a position as text: `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a

@@ -1,5 +1,5 @@
 import type { Now } from '../protocol.js'
-import type { Entry } from './store/entry.js'
+import type { Entry } from './record-store.js'
 
 /** The order of all records: by Lamport time, then by origin. Ties are broken only here (Lamport 1978). */
 export const precedes = (a: Entry, b: Entry): boolean =>

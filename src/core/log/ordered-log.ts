@@ -1,9 +1,7 @@
-import type { LogEnd } from '../mesh/message.js'
+import type { LogEnd } from '../peer-messages.js'
 import type { NodeId } from './node-id.js'
-import { OriginLog } from './origin-log.js'
 import type { Position } from './record.js'
-import { type Entry, PositionRun, type PositionSource } from './store/entry.js'
-import { RecordStore } from './store/record-store.js'
+import { type Entry, OriginLog, PositionRun, type PositionSource, RecordStore } from './record-store.js'
 
 /**
  * The logs of all origins that this node knows, sorted by id, and how far each is committed. Origins come and go only
@@ -20,7 +18,6 @@ export class OrderedLog {
    * The latest time of any forgotten origin. An older cursor may have missed messages that cannot be named any more.
    */
   horizon = 0
-  own: NodeId | undefined
   readonly slabs = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
   /** The run that the next record of the same origin continues. */

@@ -1,4 +1,4 @@
-import { detachString } from './store/entry.js'
+import { detachString } from './record-store.js'
 
 /**
  * Version, trace, parent and flags (W3C Trace Context). Trace and parent are not all zeros, and version ff is invalid.
@@ -7,7 +7,7 @@ const form = /^(?!ff)([0-9a-f]{2})-((?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16})
 const sampled = 1
 
 /**
- * Returns the trace of a message, as 55 characters of version 00. A malformed trace is ignored and is no error. Of
+ * Returns the trace of a message, as 55 characters of version 00. A malformed trace is ignored. Of
  * later versions, only the part that version 00 defines is used. The result does not keep `text` in memory.
  */
 export const traceparentOf = (text: unknown): string | undefined => {

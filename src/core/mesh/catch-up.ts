@@ -1,9 +1,38 @@
 import type { NodeId } from '../log/node-id.js'
-import type { Decision } from './install-view.js'
-import { type Member, sameView } from './member.js'
-import type { MeshLog } from './mesh-log.js'
-import type { FetchRequest, FetchResponse, Sync } from './message.js'
-import type { HeldFloors } from './staging.js'
+import {
+  type FetchRequest,
+  type FetchResponse,
+  type LogEnd,
+  type Sync,
+  sameView,
+  type ViewId,
+} from '../peer-messages.js'
+import type { MemberContext } from './cluster-log.js'
+import type { Member } from './failure-detector.js'
+import type { HeldFloors } from './state-transfer.js'
+
+/** What a view change decided about one log, as seen by this node. */
+export interface Decision {
+  readonly id: NodeId
+  /** All members will hold the log up to here. */
+  readonly to: number
+  readonly holder: NodeId
+  /** Some member has committed the log up to here, so ids and keys are decided. */
+  readonly decided: number
+  readonly decider: NodeId
+  /** True if the decider was in this node's old view. The same records then give the same order, without a request. */
+  readonly ours: boolean
+}
+
+export const decisionsOf = (sync: Sync, view: ViewId): Decision[] => {
+  const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
+  return sync.target.map(([id, to], i) => {
+    const decider = sync.deciders[i] ?? id
+    const theirs = views.get(decider)
+    const ours = theirs !== undefined && sameView(theirs, view)
+    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours }
+  })
+}
 
 /** A request is repeated if it brings nothing for this long. */
 const patienceMs = 300
@@ -15,7 +44,7 @@ const patienceMs = 300
 export class CatchUp {
   /** Floors of records that are in the log and not yet committed. Nodes that copy from this one need them. */
   readonly held: HeldFloors[] = []
-  readonly #mesh: MeshLog
+  readonly #mesh: MemberContext
   #askedMs = Number.NEGATIVE_INFINITY
   #asked: NodeId | undefined
   #targetMs = Number.NEGATIVE_INFINITY
@@ -26,7 +55,7 @@ export class CatchUp {
   /** True once this node has held all messages of a view. Others may have counted it as a copy since then. */
   #heldTarget = false
 
-  constructor(mesh: MeshLog) {
+  constructor(mesh: MemberContext) {
     this.#mesh = mesh
   }
 
@@ -209,4 +238,10 @@ export class CatchUp {
     this.#expected.set(holder, (this.#expected.get(holder) ?? 0) + 1)
     this.#mesh.send([holder], { type: 'want', wants })
   }
+}
+
+/** Returns how far each log is held, with records that are fetched and not yet in the log. */
+export const reachOf = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
+  const ids = new Set([...orderedLog.ids, ...staging.ids()])
+  return [...ids].map((id) => [id, staging.reach(id, orderedLog.received(id))])
 }

@@ -1,17 +1,20 @@
 import { MessageStore } from '../channels/message-store.js'
 import { UnknownOrigins } from '../channels/read-position.js'
+import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { auditOrigins } from '../invariants.js'
+import type { Lamport } from '../log/lamport-order.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Entry } from '../log/store/entry.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import { Followers } from '../observer/followers.js'
-import type { Forward, KnownMember, ObserverState, Pulse, SourceClocks } from '../observer/message.js'
 import type { CoreOptions } from '../options.js'
+import type { Direct, Forward, KnownMember, ObserverState, Pulse, SourceClocks, View } from '../peer-messages.js'
 import type { Now, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import { stopping } from '../publishing.js'
-import type { LogContext } from '../replicated-log.js'
 import type { Results } from '../results.js'
+import type { FailureDetector } from './failure-detector.js'
+import type { Staging } from './state-transfer.js'
 import { Tombstones } from './tombstones.js'
 
 /** How long a slow node may take to learn of a new one, besides the time to notice a silent node. */
@@ -124,12 +127,23 @@ export abstract class ClusterLog {
 
   /** Subscribers that wait at this node, also at its workers. Workers are observers with the URL of this node. */
   get waiting(): number {
-    const workers = this.followers.known.all.filter(({ url }) => url === this.options.url)
+    const workers = this.followers.known.filter(({ url }) => url === this.options.url)
     return workers.reduce((sum, { subscribers }) => sum + subscribers, this.store.subscribers.waiting)
   }
 
   /** The observers behind this node, without its workers. */
   get otherObservers(): readonly ObserverState[] {
-    return this.followers.known.all.filter(({ url }) => url !== this.options.url)
+    return this.followers.known.filter(({ url }) => url !== this.options.url)
   }
+}
+
+/** What the parts of a member share. `MeshLog` implements it. */
+export interface MemberContext extends ClusterLog {
+  /** The log of this node. */
+  readonly origin: OriginLog
+  readonly lamport: Lamport
+  readonly members: FailureDetector
+  readonly staging: Staging
+  readonly viewChange: { readonly view: View; readonly frozen: boolean; readonly isOut: boolean }
+  send(to: readonly NodeId[], message: Direct): void
 }

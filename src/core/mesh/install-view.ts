@@ -1,38 +1,21 @@
-import { byOrder, ticksPerMs } from '../log/lamport-order.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { OriginLog } from '../log/origin-log.js'
-import type { Entry } from '../log/store/entry.js'
-import { sameView } from './member.js'
-import type { MeshLog } from './mesh-log.js'
-import type { Sync, ViewId } from './message.js'
-import { intern } from './staging.js'
+import type { Entry } from '../log/record-store.js'
+import type { Sync } from '../peer-messages.js'
+import type { CatchUp, Decision } from './catch-up.js'
+import type { MemberContext } from './cluster-log.js'
+import type { OwnLog, Replication } from './replication.js'
+import { intern, uncommitted } from './state-transfer.js'
 
-/** What a view change decided about one log, as seen by this node. */
-export interface Decision {
-  readonly id: NodeId
-  /** All members will hold the log up to here. */
-  readonly to: number
-  readonly holder: NodeId
-  /** Some member has committed the log up to here, so ids and keys are decided. */
-  readonly decided: number
-  readonly decider: NodeId
-  /** True if the decider was in this node's old view. The same records then give the same order, without a request. */
-  readonly ours: boolean
-}
-
-export const decisionsOf = (sync: Sync, view: ViewId): Decision[] => {
-  const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
-  return sync.target.map(([id, to], i) => {
-    const decider = sync.deciders[i] ?? id
-    const theirs = views.get(decider)
-    const ours = theirs !== undefined && sameView(theirs, view)
-    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours }
-  })
+interface InstallContext extends MemberContext {
+  readonly own: OwnLog
+  readonly catchUp: CatchUp
+  readonly replication: Replication
 }
 
 /** R6, the end of a view change: all members hold the target, and commit it in the same order. */
-export const install = (mesh: MeshLog, sync: Sync, decisions: readonly Decision[]): void => {
+export const install = (mesh: InstallContext, sync: Sync, decisions: readonly Decision[]): void => {
   const { orderedLog, lamport, store, tombstones, own, catchUp, now } = mesh
   const { members, ends } = sync
   const before = orderedLog.position()
@@ -64,19 +47,21 @@ export const install = (mesh: MeshLog, sync: Sync, decisions: readonly Decision[
  * A node that joins commits what it has fetched, in the order of the nodes that sent it. So the view change has little
  * left to do, and the members wait for it only briefly. Nobody reads from this node yet.
  */
-export const adoptFetched = (mesh: MeshLog): void => {
+export const adoptFetched = (mesh: InstallContext): void => {
   merge(mesh, mesh.catchUp.adopt())
   mesh.catchUp.applyFloors()
 }
 
 /** I2: no member has committed more than the target, and all of the target is here. */
-const checkTarget = ({ orderedLog, results }: MeshLog, sync: Sync): void => {
+const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void => {
   const target = new Map([...sync.forget, ...sync.target])
   const forgotten = new Set(sync.forget.map(([id]) => id))
   for (const { id, committed, received } of orderedLog.origins) {
     const to = target.get(id) ?? 0
     if (committed > to || (received < to && !forgotten.has(id)))
-      results.report('invariant_broken', { invariant: `I2: ${id} shown ${committed}, target ${to}, held ${received}` })
+      results.report('invariant_broken', {
+        invariant: `I2: ${id} committed ${committed}, target ${to}, held ${received}`,
+      })
   }
 }
 
@@ -85,7 +70,7 @@ const checkTarget = ({ orderedLog, results }: MeshLog, sync: Sync): void => {
  * that members of this node's old view committed, in the order of their keys. Then come those that other views
  * committed, with the positions and keys that were decided there. The rest comes last.
  */
-const merge = (mesh: MeshLog, decisions: readonly Decision[]): void => {
+const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   const { orderedLog, store } = mesh
   const byId = new Map(decisions.map((decision) => [decision.id, decision]))
   const entries = uncommitted(orderedLog.origins, byId)
@@ -116,19 +101,6 @@ const merge = (mesh: MeshLog, decisions: readonly Decision[]): void => {
     const origin = orderedLog.get(id)
     if (origin) orderedLog.advanceTo(origin, Math.min(to, origin.received))
   }
-}
-
-/** Returns all records of these logs that are held and not committed, in order. `ends`: up to where they count. */
-export const uncommitted = (origins: readonly OriginLog[], ends?: ReadonlyMap<NodeId, Decision>): Entry[] => {
-  const entries: Entry[] = []
-  for (const origin of origins) {
-    const to = ends ? Math.min(ends.get(origin.id)?.to ?? 0, origin.received) : origin.received
-    for (let seq = Math.max(origin.committed + 1, origin.first); seq <= to; seq++) {
-      const entry = origin.at(seq)
-      if (entry) entries.push(entry)
-    }
-  }
-  return entries.sort(byOrder)
 }
 
 /** Moves the order over records that were evicted elsewhere, as soon as it reaches them. */

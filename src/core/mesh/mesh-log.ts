@@ -1,27 +1,35 @@
+import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { Lamport, ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OriginLog } from '../log/origin-log.js'
-import type { Entry } from '../log/store/entry.js'
-import { publishOf } from '../observer/forward-parts.js'
-import { type Forward, isOfObserver, type KnownMember, type Pulse, type SourceClocks } from '../observer/message.js'
-import type { Now, Publish } from '../protocol.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
+import {
+  type Batch,
+  compareViews,
+  type Direct,
+  type FetchResponse,
+  type Forward,
+  isOfObserver,
+  type KnownMember,
+  type MemberMessage,
+  type MemberState,
+  type Pulse,
+  type SourceClocks,
+  type Sync,
+  sameView,
+  viewText,
+} from '../peer-messages.js'
+import type { MemberStatus, Now, Publish } from '../protocol.js'
 import { Publishing } from '../publishing.js'
-import type { LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
-import { CatchUp } from './catch-up.js'
-import { Clocks } from './clocks.js'
-import { ClusterLog } from './cluster-log.js'
-import { dispatch } from './dispatch.js'
-import { FailureDetector } from './failure-detector.js'
-import { Gossip } from './gossip.js'
-import { type Decision, install } from './install-view.js'
-import { compareViews, viewText } from './member.js'
-import type { Direct, MemberState, Sync } from './message.js'
-import { OwnLog } from './own-log.js'
+import { ForwardedPublisher } from '../results.js'
+import { CatchUp, type Decision } from './catch-up.js'
+import { ClusterLog, type MemberContext } from './cluster-log.js'
+import { FailureDetector, type Member } from './failure-detector.js'
+import { Clocks, Gossip } from './gossip.js'
+import { adoptFetched, install } from './install-view.js'
 import { Readiness } from './readiness.js'
-import { Replication } from './replication.js'
-import { Staging } from './staging.js'
-import { statusOf } from './status.js'
+import { OwnLog, Replication } from './replication.js'
+import { isInOrder, Staging, serve } from './state-transfer.js'
 import { ViewChange } from './view-change.js'
 
 /** How often the cluster checks itself: normally, and during a change. */
@@ -35,9 +43,8 @@ const leaseMs = 10_000
  * The log that the nodes keep themselves: every member of the view holds all messages. It connects the parts of the
  * mesh, which find each other here: link → gossip → membership → view → replication.
  */
-export class MeshLog extends ClusterLog implements ReplicatedLog {
+export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
-  /** The log of this node. */
   readonly origin: OriginLog
   readonly lamport: Lamport
   readonly members: FailureDetector
@@ -57,7 +64,6 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     super(context, context.options.suspectMs)
     const { self, options, now } = context
     this.isCaughtUp = options.founder
-    this.orderedLog.own = self
     this.origin = this.orderedLog.add(self)
     this.lamport = new Lamport(now)
     this.members = new FailureDetector(self, options)
@@ -144,8 +150,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     this.followers.flush(this.now.ms)
   }
 
-  forwarded(from: NodeId, forward: Forward): void {
-    this.publish(publishOf(from, forward))
+  forwarded(from: NodeId, { observer, number, messages, ack, minCopies }: Forward): void {
+    const publisher = new ForwardedPublisher(from, { observer, number })
+    this.publish({ type: 'publish', publisher, messages, ack, minCopies })
   }
 
   receive(input: LogInput): void {
@@ -274,7 +281,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     return statusOf(this, now.ms)
   }
 
-  /** I2, I4 and I6 are also watched where they could break, and reported as `invariant_broken`. */
+  /** Only tests call this. I2 and I4 are checked where they could break, and reported as `invariant_broken`. */
   override audit(): readonly string[] {
     const { promised, view, frozen } = this.viewChange
     const order = compareViews(promised, view.id)
@@ -283,4 +290,158 @@ export class MeshLog extends ClusterLog implements ReplicatedLog {
     if (order > 0 && !frozen) broken.push('I6: promised a view, and not frozen')
     return broken
   }
+}
+
+/**
+ * Passes a message from the link of `from` to the part that handles it. Relayed messages go one hop: this node passes on
+ * only those of the link's own peer.
+ */
+const dispatch = (mesh: MeshLog, from: NodeId, message: MemberMessage): void => {
+  const { members, now, results, self } = mesh
+  members.heardFrom(from, now.ms)
+  if (message.type !== 'relay') {
+    if (message.type !== 'heartbeat') members.noteRoute(from, true, now.ms)
+    take(mesh, from, message)
+  } else if (message.to === self) {
+    members.noteRoute(message.from, false, now.ms)
+    take(mesh, message.from, message.message)
+  } else if (message.from === from && members.get(message.to)?.linked)
+    results.emit({ type: 'send', to: [message.to], message })
+}
+
+const take = (mesh: MeshLog, from: NodeId, message: Direct): void => {
+  const { viewChange, catchUp } = mesh
+  switch (message.type) {
+    case 'heartbeat':
+      mesh.gossip.receive(from, message)
+      viewChange.check()
+      break
+    case 'batch':
+      takeBatch(mesh, from, message)
+      break
+    case 'propose':
+      viewChange.onPropose(from, message.id, message.members)
+      break
+    case 'nack':
+      viewChange.onNack(from, message.id, message.ballot)
+      break
+    case 'state':
+      viewChange.onState(from, message)
+      break
+    case 'sync':
+      viewChange.onSync(from, message)
+      break
+    case 'synced':
+      viewChange.onSynced(from, message.id)
+      break
+    case 'install':
+      viewChange.onInstall(from, message.id)
+      break
+    case 'want':
+      for (const copies of serve(mesh, message.wants, viewChange.frozen, catchUp.held)) mesh.send([from], copies)
+      break
+    case 'copies':
+      takeCopies(mesh, from, message)
+      break
+    case 'leave':
+      takeLeave(mesh, from)
+      break
+    default:
+      message satisfies never
+  }
+}
+
+const takeBatch = (mesh: MeshLog, from: NodeId, batch: Batch): void => {
+  const { viewChange, replication } = mesh
+  // A member speaks in the view that this node still waits for. That proves that all members hold the target.
+  if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
+  if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
+  replication.receive(from, batch)
+}
+
+const takeCopies = (mesh: MeshLog, from: NodeId, copies: FetchResponse): void => {
+  const { catchUp, viewChange, lamport, members, now, results } = mesh
+  const peerClockMs = members.get(from)?.state.clocks.clusterMs
+  if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
+    results.hangup(from, 'copies out of order')
+    return
+  }
+  const last = catchUp.take(from, copies)
+  if (viewChange.frozen) viewChange.fetched()
+  else if (last) {
+    if (!mesh.isCaughtUp && viewChange.view.members.length === 1) adoptFetched(mesh)
+    catchUp.ahead()
+  }
+}
+
+const takeLeave = ({ members, gossip, viewChange, now }: MeshLog, from: NodeId): void => {
+  const peer = members.get(from)
+  peer?.update({ ...peer.state, leaving: true, counter: Number.MAX_SAFE_INTEGER }, now.ms)
+  gossip.touch()
+  viewChange.check()
+}
+
+const statusOf = (mesh: MeshLog, nowMs: number): LogState => {
+  const { draining, viewChange, publishing, readiness, clocks, otherObservers: observers, store } = mesh
+  const { refusals } = readiness.dialled
+  const { aheadSeconds } = clocks
+  const { id, members } = viewChange.view
+  return {
+    state: draining ? 'draining' : !mesh.serves ? 'joining' : viewChange.frozen ? 'frozen' : 'ready',
+    view: { id: viewText(id), members: members.map((member) => mesh.nameOf(member)) },
+    members: memberStatuses(mesh, nowMs),
+    ...(refusals.length > 0 && { refusals }),
+    ...(aheadSeconds !== undefined && { clockAheadSeconds: aheadSeconds }),
+    log: { kind: 'mesh' },
+    ...(observers.length > 0 && { observers }),
+    counters: { views: viewChange.installs },
+    gauges: {
+      subscribers: store.subscribers.waiting,
+      publishing: publishing.size,
+      unacknowledged_bytes: mesh.own.uncommittedBytes,
+      queued_bytes: publishing.queue.bytes,
+      staged_bytes: mesh.staging.bytes,
+      observers: observers.length,
+    },
+  }
+}
+
+/** Returns all known nodes, sorted by name. */
+const memberStatuses = (mesh: MeshLog, nowMs: number): MemberStatus[] => {
+  const { self: id, members, options, waiting: subscribers } = mesh
+  const { name, address, url } = options
+  const heard = new Set(members.heard(nowMs))
+  const alive = [id, ...members.living(nowMs).map((peer) => peer.id)]
+  const unheard = alive.filter((other) => other !== id && !heard.has(other))
+  const ready = mesh.refusal === undefined
+  const mine = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard } as const
+  const others = [...members.all()].filter(({ superseded }) => !superseded)
+  const statuses = others.map((peer) => memberStatus(mesh, peer, nowMs, alive))
+  return [{ id, name, address, url, ready, subscribers, ...mine }, ...statuses].sort((a, b) =>
+    a.name < b.name ? -1 : 1,
+  )
+}
+
+const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonly NodeId[]): MemberStatus => {
+  const { id, state, aliveMs, hears } = peer
+  const { name, address, url, ready, subscribers } = state
+  return {
+    id,
+    name,
+    address,
+    url,
+    self: false,
+    state: stateOf(mesh, peer, nowMs),
+    ready,
+    inView: mesh.viewChange.view.members.includes(id),
+    lag: mesh.replication.replicator.lag(id),
+    subscribers,
+    heardMs: Math.round(nowMs - aliveMs),
+    unheard: alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : [],
+  }
+}
+
+const stateOf = ({ members, viewChange }: MeshLog, peer: Member, nowMs: number): MemberStatus['state'] => {
+  if (members.isAlive(peer, nowMs)) return sameView(peer.state.view, viewChange.view.id) ? 'alive' : 'apart'
+  return peer.state.leaving || peer.refused ? 'down' : 'suspect'
 }

@@ -1,9 +1,12 @@
+import { sameView } from '../peer-messages.js'
 import type { Dialled } from '../protocol.js'
-import { sameView } from './member.js'
-import type { MeshLog } from './mesh-log.js'
+import type { CatchUp } from './catch-up.js'
+import type { MemberContext } from './cluster-log.js'
 
 /** A new node waits this many suspicion times for a ready node that has fallen silent. */
 const silences = 10
+
+type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
 
 /**
  * Decides when this node may serve clients. It founds a cluster, or it is in a view with a ready member and has all
@@ -12,11 +15,11 @@ const silences = 10
  */
 export class Readiness {
   dialled: Dialled = { refusals: [], isUndecided: false }
-  readonly #mesh: MeshLog
+  readonly #mesh: ReadinessContext
   readonly #startedMs: number
   #hadPeer = false
 
-  constructor(mesh: MeshLog) {
+  constructor(mesh: ReadinessContext) {
     this.#mesh = mesh
     this.#startedMs = mesh.now.ms
   }

@@ -1,11 +1,166 @@
+import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OriginLog } from '../log/origin-log.js'
-import { type Entry, entryOf } from '../log/store/entry.js'
-import { MatrixClock } from './matrix-clock.js'
-import type { MeshLog } from './mesh-log.js'
-import type { Batch, LogEnd } from './message.js'
+import type { NewMessage, Terms } from '../log/record.js'
+import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
+import type { Batch, LogEnd } from '../peer-messages.js'
+import type { Outcome, Publish } from '../protocol.js'
+import { type PendingPublish, PendingPublishes, type PublishLog } from '../publishing.js'
+import type { MemberContext } from './cluster-log.js'
 import { Replicator } from './replicator.js'
+
+/**
+ * Which member holds which records, in one view. `rows[j][k]` is how far member j holds the log of member k. It never
+ * decreases (I5). A row counts only once this node holds j's own log up to it (R3), so it knows all earlier records of
+ * j.
+ */
+class MatrixClock {
+  readonly #index: ReadonlyMap<NodeId, number>
+  readonly #rows: number[][]
+  readonly #pending: number[][]
+  readonly #me: number
+
+  constructor(
+    readonly members: readonly NodeId[],
+    self: NodeId,
+    start: readonly number[],
+  ) {
+    this.#index = new Map(members.map((id, i) => [id, i]))
+    this.#rows = members.map(() => start.slice())
+    this.#pending = members.map(() => start.slice())
+    this.#me = this.indexOf(self)
+  }
+
+  indexOf(id: NodeId): number {
+    return this.#index.get(id) ?? -1
+  }
+
+  has(id: NodeId): boolean {
+    return this.#index.has(id)
+  }
+
+  /** Returns how far `member` holds the log of `origin`, as far as is known. */
+  of(member: NodeId, origin: NodeId): number {
+    return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? 0
+  }
+
+  note(from: NodeId, row: readonly number[]): void {
+    const pending = this.#pending[this.indexOf(from)]
+    if (pending) raise(pending, row)
+  }
+
+  /** Counts rows whose sender's log is held far enough by now. Returns true if there were any. */
+  settle(have: (id: NodeId) => number): boolean {
+    let changed = false
+    for (let j = 0; j < this.members.length; j++) {
+      const id = this.members[j]
+      const pending = this.#pending[j]
+      const row = this.#rows[j]
+      if (j === this.#me || !id || !pending || !row) continue
+      if (have(id) < (pending[j] ?? 0)) continue
+      if (raise(row, pending)) changed = true
+    }
+    return changed
+  }
+
+  /** True if all other members hold this record. */
+  allHold(origin: NodeId, seq: number): boolean {
+    // A node alone needs no confirmation.
+    if (this.members.length === 1) return true
+    const k = this.indexOf(origin)
+    for (let j = 0; j < this.members.length; j++) if (j !== this.#me && (this.#rows[j]?.[k] ?? 0) < seq) return false
+    return true
+  }
+}
+
+const raise = (row: number[], by: readonly number[]): boolean => {
+  let raised = false
+  for (let k = 0; k < row.length; k++) {
+    const value = by[k] ?? 0
+    if (value <= (row[k] ?? 0)) continue
+    row[k] = value
+    raised = true
+  }
+  return raised
+}
+
+const timedOut: Outcome = {
+  ok: false,
+  code: 'outcome_unknown',
+  reason: 'not confirmed by every member in time; it may yet be delivered: retry with the same key',
+  unknown: true,
+}
+
+/** The messages that this node accepted. A publish gets its result when every member of the view holds it (rule R2). */
+export class OwnLog implements PublishLog {
+  readonly pending: PendingPublishes
+  /** Size of the messages of all nodes that are held here and not committed yet. */
+  uncommittedBytes = 0
+  readonly #mesh: MemberContext
+
+  constructor(mesh: MemberContext) {
+    const { results, options } = mesh
+    this.#mesh = mesh
+    this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut: () => timedOut })
+  }
+
+  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void {
+    const { origin } = this.#mesh
+    const count = publish.fresh.length
+    publish.firstSeq = origin.received + 1
+    for (const i of publish.fresh) this.#stamp(messages[i] as NewMessage)
+    const first = count > 1 ? origin.at(publish.firstSeq) : undefined
+    if (first) first.more = count - 1
+    if (ack === 'local') this.#confirmAtOnce(publish)
+    else this.pending.add(publish)
+  }
+
+  #stamp(message: NewMessage): void {
+    const { origin, lamport, store, results } = this.#mesh
+    const { nowMs } = results
+    const terms = message.key === undefined ? message : this.#withTerms(message)
+    const channel = store.channels.find(message.database, message.channel)
+    const entry = entryOf(origin, origin.received + 1, lamport.stamp(nowMs), terms, nowMs, channel)
+    origin.append(entry)
+    this.uncommittedBytes += entry.size
+  }
+
+  /** This node looked for the key among all messages that it has committed. */
+  #withTerms(message: NewMessage): NewMessage & Terms {
+    const { orderedLog, options } = this.#mesh
+    return { ...message, seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs) }
+  }
+
+  /** The ids name the messages, but messages of other nodes may still come before them in the order. */
+  #confirmAtOnce({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
+    const { orderedLog, origin, results } = this.#mesh
+    const { origins, seqs, time } = orderedLog.position()
+    fresh.forEach((message, i) => {
+      const own = seqs.map((seq, slot) => (slot === origin.slot ? firstSeq + i : seq))
+      ids[message] = formatPosition({ time, origins, seqs: own })
+    })
+    results.published(publisher, { ok: true, ids: ids as string[], copies: 1, duplicates })
+  }
+
+  /** A message of this node is in the order. `first` is the message whose key it repeats, if it does. */
+  committed(entry: Entry, first: Entry | undefined): void {
+    this.passed(entry.seq - 1)
+    const publish = this.pending.first
+    if (!publish || entry.seq < publish.firstSeq) return
+    publish.confirm(entry.seq - publish.firstSeq, entry, first)
+    if (entry.seq !== publish.lastSeq) return
+    this.pending.settle(publish, publish.outcome(this.#mesh.viewChange.view.members.length))
+  }
+
+  /** The order has passed this record. Records up to it that were not committed here were committed and evicted elsewhere. */
+  passed(seq: number): void {
+    const { pending } = this
+    for (let { first } = pending; first && first.lastSeq <= seq; first = pending.first)
+      pending.settle(first, first.outcome(1))
+  }
+}
+
+type ReplicationContext = MemberContext & { readonly own: OwnLog }
 
 /**
  * Replicates messages between the members of one view. Members send each other their new records and report what they
@@ -14,13 +169,13 @@ import { Replicator } from './replicator.js'
 export class Replication {
   /** Sends the records of this node, and what it holds. There is a new one for each view. */
   replicator: Replicator
-  readonly #mesh: MeshLog
+  readonly #mesh: ReplicationContext
   #matrixClock: MatrixClock
   /** The logs of the members. Only they have records to commit. */
   #origins: readonly OriginLog[]
   readonly #send = (to: readonly NodeId[], batch: Batch): void => this.#mesh.send(to, batch)
 
-  constructor(mesh: MeshLog) {
+  constructor(mesh: ReplicationContext) {
     const { origin, viewChange, options, now } = mesh
     this.#mesh = mesh
     this.#origins = [origin]
@@ -80,9 +235,9 @@ export class Replication {
       if (record.time <= Math.max(time, record.seq > origin.received ? origin.time : 0)) return 'records out of order'
       time = record.time
     }
-    const { lamport, clocks } = this.#mesh
+    const { lamport } = this.#mesh
     // The first messages of a new cluster can arrive before its clock is known here. It shows the time of some node.
-    const isAdmitted = lamport.admits(time, nowMs) || lamport.admits(time, nowMs, clocks.latestMs)
+    const isAdmitted = lamport.admits(time, nowMs) || lamport.admits(time, nowMs, this.#mesh.latestMs)
     return isAdmitted ? undefined : 'a clock that is hours ahead'
   }
 
@@ -116,7 +271,7 @@ export class Replication {
   #commitOne(entry: Entry): void {
     const { orderedLog, store, own, origin, results } = this.#mesh
     if (!orderedLog.inOrder(entry)) {
-      const invariant = `I4: ${entry.origin.id} ${entry.seq} comes after a later one was shown`
+      const invariant = `I4: ${entry.origin.id} ${entry.seq} comes after a later one was committed`
       results.report('invariant_broken', { invariant })
     }
     own.uncommittedBytes -= entry.size

@@ -1,9 +1,8 @@
 import type { NodeId } from '../log/node-id.js'
-import type { OriginLog } from '../log/origin-log.js'
 import type { Record } from '../log/record.js'
+import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Batch } from './message.js'
-import type { View } from './view-change.js'
+import type { Batch, View } from '../peer-messages.js'
 
 interface Progress {
   readonly peer: NodeId

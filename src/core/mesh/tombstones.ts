@@ -1,10 +1,9 @@
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { OriginLog } from '../log/origin-log.js'
-import type { DeadEnd } from '../observer/message.js'
+import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { MeshLog } from './mesh-log.js'
-import type { LogEnd } from './message.js'
+import type { DeadEnd, LogEnd } from '../peer-messages.js'
+import type { FailureDetector } from './failure-detector.js'
 
 /** A dead origin is remembered for this many retention times, because cursors may name it for so long. */
 const lives = 4
@@ -65,15 +64,13 @@ export class Tombstones {
   }
 
   /**
-   * Returns the origins that this node can forget in a view with these members, and the times of their last records. All
+   * Returns the origins that this node can forget in a view with the `proposed` members, and the times of their last records. All
    * nodes must forget an origin together: the cursors of a node that has forgotten it look incomplete to a node that has
    * not.
    */
-  expired({ viewChange, members, now }: MeshLog, proposed: readonly NodeId[]): LogEnd[] {
-    const nowMs = now.ms
+  expired(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
     const atMs = nowMs - lives * this.options.retentionMs
-    const isPresent = (id: NodeId): boolean =>
-      viewChange.view.members.includes(id) || members.isAlive(members.get(id), nowMs)
+    const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
     // Other nodes served clients in another view, and may not have known the end of this origin.
     const missed = ({ id, touchedMs }: OriginLog): boolean => members.servedOtherViews(id, touchedMs)
     const dead = this.orderedLog.origins.filter(
@@ -139,7 +136,7 @@ export class Tombstones {
     return [...this.#ends].map(([id, { seq, after }]) => ({ id, seq, after: [...after] }))
   }
 
-  /** Takes over what another node says of the origins that it knows. An end is none if this node has more. */
+  /** Takes over what another node says of the origins that it knows. An end is ignored if this node has later records. */
   learnEnds(known: readonly LogEnd[], ends: readonly DeadEnd[]): void {
     for (const [id] of known) this.#ends.delete(id)
     for (const { id, seq, after } of ends)

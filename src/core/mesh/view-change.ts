@@ -1,11 +1,8 @@
 import type { NodeId } from '../log/node-id.js'
-import { type Decision, decisionsOf } from './install-view.js'
-import { reachOf, viewState } from './local-state.js'
-import { compareViews, sameView } from './member.js'
-import type { MeshLog } from './mesh-log.js'
-import type { Direct, State, Sync, ViewId } from './message.js'
-import { Proposal } from './proposal.js'
-import { TargetView } from './target-view.js'
+import { compareViews, type Direct, type State, type Sync, sameView, type View, type ViewId } from '../peer-messages.js'
+import { type CatchUp, type Decision, decisionsOf, reachOf } from './catch-up.js'
+import type { MemberContext } from './cluster-log.js'
+import { Proposal, TargetView } from './proposal.js'
 
 /** A difference between the view and the reachable nodes must last this long before it counts. */
 const settleMs = 100
@@ -23,9 +20,9 @@ const forgetMs = 10_000
 const excludeLeastMs = 1000
 const excludeMostMs = 30_000
 
-export interface View {
-  readonly id: ViewId
-  readonly members: readonly NodeId[]
+interface ViewChangeContext extends MemberContext {
+  readonly catchUp: CatchUp
+  install(sync: Sync, decisions: readonly Decision[]): void
 }
 
 /**
@@ -40,7 +37,7 @@ export class ViewChange {
   isOut = false
   /** This node was paused for so long that the others may have evicted what it still receives in this view. */
   pausedTooLong = false
-  readonly #mesh: MeshLog
+  readonly #mesh: ViewChangeContext
   readonly #targetView: TargetView
   #promisedMs = 0
   #installedMs = Number.NEGATIVE_INFINITY
@@ -54,7 +51,7 @@ export class ViewChange {
   #attempts = 0
   installs = 0
 
-  constructor(mesh: MeshLog) {
+  constructor(mesh: ViewChangeContext) {
     this.#mesh = mesh
     this.#targetView = new TargetView(mesh.members)
     this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
@@ -106,9 +103,10 @@ export class ViewChange {
 
   /** At most once in a retention time, because other members may still need the same logs. */
   #mayForget(): boolean {
-    const { options, tombstones } = this.#mesh
+    const { options, tombstones, members } = this.#mesh
+    const ids = this.view.members
     const restMs = Math.max(forgetMs, options.retentionMs)
-    return this.#nowMs - this.#installedMs > restMs && tombstones.expired(this.#mesh, this.view.members).length > 0
+    return this.#nowMs - this.#installedMs > restMs && tombstones.expired(members, ids, ids, this.#nowMs).length > 0
   }
 
   /** This node is frozen by a proposal of another one, which may be gone. */
@@ -293,5 +291,23 @@ export class ViewChange {
       peer.exclude(this.#nowMs, excludeLeastMs, excludeMostMs)
       this.#mesh.results.report('member_stalled', { node: id })
     }
+  }
+}
+
+/** Describes what this node holds, during a change to a view with these members. */
+const viewState = (mesh: MemberContext, id: ViewId, members: readonly NodeId[]): State => {
+  const { orderedLog, lamport, tombstones, isCaughtUp, now } = mesh
+  return {
+    type: 'state',
+    id,
+    view: mesh.viewChange.view.id,
+    have: orderedLog.reach(),
+    committed: orderedLog.committed.slice(),
+    // The clock of a node that is not ready does not count yet.
+    time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
+    ready: isCaughtUp,
+    expired: tombstones.expired(mesh.members, mesh.viewChange.view.members, members, now.ms),
+    horizon: orderedLog.horizon,
+    forgotten: tombstones.forgotten,
   }
 }

@@ -1,12 +1,10 @@
 import type { NodeId } from '../log/node-id.js'
 import type { Record } from '../log/record.js'
-import { type Entry, entryOf } from '../log/store/entry.js'
+import { type Entry, entryOf } from '../log/record-store.js'
 import type { ClusterLog } from '../mesh/cluster-log.js'
-import { uncommitted } from '../mesh/install-view.js'
-import type { FetchResponse, LogEnd } from '../mesh/message.js'
-import { type HeldFloors, intern, isInOrder, Staging } from '../mesh/staging.js'
+import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../mesh/state-transfer.js'
+import type { Committed, FetchResponse, Following, LogEnd } from '../peer-messages.js'
 import { withoutKey } from './followers.js'
-import type { Committed, Following } from './message.js'
 
 /** An origin that the source does not know is kept for this many retention times. */
 const lives = 5
@@ -101,7 +99,7 @@ export class FollowedLog {
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
   }
 
-  /** Shows what the source has committed. False if something before it is missing. */
+  /** Commits what the source has committed. False if something before it is missing. */
   take({ before, runs }: Committed, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
     if (before.some(([id, seq]) => tombstones.held(id) < seq) || !runs.every(({ origin }) => orderedLog.has(origin)))

@@ -1,12 +1,25 @@
 import type { CommitListener } from '../channels/message-store.js'
+import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
+import type { OrderedLog } from '../log/ordered-log.js'
 import type { Record } from '../log/record.js'
-import type { Entry } from '../log/store/entry.js'
-import type { ClusterLog } from '../mesh/cluster-log.js'
-import type { LogEnd } from '../mesh/message.js'
-import { serve } from '../mesh/state-transfer.js'
-import { ForwardParts } from './forward-parts.js'
-import type { Committed, Follow, Following, ObserverMessage, ObserverState, Unfollowed } from './message.js'
+import type { Entry } from '../log/record-store.js'
+import { serve, type TransferContext } from '../mesh/state-transfer.js'
+import type { Tombstones } from '../mesh/tombstones.js'
+import type {
+  Committed,
+  Follow,
+  Following,
+  Forward,
+  KnownMember,
+  LogEnd,
+  ObserverMessage,
+  ObserverState,
+  Pulse,
+  SourceClocks,
+  Unfollowed,
+} from '../peer-messages.js'
+import type { Results } from '../results.js'
 
 /** Observers have no keys: members decide them. */
 export const withoutKey = <R extends Record>(record: R): R => {
@@ -14,14 +27,29 @@ export const withoutKey = <R extends Record>(record: R): R => {
   return key === undefined && more === undefined ? record : (rest as R)
 }
 
+/** What followers need of their source, which is a member or an observer. */
+interface FollowedNode extends TransferContext {
+  readonly self: NodeId
+  readonly results: Results
+  readonly orderedLog: OrderedLog
+  readonly tombstones: Tombstones
+  readonly refusal: Refusal | undefined
+  readonly clockTimes: SourceClocks
+  readonly viewMembers: readonly KnownMember[]
+  pulse(): Pulse
+  forwarded(from: NodeId, forward: Forward): void
+}
+
 /**
  * The observers that follow this node. All of them get the same messages, which are thus encoded once.
  * The node keeps nothing for a follower. One that was cut off asks again, with the numbers that it has.
  */
 export class Followers implements CommitListener {
-  readonly known: KnownObservers
-  readonly #log: ClusterLog
-  readonly #received = new ForwardParts()
+  readonly #log: FollowedNode
+  /** What each follower has announced last: itself and its own followers. */
+  readonly #announced = new Map<NodeId, readonly ObserverState[]>()
+  /** An observer sends the parts of a publish one after the other, so each has at most one that is incomplete. */
+  readonly #incomplete = new Map<NodeId, Forward>()
   readonly #followers = new Set<NodeId>()
   /** Committed since the last message, and where the log was before that. */
   #runs: { origin: NodeId; first: number; records: Record[] }[] = []
@@ -29,9 +57,15 @@ export class Followers implements CommitListener {
   #bytes = 0
   #sentMs = Number.NEGATIVE_INFINITY
 
-  constructor(log: ClusterLog) {
+  constructor(log: FollowedNode) {
     this.#log = log
-    this.known = new KnownObservers(log.self)
+  }
+
+  /** All observers that follow this node, directly or through others. In a ring, this node is left out. */
+  get known(): readonly ObserverState[] {
+    const byId = new Map([...this.#announced.values()].flat().map((observer) => [observer.id, observer]))
+    byId.delete(this.#log.self)
+    return [...byId.values()]
   }
 
   /** When `flush` has something to send. */
@@ -44,21 +78,28 @@ export class Followers implements CommitListener {
   receive(from: NodeId, message: ObserverMessage): void {
     if (message.type === 'follow') this.#follow(from, message)
     else if (message.type === 'unfollow') this.#unfollow(from)
-    else if (message.type === 'presence') this.known.heard(from, message.observers)
-    else if (message.type === 'forward') {
-      const forward = this.#received.add(from, message)
-      if (forward) this.#log.forwarded(from, forward)
-    }
+    else if (message.type === 'presence') this.#announced.set(from, message.observers)
+    else if (message.type === 'forward') this.#forward(from, message)
+  }
+
+  /** Joins the parts of a publish, and passes it on once the last part is here. */
+  #forward(from: NodeId, part: Forward): void {
+    const first = this.#incomplete.get(from)
+    const isNext = first?.observer === part.observer && first.number === part.number
+    const forward = isNext ? { ...part, messages: [...first.messages, ...part.messages] } : part
+    this.#incomplete.delete(from)
+    if (part.more) this.#incomplete.set(from, forward)
+    else this.#log.forwarded(from, forward)
   }
 
   unlinked(peer: NodeId): void {
     this.#unfollow(peer)
-    this.#received.drop(peer)
+    this.#incomplete.delete(peer)
   }
 
   #unfollow(peer: NodeId): void {
     this.#followers.delete(peer)
-    this.known.unlinked(peer)
+    this.#announced.delete(peer)
   }
 
   /**
@@ -164,31 +205,5 @@ export class Followers implements CommitListener {
     const message: Unfollowed = { type: 'unfollowed', ready: this.#log.refusal === undefined }
     this.#log.results.emit({ type: 'send', to: [...this.#followers], message })
     this.#followers.clear()
-  }
-}
-
-/** The observers that follow this node, directly or through other observers. */
-export class KnownObservers {
-  readonly #self: NodeId
-  /** What each follower said last: itself and its own followers. */
-  readonly #byFollower = new Map<NodeId, readonly ObserverState[]>()
-
-  constructor(self: NodeId) {
-    this.#self = self
-  }
-
-  heard(from: NodeId, observers: readonly ObserverState[]): void {
-    this.#byFollower.set(from, observers)
-  }
-
-  unlinked(peer: NodeId): void {
-    this.#byFollower.delete(peer)
-  }
-
-  /** Each one once, and without this node: observers may follow each other in a ring. */
-  get all(): readonly ObserverState[] {
-    const byId = new Map([...this.#byFollower.values()].flat().map((observer) => [observer.id, observer]))
-    byId.delete(this.#self)
-    return [...byId.values()]
   }
 }

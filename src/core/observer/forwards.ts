@@ -3,11 +3,34 @@ import { overloaded } from '../errors.js'
 import { parseCursor } from '../log/cursor.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OwnedMessage } from '../log/record.js'
-import { detachMessage, sizeOfAll } from '../log/store/entry.js'
+import { detachMessage, sizeOf, sizeOfAll } from '../log/record-store.js'
+import type { ClusterLog } from '../mesh/cluster-log.js'
+import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-messages.js'
 import type { Outcome, Publish, Publisher } from '../protocol.js'
-import { ForwardedPublisher, partsOf } from './forward-parts.js'
-import type { Forward, Forwarded, ForwardId } from './message.js'
-import type { ObserverLog } from './observer-log.js'
+import { ForwardedPublisher } from '../results.js'
+
+/** Splits a large publish, so that each part fits into a frame. */
+const partsOf = (forward: Forward, frameBytes: number): Forward[] => {
+  const parts: Forward[] = []
+  let messages: Forward['messages'][number][] = []
+  let bytes = 0
+  for (const message of forward.messages) {
+    const size = sizeOf(message)
+    if (messages.length > 0 && bytes + size > frameBytes) {
+      parts.push({ ...forward, messages, more: true })
+      messages = []
+      bytes = 0
+    }
+    messages.push(message)
+    bytes += size
+  }
+  return [...parts, { ...forward, messages, more: false }]
+}
+
+interface ForwardsContext extends ClusterLog {
+  /** Sends a message to the source. Returns false if there is none. */
+  send(message: ObserverMessage): boolean
+}
 
 interface Pending {
   readonly forward: Forward
@@ -29,13 +52,13 @@ const inDoubt = (reason: string): Outcome => ({ ok: false, code: 'outcome_unknow
  * in their order. Each message has a key, so members take it once.
  */
 export class Forwards {
-  readonly #observer: ObserverLog
+  readonly #observer: ForwardsContext
   /** Size of their messages. */
   bytes = 0
   readonly #pending = new Map<string, Pending>()
   #number = 0
 
-  constructor(observer: ObserverLog) {
+  constructor(observer: ForwardsContext) {
     this.#observer = observer
   }
 
@@ -112,12 +135,12 @@ export class Forwards {
     this.#settle(nameOf(forwarded), pending)
   }
 
-  /** This node shows more than before. */
+  /** This node has committed more records. */
   committed(): void {
     for (const [name, pending] of this.#pending) if (pending.outcome) this.#settle(name, pending)
   }
 
-  /** A client gets its answer once this node shows the message, so that it can read it here. */
+  /** A client gets its answer once this node has committed the message, so that it can read it here. */
   #settle(name: string, { outcome, publisher, forward, sinceMs }: Pending): void {
     if (!outcome) return
     const { results } = this.#observer

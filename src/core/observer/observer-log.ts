@@ -1,26 +1,103 @@
+import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Entry } from '../log/store/entry.js'
+import type { Entry } from '../log/record-store.js'
 import { ClusterLog } from '../mesh/cluster-log.js'
-import type { Message } from '../mesh/message.js'
-import type { DialRefusal, Now, Publish } from '../protocol.js'
-import type { LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
-import { FollowedLog } from './followed-log.js'
-import { Forwards } from './forwards.js'
 import {
   type Committed,
   type Following,
   type Forward,
   isOfObserver,
   type KnownMember,
+  type Message,
   type ObserverMessage,
   type ObserverState,
   type Pulse,
   type SourceClocks,
-} from './message.js'
-import { Source } from './source.js'
-import { statusOf } from './status.js'
+} from '../peer-messages.js'
+import type { DialRefusal, MemberStatus, Now, Publish } from '../protocol.js'
+import { FollowedLog } from './followed-log.js'
+import { Forwards } from './forwards.js'
+
+/** How long a node is not asked again after it was not ready. */
+const avoidMs = 200
+/** Members whose pulse is remembered. */
+const pulsesMax = 64
+
+/**
+ * Chooses the node to follow. It is left when its link closes, when it says that it is not ready, or when no member is
+ * heard through it for the suspicion time. So observers that follow each other in a ring notice that they are cut off.
+ */
+class Source {
+  readonly #context: LogContext
+  /** Linked nodes that may be followed, and until when they are avoided. */
+  readonly #candidates = new Map<NodeId, number>()
+  /** The last counter of each member. */
+  readonly #pulses = new Map<NodeId, number>()
+  id: NodeId | undefined
+  /** Counts requests. */
+  number = 0
+  /** Everything that was missing at the last request is here. */
+  isComplete = false
+  pulse: Pulse | undefined
+  /** When a member was last heard through this source, or when it was chosen. */
+  #heardMs = Number.NEGATIVE_INFINITY
+
+  constructor(context: LogContext) {
+    this.#context = context
+  }
+
+  get nextMs(): number {
+    if (this.id) return this.#heardMs + this.#context.options.suspectMs
+    return Math.min(...this.#candidates.values())
+  }
+
+  linked(peer: NodeId): void {
+    this.#candidates.set(peer, Number.NEGATIVE_INFINITY)
+  }
+
+  unlinked(peer: NodeId): void {
+    this.#candidates.delete(peer)
+  }
+
+  /** True if the source has been silent for too long. */
+  isSilent(nowMs: number): boolean {
+    return this.id !== undefined && nowMs >= this.nextMs
+  }
+
+  leave(nowMs: number): void {
+    if (this.id && this.#candidates.has(this.id)) this.#candidates.set(this.id, nowMs + avoidMs)
+    this.id = undefined
+    this.isComplete = false
+  }
+
+  /** Chooses one of the nodes that may be followed now. */
+  choose(nowMs: number): NodeId | undefined {
+    const able = [...this.#candidates].filter(([, untilMs]) => untilMs <= nowMs).map(([id]) => id)
+    this.id = able[Math.floor(this.#context.random() * able.length)]
+    this.#heardMs = nowMs
+    return this.id
+  }
+
+  /** The source sends what is missing, which may take long. */
+  sends(nowMs: number): void {
+    this.#heardMs = nowMs
+  }
+
+  /** True if the member has not been heard up to here before. */
+  hear(pulse: Pulse, nowMs: number): boolean {
+    const { member, counter } = pulse
+    if (counter <= (this.#pulses.get(member) ?? 0)) return false
+    this.#pulses.delete(member)
+    this.#pulses.set(member, counter)
+    const [oldest] = this.#pulses.keys()
+    if (this.#pulses.size > pulsesMax && oldest) this.#pulses.delete(oldest)
+    this.pulse = pulse
+    this.#heardMs = nowMs
+    return true
+  }
+}
 
 /** A busy process may take no step for so long. */
 const pauseMs = 1000
@@ -34,7 +111,7 @@ const presenceMs = 1000
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []
-  /** Addresses where something answers and does not let this node in. */
+  /** Addresses that answer and refuse this node. */
   refusals: readonly DialRefusal[] = []
   readonly log: FollowedLog
   readonly source: Source
@@ -251,7 +328,6 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.#choose()
   }
 
-  /** Sends a message to the source. Returns false if there is none. */
   send(message: ObserverMessage): boolean {
     const { id } = this.source
     if (id) this.results.emit({ type: 'send', to: [id], message })
@@ -269,5 +345,39 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   status(now: Now): LogState {
     return statusOf(this, now.ms)
+  }
+}
+
+const statusOf = (observer: ObserverLog, nowMs: number): LogState => {
+  const { self: id, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = observer
+  const { name, address, url } = options
+  const subscribers = observer.waiting
+  const plain = { state: 'alive', lag: 0, heardMs: 0, unheard: [] } as const
+  const own: MemberStatus = { id, name, address, url, self: true, ready, inView: false, subscribers, ...plain }
+  const behindMs = Math.round(observer.behindMs(nowMs))
+  const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
+  const others = viewMembers.map((member): MemberStatus => {
+    return { ...member, self: false, ready: true, inView: true, ...plain, state, heardMs: behindMs }
+  })
+  return {
+    state: observer.draining ? 'draining' : ready ? 'ready' : 'joining',
+    view: { id: '', members: viewMembers.map((member) => member.name) },
+    members: [own, ...others].sort((a, b) => (a.name < b.name ? -1 : 1)),
+    observer: {
+      source: viewMembers.find((member) => member.id === source.id)?.name ?? source.id ?? '',
+      isCaughtUp: source.isComplete,
+      ...(Number.isFinite(behindMs) && { behindMs }),
+    },
+    observers: observer.observers,
+    ...(refusals.length > 0 && { refusals }),
+    log: { kind: 'mesh' },
+    counters: {},
+    gauges: {
+      subscribers: store.subscribers.waiting,
+      publishing: forwards.waiting,
+      unacknowledged_bytes: forwards.bytes,
+      staged_bytes: log.stagedBytes,
+      observers: observer.otherObservers.length,
+    },
   }
 }

@@ -1,7 +1,7 @@
 import { readNewMessage } from '../../api/publish.js'
 import type { Bus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
-import { detachMessage } from '../../core/log/store/entry.js'
+import { detachMessage } from '../../core/log/record-store.js'
 import type { FeedStatus, Report } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PgListener, pgListenerDefaults } from './pg-listener.js'

@@ -16,9 +16,9 @@ import { between, layout } from '../../../src/admin/page/layout.js'
 import { labelsOf } from '../../../src/admin/page/names.js'
 import { linear, logarithmic } from '../../../src/admin/page/plot.js'
 import { tallyOf } from '../../../src/admin/page/tally.js'
-import { Histogram } from '../../../src/core/log/histogram.js'
+import { Histogram } from '../../../src/core/results.js'
 
-const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['spread']> => {
+const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['data']> => {
   const histogram = new Histogram()
   for (const each of ms) histogram.add(each)
   return histogram.data()

@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { closeCodes } from '../../../src/backend/mesh/close-codes.js'
 import { delayMs } from '../../../src/backend/mesh/dialer.js'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
+import { closeCodes } from '../../../src/backend/wire/peer-error.js'
 import { until } from '../../support/until.js'
 import { idOf, open, Side } from './support.js'
 

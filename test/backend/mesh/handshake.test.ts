@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { pack } from 'msgpackr'
 import { test } from 'tap'
-import { closeCodes, PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { Handshake, type Hello, nonceBytes, type Role } from '../../../src/backend/mesh/handshake.js'
+import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
 import { protocols } from '../../../src/backend/wire/protocol.js'
 import { idOf, secret } from './support.js'
 

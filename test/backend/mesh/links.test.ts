@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { closeCodes } from '../../../src/backend/mesh/close-codes.js'
 import { encode } from '../../../src/backend/wire/codec.js'
-import type { Message } from '../../../src/core/mesh/message.js'
+import { closeCodes } from '../../../src/backend/wire/peer-error.js'
+import type { Message } from '../../../src/core/peer-messages.js'
 import { acceptByHand, closeOf, greet, handshakeOf, knock, nextFrame } from './raw.js'
 import { heartbeat, idOf, open, Side, secret } from './support.js'
 

@@ -1,7 +1,7 @@
 import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { type Test, test } from 'tap'
-import { isAnswer, meaningOf } from '../../../src/backend/mesh/close-codes.js'
+import { isAnswer, meaningOf } from '../../../src/backend/wire/peer-error.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type Given, idOf, open, Side } from './support.js'

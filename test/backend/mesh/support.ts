@@ -1,11 +1,11 @@
 import { EventEmitter, once } from 'node:events'
 import type { Test } from 'tap'
+import type { Resolve } from '../../../src/backend/mesh/dialer.js'
 import { type PeerOptions, peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { Links } from '../../../src/backend/mesh/links.js'
-import type { Resolve } from '../../../src/backend/mesh/resolve-names.js'
 import type { Protocols } from '../../../src/backend/wire/protocol.js'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
-import type { Message } from '../../../src/core/mesh/message.js'
+import type { Message } from '../../../src/core/peer-messages.js'
 import type { DialRefusal, Report } from '../../../src/core/protocol.js'
 
 export const secret = Buffer.from('a secret of the tests')

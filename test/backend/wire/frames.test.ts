@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { Handshake } from '../../../src/backend/mesh/handshake.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { protocols } from '../../../src/backend/wire/protocol.js'
-import type { Message } from '../../../src/core/mesh/message.js'
+import type { Message } from '../../../src/core/peer-messages.js'
 import { readText } from '../../support/paths.js'
 import { idOf } from '../mesh/support.js'
 

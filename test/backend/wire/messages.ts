@@ -1,7 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import type { Position, Record, ReplicatedRecord } from '../../../src/core/log/record.js'
-import type { Direct, Floor, LogEnd, MemberState, Message, ViewId } from '../../../src/core/mesh/message.js'
+import type { Direct, Floor, LogEnd, MemberState, Message, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'
 

@@ -1,8 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { OwnedMessage, Record } from '../../../src/core/log/record.js'
-import type { LogEnd } from '../../../src/core/mesh/message.js'
-import type { ObserverMessage } from '../../../src/core/observer/message.js'
+import type { LogEnd, ObserverMessage } from '../../../src/core/peer-messages.js'
 import type { Outcome } from '../../../src/core/protocol.js'
 
 interface Parts {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Channels } from '../../../src/core/channels/channels.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
-import { entryOf } from '../../../src/core/log/store/entry.js'
+import { entryOf } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { message, nodeId } from '../../support/single-node.js'
 

@@ -1,9 +1,7 @@
 import { test } from 'tap'
 import { IdempotencyKeys } from '../../../src/core/channels/idempotency-keys.js'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
 import type { Terms } from '../../../src/core/log/record.js'
-import type { Entry } from '../../../src/core/log/store/entry.js'
-import { RecordStore } from '../../../src/core/log/store/record-store.js'
+import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { entry, nodeId } from '../../support/single-node.js'
 

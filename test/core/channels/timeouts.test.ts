@@ -1,5 +1,6 @@
 import { test } from 'tap'
-import { Subscription, Timeouts } from '../../../src/core/channels/subscription.js'
+import { Subscription } from '../../../src/core/channels/channel.js'
+import { Timeouts } from '../../../src/core/channels/waiting-list.js'
 
 test('any number of subscribers may be due at the same moment', (t) => {
   const deadlines = new Timeouts()

@@ -1,8 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
-import { longMost } from '../../../src/core/log/store/arena.js'
-import { RecordStore, type Slab } from '../../../src/core/log/store/record-store.js'
+import { longMost } from '../../../src/core/log/arena.js'
+import { OriginLog, RecordStore, type Slab } from '../../../src/core/log/record-store.js'
 import { nodeId } from '../../support/single-node.js'
 
 const region = 2 ** 20

@@ -1,8 +1,7 @@
 import { test } from 'tap'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
-import { detachMessage, entryOf, sizeOf } from '../../../src/core/log/store/entry.js'
-import { ByteSlice } from '../../../src/json/byte-slice.js'
+import { detachMessage, entryOf, OriginLog, sizeOf } from '../../../src/core/log/record-store.js'
+import { ByteSlice } from '../../../src/json/reader.js'
 import { nodeId } from '../../support/single-node.js'
 
 const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))

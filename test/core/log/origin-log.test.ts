@@ -1,8 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
-import type { Entry } from '../../../src/core/log/store/entry.js'
-import { RecordStore } from '../../../src/core/log/store/record-store.js'
+import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly append: number } | { readonly skip: number } | { readonly drop: number }

@@ -1,9 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
+import { slabCells } from '../../../src/core/log/arena.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import { type Entry, entryOf } from '../../../src/core/log/store/entry.js'
-import { RecordStore, slabCells } from '../../../src/core/log/store/record-store.js'
+import { type Entry, entryOf, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly come: number; readonly to: number } | { readonly go: number; readonly count: number } | 'step'

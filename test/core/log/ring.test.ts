@@ -1,10 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'tap'
+import { Ring } from '../../../src/core/channels/channel.js'
 import { byOrder } from '../../../src/core/log/lamport-order.js'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
-import type { Entry } from '../../../src/core/log/store/entry.js'
-import { RecordStore } from '../../../src/core/log/store/record-store.js'
-import { Ring } from '../../../src/core/log/store/ring.js'
+import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly insert: number } | { readonly shift: true } | { readonly remove: number }

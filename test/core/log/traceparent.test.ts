@@ -1,8 +1,6 @@
 import { test } from 'tap'
 import { makeNodeId } from '../../../src/core/log/node-id.js'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
-import { entryOf } from '../../../src/core/log/store/entry.js'
-import { RecordStore } from '../../../src/core/log/store/record-store.js'
+import { entryOf, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { traceparentOf } from '../../../src/core/log/traceparent.js'
 import { message } from '../../support/single-node.js'
 

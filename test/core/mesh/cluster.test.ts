@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { PeerError } from '../../../src/backend/mesh/close-codes.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
-import type { Message } from '../../../src/core/mesh/message.js'
+import { PeerError } from '../../../src/backend/wire/peer-error.js'
+import type { Message } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import type { Record } from '../../../src/core/log/record.js'
-import type { Batch, FetchResponse, Message, Sync } from '../../../src/core/mesh/message.js'
+import type { Batch, FetchResponse, Message, Sync } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
 

@@ -1,9 +1,8 @@
 import { test } from 'tap'
-import { OriginLog } from '../../../src/core/log/origin-log.js'
-import { RecordStore } from '../../../src/core/log/store/record-store.js'
-import type { Batch } from '../../../src/core/mesh/message.js'
+import { OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { Replicator } from '../../../src/core/mesh/replicator.js'
 import { coreDefaults } from '../../../src/core/options.js'
+import type { Batch } from '../../../src/core/peer-messages.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 const [self, other] = [nodeId(1), nodeId(2)]

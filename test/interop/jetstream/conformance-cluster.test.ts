@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import { streamOf } from '../../../src/backend/jetstream/names.js'
+import { streamOf } from '../../../src/backend/jetstream/streams.js'
 import { conforms } from '../../backend/conformance/suite.js'
 import { until } from '../../support/until.js'
 import { manage, onJetStream } from './conformance.js'

@@ -1,7 +1,7 @@
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import type { Test } from 'tap'
-import { streamOf } from '../../../src/backend/jetstream/names.js'
+import { streamOf } from '../../../src/backend/jetstream/streams.js'
 import type { Node, Options } from '../../../src/index.js'
 import { ofAnotherMesh, pollAt, publishTo } from '../../backend/conformance/live.js'
 import { retentionCount, type World } from '../../backend/conformance/world.js'

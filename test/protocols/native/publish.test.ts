@@ -6,7 +6,7 @@ import { publish } from '../../../src/api/publish.js'
 import type { Action, PublishCommand } from '../../../src/api/request.js'
 import { BusError } from '../../../src/core/errors.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import { detachMessage } from '../../../src/core/log/store/entry.js'
+import { detachMessage } from '../../../src/core/log/record-store.js'
 import { messageText } from '../../support/single-node.js'
 import { commandOf } from './actions.js'
 

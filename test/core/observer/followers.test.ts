@@ -1,7 +1,6 @@
 import { test } from 'tap'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import { KnownObservers } from '../../../src/core/observer/followers.js'
-import type { ObserverState } from '../../../src/core/observer/message.js'
+import type { ObserverState } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 
 const stateOf = (name: string): ObserverState => ({
@@ -13,13 +12,16 @@ const stateOf = (name: string): ObserverState => ({
 })
 
 test('observers that follow each other in a ring are known once each', (t) => {
-  const [a, b, c] = ['a', 'b', 'c'].map(stateOf) as [ObserverState, ObserverState, ObserverState]
-  const known = new KnownObservers(a.id)
-  known.heard(b.id, [b, a, c, b])
-  known.heard(c.id, [c])
-  t.same(known.all, [b, c])
-  known.unlinked(b.id)
-  t.same(known.all, [c])
+  const [b, c] = ['b', 'c'].map(stateOf) as [ObserverState, ObserverState]
+  const net = new SimulatedNetwork()
+  const a = net.add('a')
+  const announce = (from: NodeId, observers: readonly ObserverState[]): void =>
+    net.step(a, { type: 'received', from, message: { type: 'presence', observers } })
+  announce(b.id, [b, { ...stateOf('itself'), id: a.id }, c, b])
+  announce(c.id, [c])
+  t.same(a.status.observers, [b, c])
+  net.step(a, { type: 'unlinked', peer: b.id })
+  t.same(a.status.observers, [c])
   t.end()
 })
 

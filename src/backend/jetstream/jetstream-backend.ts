@@ -1,31 +1,44 @@
 import type { JetStreamManager } from '@nats-io/jetstream'
 import type { NatsConnection, NodeConnectionOptions } from '@nats-io/transport-node'
-import type { DatabaseEvent, LogEvent, LogRequest } from '../../core/jetstream/port.js'
-import type { Report } from '../../core/protocol.js'
+import { Engine } from '../../core/engine.js'
+import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
+import type { LogEvent, LogRequest } from '../../core/jetstream/port.js'
+import type { CoreOptions } from '../../core/options.js'
+import type { Effect } from '../../core/protocol.js'
+import { clock, random } from '../../runtime/clock.js'
 import { messageOf } from '../../runtime/error-message.js'
+import type { Backend, BackendOptions, CreateBackend } from '../backend.js'
 import { decodePresence, encodePresence } from './codec.js'
-import { StreamConsumer } from './consumer.js'
-import { checkedPage, fetchPage } from './fetch-page.js'
-import { databaseOf, presenceOf, streamOf, subjectOf, subjectsOf } from './names.js'
-import { type Nats, type NatsAccess, requestMs } from './nats.js'
-import { openStream, streamFrom } from './open-stream.js'
-import type { JetStreamOptions } from './settings.js'
-import { type StoreRequest, store } from './store.js'
+import { checkedPage, fetchPage, StreamConsumer } from './consumer.js'
+import { connectionOptions, type JetStreamOptions, loadNats, type Nats, type NatsAccess, requestMs } from './nats.js'
+import {
+  type DatabaseResult,
+  databaseOf,
+  openStream,
+  presenceOf,
+  type StoreRequest,
+  store,
+  streamFrom,
+  streamOf,
+  subjectOf,
+  subjectsOf,
+} from './streams.js'
 
 /** Pause before the next attempt if the first connection fails. */
 const retryMs = 1000
 
-interface JetStreamClientOptions {
+interface JetStreamDependencies extends BackendOptions {
   readonly nats: Nats
   readonly connection: NodeConnectionOptions
   readonly options: JetStreamOptions
-  heard(event: LogEvent): void
-  report(report: Report): void
 }
 
-/** Sends the requests of the core to JetStream and reports their results. It makes no decisions. */
-export class JetStreamClient {
-  readonly #dependencies: JetStreamClientOptions
+/** The backend for NATS JetStream. It sends the requests of the core and reports their results, and decides nothing. */
+class JetStreamBackend implements Backend {
+  readonly counters = {}
+  readonly warnings = []
+  readonly founds = true
+  readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, StreamConsumer>()
   #connection: NatsConnection | undefined
   #manager: JetStreamManager | undefined
@@ -33,12 +46,33 @@ export class JetStreamClient {
   #closed = false
   #timer: NodeJS.Timeout | undefined
 
-  constructor(options: JetStreamClientOptions) {
-    this.#dependencies = options
+  constructor(dependencies: JetStreamDependencies) {
+    this.#dependencies = dependencies
+  }
+
+  /** Nodes on JetStream have no peers, so there is no peer port and no certificate to replace. */
+  async listen(): Promise<undefined> {}
+
+  renew(): void {}
+
+  engine(options: CoreOptions): Engine {
+    return new Engine({ options, random, now: clock.now(), Log: JetStreamLog })
+  }
+
+  begin(): void {
+    void this.#connect()
+  }
+
+  carryOut(effect: Effect): void {
+    if (effect.type === 'log') this.#ask(effect.request)
+  }
+
+  #heard(event: LogEvent): void {
+    this.#dependencies.step({ type: 'log', event })
   }
 
   /** Connects, and repeats until it succeeds. */
-  async connect(): Promise<void> {
+  async #connect(): Promise<void> {
     try {
       const connection = await this.#dependencies.nats.transport.connect(this.#dependencies.connection)
       if (this.#closed) await connection.close()
@@ -46,7 +80,7 @@ export class JetStreamClient {
     } catch (error) {
       if (this.#closed) return
       this.#disconnected(messageOf(error))
-      this.#timer = setTimeout(() => void this.connect(), retryMs)
+      this.#timer = setTimeout(() => void this.#connect(), retryMs)
     }
   }
 
@@ -57,7 +91,7 @@ export class JetStreamClient {
     connection.subscribe(presenceOf(this.#prefix), {
       callback: (error, message) => {
         const presence = error ? undefined : decodePresence(message.data)
-        if (presence) this.#dependencies.heard({ is: 'heard', presence })
+        if (presence) this.#heard({ is: 'heard', presence })
       },
     })
     void this.#watch(connection)
@@ -72,14 +106,14 @@ export class JetStreamClient {
     }
     if (this.#closed) return
     this.#disconnected('the connection is closed')
-    this.#timer = setTimeout(() => void this.connect(), retryMs)
+    this.#timer = setTimeout(() => void this.#connect(), retryMs)
   }
 
   #connected(): void {
     this.#isConnected = true
     const { max_payload: bytesMax = 2 ** 20, server_name: server = '' } = this.#connection?.info ?? {}
     this.#dependencies.report({ event: 'log_connected', detail: { server } })
-    this.#dependencies.heard({ is: 'connected', bytesMax })
+    this.#heard({ is: 'connected', bytesMax })
   }
 
   #disconnected(reason: string): void {
@@ -88,7 +122,7 @@ export class JetStreamClient {
     this.#isConnected = false
     for (const consumer of this.#consumers.values()) consumer.close()
     this.#consumers.clear()
-    this.#dependencies.heard({ is: 'away', reason })
+    this.#heard({ is: 'away', reason })
   }
 
   async close(): Promise<void> {
@@ -99,7 +133,7 @@ export class JetStreamClient {
     await this.#connection?.close().catch(() => {})
   }
 
-  ask(request: LogRequest): void {
+  #ask(request: LogRequest): void {
     switch (request.is) {
       case 'list':
         void this.#list()
@@ -141,7 +175,7 @@ export class JetStreamClient {
     } catch (error) {
       result = failed(messageOf(error))
     }
-    if (!this.#closed) this.#dependencies.heard({ database, ...result } as LogEvent)
+    if (!this.#closed) this.#heard({ database, ...result } as LogEvent)
   }
 
   async #list(): Promise<void> {
@@ -151,7 +185,7 @@ export class JetStreamClient {
         const database = databaseOf(config.description)
         if (database !== undefined && config.name === streamOf(this.#prefix, database)) databases.push(database)
       }
-      this.#dependencies.heard({ is: 'listed', databases })
+      this.#heard({ is: 'listed', databases })
     } catch (error) {
       if (this.#closed) return
       this.#dependencies.report({ event: 'log_unavailable', detail: { why: messageOf(error) } })
@@ -181,7 +215,7 @@ export class JetStreamClient {
       database,
       async () => {
         const stream = streamOf(this.#prefix, database)
-        const emit = (result: DatabaseResult): void => this.#dependencies.heard({ database, ...result } as LogEvent)
+        const emit = (result: DatabaseResult) => this.#heard({ database, ...result } as LogEvent)
         const consumer = new StreamConsumer({
           ...this.#access,
           stream,
@@ -236,6 +270,9 @@ export class JetStreamClient {
   }
 }
 
-/** An event of a database without the database's name. */
-type WithoutDatabase<Event> = Event extends unknown ? Omit<Event, 'database'> : never
-export type DatabaseResult = WithoutDatabase<DatabaseEvent>
+/** Loads the NATS packages and the files with credentials. */
+export const loadJetStream = async (options: JetStreamOptions): Promise<CreateBackend> => {
+  const nats = await loadNats()
+  const connection = { ...(await connectionOptions(options, nats)), name: `carillon ${options.name}`.trim() }
+  return (dependencies) => new JetStreamBackend({ ...dependencies, nats, connection, options })
+}

@@ -1,6 +1,67 @@
-import type { Piece } from '../record.js'
-import { indexOf, type Slab } from './record-store.js'
-import { Int32Ring } from './ring.js'
+import type { Piece } from './record.js'
+
+const none = new Int32Array(0)
+const leastRoom = 4
+/** A larger array shrinks when less than a quarter of it is in use. */
+const keptRoom = 64
+
+/** A ring buffer of numbers that grows and shrinks as needed. Large ones lie outside the heap. Both ends are fast. */
+export class Int32Ring {
+  /** Its length is 0 or a power of two. */
+  #ring: Int32Array = none
+  #head = 0
+  length = 0
+
+  /** Returns undefined after the end. The index must not be negative. */
+  at(index: number): number | undefined {
+    return index < this.length ? this.#ring[this.#place(index)] : undefined
+  }
+
+  put(index: number, cell: number): void {
+    this.#ring[this.#place(index)] = cell
+  }
+
+  push(cell: number): void {
+    if (this.length === this.#ring.length) this.#resize(Math.max(leastRoom, 2 * this.length))
+    this.put(this.length++, cell)
+  }
+
+  shift(): void {
+    this.#head = this.#place(1)
+    this.length--
+    const { length } = this.#ring
+    if (length > keptRoom && this.length < length / 4) this.#resize(length / 2)
+  }
+
+  /** Inserts a number, and moves the ones after it. */
+  insert(index: number, cell: number): void {
+    this.push(cell)
+    for (let i = this.length - 1; i > index; i--) this.put(i, this.at(i - 1) ?? 0)
+    this.put(index, cell)
+  }
+
+  /** Removes a number, and moves the shorter side. */
+  remove(index: number): void {
+    if (index < this.length / 2) {
+      for (let i = index; i > 0; i--) this.put(i, this.at(i - 1) ?? 0)
+      this.shift()
+      return
+    }
+    for (let i = index + 1; i < this.length; i++) this.put(i - 1, this.at(i) ?? 0)
+    this.length--
+  }
+
+  #place(index: number): number {
+    return (this.#head + index) & (this.#ring.length - 1)
+  }
+
+  #resize(size: number): void {
+    const ring = new Int32Array(size)
+    for (let i = 0; i < this.length; i++) ring[i] = this.at(i) ?? 0
+    this.#ring = ring
+    this.#head = 0
+  }
+}
 
 /** Special values for the region of a text: there is none, or the text is too long for a region. */
 export const noRegion = -1
@@ -17,6 +78,20 @@ const movesMost = 256
 
 /** Texts below this length are copied for each subscriber. Longer copies are shared. */
 const sharedBytes = 2048
+
+export const cellBits = 10
+export const slabCells = 2 ** cellBits
+
+export const indexOf = (cell: number): number => cell & (slabCells - 1)
+
+/** The columns of a slab that say where the text of each record is. */
+interface TextColumns {
+  readonly regions: Int32Array
+  readonly ats: Int32Array
+  readonly lengths: Int32Array
+  readonly ranks: Int32Array
+  cellOf(index: number): number
+}
 
 /** A block of memory with many texts. */
 class Region {
@@ -57,7 +132,7 @@ export class Arena {
   /** Total size of the texts in regions. */
   bytes = 0
 
-  constructor(readonly slabOf: (cell: number) => Slab) {}
+  constructor(readonly slabOf: (cell: number) => TextColumns) {}
 
   /** Total size of the regions in use. */
   get capacity(): number {
@@ -65,7 +140,7 @@ export class Arena {
   }
 
   /** Keeps `head` and `tail` as one text. */
-  hold(slab: Slab, index: number, tail: string | Piece, head = ''): void {
+  hold(slab: TextColumns, index: number, tail: string | Piece, head = ''): void {
     const length = head.length + tail.length
     slab.lengths[index] = length
     const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
@@ -76,7 +151,7 @@ export class Arena {
     if (length <= longMost) this.bytes += length
   }
 
-  #placeAlone(slab: Slab, index: number, length: number): Buffer {
+  #placeAlone(slab: TextColumns, index: number, length: number): Buffer {
     const bytes = Buffer.allocUnsafeSlow(length)
     slab.regions[index] = ownRegion
     slab.ats[index] = 0
@@ -84,7 +159,7 @@ export class Arena {
     return bytes
   }
 
-  read(slab: Slab, index: number): string {
+  read(slab: TextColumns, index: number): string {
     if ((slab.lengths[index] ?? 0) < sharedBytes) return this.#copy(slab, index)
     const cell = slab.cellOf(index)
     const known = this.#fresh.get(cell)
@@ -94,7 +169,7 @@ export class Arena {
     return copy
   }
 
-  #copy(slab: Slab, index: number): string {
+  #copy(slab: TextColumns, index: number): string {
     const region = this.#regions[slab.regions[index] ?? noRegion]
     if (!region) throw new Error('a text is read that has been let go')
     const at = slab.ats[index] ?? 0
@@ -105,7 +180,7 @@ export class Arena {
     if (this.#fresh.size > 0) this.#fresh.clear()
   }
 
-  release(slab: Slab, index: number): void {
+  release(slab: TextColumns, index: number): void {
     const number = slab.regions[index] ?? noRegion
     if (number === noRegion) return
     const length = slab.lengths[index] ?? 0
@@ -123,7 +198,7 @@ export class Arena {
     if (waste > this.bytes / 2 + slackRegions * regionBytes) this.#evacuate()
   }
 
-  #place(slab: Slab, index: number, length: number): Region {
+  #place(slab: TextColumns, index: number, length: number): Region {
     const region = this.#regionFor(length)
     slab.regions[index] = region.number
     slab.ats[index] = region.used

@@ -1,99 +1,12 @@
 import type { Limit } from '../errors.js'
-import type { Cursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
-import type { GapReason, Resubscribe, Subscriber } from '../protocol.js'
-import type { AudienceGroup } from './audiences.js'
-import type { Channel } from './channel.js'
+import type { Resubscribe } from '../protocol.js'
+import { type Channel, listedMax, type Subscription, TimeoutNode } from './channel.js'
 import type { Channels } from './channels.js'
 
 const bucketMs = 20
 /** Polls that end in one step. Thousands may have begun at the same time, and other requests are served in between. */
 const dueMax = 200
-
-/** A place in a list of subscribers with nearly the same timeout. A waiting poll is one itself, which saves an object. */
-class TimeoutNode {
-  next: TimeoutNode = this
-  last: TimeoutNode = this
-}
-
-/**
- * A subscriber that waits for messages: a poll until it is answered, or a stream. It stands at the end of the order as this
- * node shows it, so it needs no position of its own. A poll from a node that is further has one: `ahead`.
- */
-export class Subscription extends TimeoutNode {
-  /** A gap that is reported with the next message. */
-  gap: GapReason | undefined
-  /** A stream that still reads what it has missed. It is told nothing until it has all. */
-  isBehind = false
-  /** It has yet to be offered the messages since this position, because earlier steps had too much to do. */
-  since: Position | undefined
-  /** Only while a step looks for the subscribers of changed channels. */
-  group: AudienceGroup | undefined
-  /** Its place among the subscribers of its first channel, and among those of each channel if it has several. */
-  #place = 0
-  #places: number[] | undefined
-
-  constructor(
-    readonly subscriber: Subscriber,
-    /** Polls with the same channels share one list. A stream has its own. */
-    readonly channels: Channel[],
-    readonly limit: number,
-    /** When a poll is answered at the latest. */
-    readonly untilMs: number,
-    readonly lenient: boolean,
-    readonly ahead: Cursor | undefined,
-    readonly isStream = false,
-  ) {
-    super()
-  }
-
-  /** True for a stream that has been told everything so far. */
-  get isCurrent(): boolean {
-    return this.isStream && !this.isBehind && this.since === undefined
-  }
-
-  join(): void {
-    const { channels } = this
-    const [only] = channels
-    if (only && channels.length === 1) this.#place = only.join(this, 0)
-    else this.#places = channels.map((channel, index) => channel.join(this, index))
-    this.subscriber.subscription = this
-  }
-
-  leave(): void {
-    const { channels } = this
-    for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#placeIn(index))
-    this.subscriber.subscription = undefined
-  }
-
-  add(channel: Channel): void {
-    this.#places ??= [this.#place]
-    this.#places.push(channel.join(this, this.channels.length))
-    this.channels.push(channel)
-  }
-
-  /** For a stream: one channel less. The last one takes its index. */
-  remove(index: number): void {
-    const { channels } = this
-    channels[index]?.leave(this.#placeIn(index))
-    const last = channels.pop()
-    const place = this.#places?.pop() ?? this.#place
-    if (!last || index === channels.length) return
-    channels[index] = last
-    this.moved(index, place)
-    last.reindex(place, index)
-  }
-
-  /** Its place in the channel with this index has changed. */
-  moved(index: number, place: number): void {
-    if (this.#places) this.#places[index] = place
-    else this.#place = place
-  }
-
-  #placeIn(index: number): number {
-    return this.#places?.[index] ?? this.#place
-  }
-}
 
 /** The start and end of such a list. */
 class Bucket extends TimeoutNode {
@@ -227,5 +140,60 @@ export class WaitingList extends Timeouts {
     stream.remove(index)
     this.channels.usage.countSubscriptions(stream.subscriber, channel.database, -1)
     this.channels.release(channel)
+  }
+}
+
+/**
+ * Work that one step does for subscribers with answers of their own, in units of about 0.1 µs. Other requests are served
+ * before the next step.
+ */
+const workMax = 50_000
+const messageWork = 40
+const originWork = 16
+const leaveWork = 4
+/** Leaving this many channels is a small part of an answer. */
+const freeChannels = 16
+
+/**
+ * Subscribers that the next steps will answer, because thousands of them may need different answers to one publish. Each is
+ * at the position up to which it has been offered all messages. The values are the channels that may have changed since.
+ */
+export class PostponedSubscriptions extends Map<Subscription, readonly Channel[]> {
+  work = 0
+
+  get isOver(): boolean {
+    return this.work > workMax
+  }
+
+  answered(channels: readonly Channel[], messages: number, origins = 0): void {
+    this.work += channels.length + messages * messageWork + (messages + 1) * origins * originWork
+  }
+
+  /** A subscriber that is postponed again keeps its position and its turn. */
+  postpone(subscription: Subscription, since: Position, changed: readonly Channel[]): void {
+    const all = subscription.channels
+    const earlier = this.get(subscription) ?? []
+    if (earlier === all) return
+    const isListed = all.length > listedMax && earlier.length + changed.length <= listedMax
+    subscription.since ??= since
+    this.set(subscription, isListed ? [...earlier, ...changed.filter((channel) => !earlier.includes(channel))] : all)
+  }
+
+  /** The stream has other channels now, so all of them must be read. */
+  resubscribed(stream: Subscription): void {
+    if (stream.since) this.set(stream, stream.channels)
+  }
+
+  /** Returns the position from which this subscriber goes on. */
+  resume(subscription: Subscription): Position | undefined {
+    const { since } = subscription
+    if (since) this.delete(subscription)
+    subscription.since = undefined
+    return since
+  }
+
+  end(subscription: Subscription): void {
+    this.resume(subscription)
+    this.work += Math.max(0, subscription.channels.length - freeChannels) * leaveWork
   }
 }

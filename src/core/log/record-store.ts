@@ -1,0 +1,540 @@
+import { Arena, cellBits, Int32Ring, indexOf, noRegion, slabCells } from './arena.js'
+import type { NodeId } from './node-id.js'
+import type { NewMessage, OwnedMessage, Position, Record, ReplicatedRecord, Terms, Unfinished } from './record.js'
+
+/** This many empty slabs are kept for new records. */
+const spareMost = 4
+
+/**
+ * A table with records of one origin, in one typed array for each field. Objects would be copied while they are young,
+ * and slow down each garbage collection later. Typed arrays are not scanned and need half the memory.
+ */
+export class Slab {
+  readonly seqs = new Float64Array(slabCells)
+  readonly times = new Float64Array(slabCells)
+  readonly bornMs = new Float64Array(slabCells)
+  /** Memory that each record needs, in bytes. */
+  readonly sizes = new Int32Array(slabCells)
+  /** Where the text of each record is. See `Arena`. */
+  readonly regions = new Int32Array(slabCells).fill(noRegion)
+  readonly ats = new Int32Array(slabCells)
+  readonly lengths = new Int32Array(slabCells)
+  /** The length of `head`, with which each text begins. */
+  readonly headLengths = new Int32Array(slabCells)
+  readonly ranks = new Int32Array(slabCells)
+  /** 1 while a ring holds the record. */
+  readonly kept = new Uint8Array(slabCells)
+  readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
+  readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
+  extras: (Extra | undefined)[] | undefined
+  /** The free cells. The lowest ones are used first. */
+  readonly #free = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
+  #freeCount = slabCells
+
+  constructor(
+    /** The origin of all records. */
+    public origin: OriginLog,
+    readonly number: number,
+  ) {}
+
+  get isFull(): boolean {
+    return this.#freeCount === 0
+  }
+
+  get isEmpty(): boolean {
+    return this.#freeCount === slabCells
+  }
+
+  cellOf(index: number): number {
+    return (this.number << cellBits) | index
+  }
+
+  /** Returns the index of a free cell. */
+  take(): number {
+    return this.#free[--this.#freeCount] ?? 0
+  }
+
+  give(index: number): void {
+    this.seqs[index] = 0
+    this.kept[index] = 0
+    this.channelRefs[index] = undefined
+    this.positionSources[index] = undefined
+    if (this.extras) this.extras[index] = undefined
+    this.#free[this.#freeCount++] = index
+  }
+}
+
+/**
+ * Holds the records of all origins in cells of slabs, each with a number. A released cell stays unchanged until the
+ * step ends, so it can still be read in this step, but not later.
+ */
+export class RecordStore {
+  readonly arena = new Arena((cell) => this.#of(cell))
+  readonly #slabs: (Slab | undefined)[] = []
+  readonly #spare: Slab[] = []
+  /** Free numbers for new slabs. */
+  readonly #numbers: number[] = []
+  /** Cells that were released in this step. */
+  #gone: number[] = []
+  count = 0
+
+  get size(): number {
+    return this.#slabs.length - this.#numbers.length
+  }
+
+  entry(cell: number): Entry {
+    return new Entry(this.#of(cell), indexOf(cell))
+  }
+
+  #of(cell: number): Slab {
+    const slab = this.#slabs[cell >> cellBits]
+    if (!slab) throw new Error('the record was released')
+    return slab
+  }
+
+  /** Returns a free cell for a record of this origin. */
+  take(origin: OriginLog): Entry {
+    const { slabsWithSpace } = origin
+    const slab = slabsWithSpace.length > 0 ? (slabsWithSpace[slabsWithSpace.length - 1] as Slab) : this.#open(origin)
+    const entry = new Entry(slab, slab.take())
+    this.count++
+    if (slab.isFull) slabsWithSpace.pop()
+    return entry
+  }
+
+  #open(origin: OriginLog): Slab {
+    const slab = this.#spare.pop() ?? new Slab(origin, this.#numbers.pop() ?? this.#slabs.length)
+    this.#slabs[slab.number] = slab
+    slab.origin = origin
+    origin.slabsWithSpace.push(slab)
+    return slab
+  }
+
+  /** Releases a record. Its cell can be used again from the next step on. */
+  release(cell: number): void {
+    this.#gone.push(cell)
+    this.count--
+  }
+
+  endStep(): void {
+    this.arena.endStep()
+    if (this.#gone.length === 0) return
+    for (const cell of this.#gone) this.#free(cell)
+    this.#gone = []
+  }
+
+  #free(cell: number): void {
+    const slab = this.#of(cell)
+    const { slabsWithSpace } = slab.origin
+    if (slab.isFull) slabsWithSpace.push(slab)
+    slab.give(indexOf(cell))
+    if (!slab.isEmpty) return
+    slabsWithSpace.splice(slabsWithSpace.indexOf(slab), 1)
+    if (this.#spare.length < spareMost) this.#spare.push(slab)
+    else {
+      this.#slabs[slab.number] = undefined
+      this.#numbers.push(slab.number)
+    }
+  }
+}
+
+/**
+ * The positions of consecutive records of one origin. They differ only in the number of that origin, so the records can
+ * share one vector.
+ */
+export class PositionRun {
+  constructor(
+    readonly origin: OriginLog,
+    readonly origins: readonly NodeId[],
+    /** The number at `slot` is replaced by that of the record. */
+    readonly seqs: readonly number[],
+    readonly slot = origin.slot,
+  ) {}
+}
+
+/** A position, or the run that contains it. */
+export type PositionSource = Position | PositionRun
+
+export interface ChannelRef {
+  readonly database: string
+  readonly name: string
+}
+
+/** Returns the fields that most records do not have. */
+const extraOf = ({ key, digest, forwardId, traceparent, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
+  key,
+  digest,
+  forwardId,
+  traceparent,
+  seen,
+  holdMs,
+  more,
+})
+
+export type Extra = ReturnType<typeof extraOf>
+
+const noExtra = extraOf({})
+
+const setExtra = (slab: Slab, index: number, extra: Extra): void => {
+  slab.extras ??= new Array<Extra | undefined>(slabCells).fill(undefined)
+  slab.extras[index] = extra
+}
+
+const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
+
+/** Returns a copy of the content. Subscribers of a long text in the same step share one copy. */
+const textOf = (entry: Entry): string =>
+  lengthOf(entry) === 0 ? '' : entry.origin.slabs.arena.read(entry.slab, entry.index)
+
+/**
+ * A temporary view of a stored record, valid until the current step ends. The record itself lies in a cell of a slab
+ * (`RecordStore`). `kept` is true while a ring holds it. Without content, it is kept only for its key.
+ */
+export class Entry {
+  constructor(
+    readonly slab: Slab,
+    readonly index: number,
+  ) {}
+
+  /** The number under which the record store finds it again. */
+  get cell(): number {
+    return this.slab.cellOf(this.index)
+  }
+
+  is(other: Entry): boolean {
+    return this.slab === other.slab && this.index === other.index
+  }
+
+  get origin(): OriginLog {
+    return this.slab.origin
+  }
+
+  get seq(): number {
+    return this.slab.seqs[this.index] ?? 0
+  }
+
+  get time(): number {
+    return this.slab.times[this.index] ?? 0
+  }
+
+  /** When it was accepted, by this node's monotonic clock, in whole milliseconds. */
+  get bornMs(): number {
+    return this.slab.bornMs[this.index] ?? 0
+  }
+
+  /** The memory that it needs, in bytes. It never changes. */
+  get size(): number {
+    return this.slab.sizes[this.index] ?? 0
+  }
+
+  get kept(): boolean {
+    return this.slab.kept[this.index] === 1
+  }
+
+  set kept(isKept: boolean) {
+    this.slab.kept[this.index] = isKept ? 1 : 0
+  }
+
+  /** Its channel once it is committed. Before that, the channel may be gone by now. */
+  get channelRef(): ChannelRef | undefined {
+    return this.slab.channelRefs[this.index]
+  }
+
+  set channelRef(channelRef: ChannelRef | undefined) {
+    this.slab.channelRefs[this.index] = channelRef
+  }
+
+  get database(): string {
+    return this.channelRef?.database ?? ''
+  }
+
+  get channel(): string {
+    return this.channelRef?.name ?? ''
+  }
+
+  /** Set when the record is committed. See `position`. */
+  get positionSource(): PositionSource | undefined {
+    return this.slab.positionSources[this.index]
+  }
+
+  set positionSource(positionSource: PositionSource | undefined) {
+    this.slab.positionSources[this.index] = positionSource
+  }
+
+  /** The position of the record in the order. Undefined before it is committed. */
+  get position(): Position | undefined {
+    const { positionSource } = this
+    if (!(positionSource instanceof PositionRun)) return positionSource
+    const seqs = positionSource.seqs.slice()
+    seqs[positionSource.slot] = this.seq
+    return { time: this.time, origins: positionSource.origins, seqs }
+  }
+
+  get extra(): Extra {
+    return this.slab.extras?.[this.index] ?? noExtra
+  }
+
+  /** As in `Terms`. */
+  get more(): number {
+    return this.extra.more ?? 0
+  }
+
+  set more(more: number) {
+    setExtra(this.slab, this.index, { ...this.extra, more })
+  }
+
+  /** Takes over the position that another node gave it. If it repeats a key, its content is dropped. */
+  decide(copy: ReplicatedRecord): void {
+    this.positionSource = copy.position
+    if (copy.tail === '') this.strip()
+  }
+
+  /** As in `MessageBody`. */
+  get head(): string {
+    const length = this.slab.headLengths[this.index] ?? 0
+    return length === 0 ? '' : textOf(this).slice(0, length)
+  }
+
+  get tail(): string {
+    const from = this.slab.headLengths[this.index] ?? 0
+    return from === 0 ? textOf(this) : textOf(this).slice(from)
+  }
+
+  /** Size of the content in bytes. */
+  get contentBytes(): number {
+    return lengthOf(this)
+  }
+
+  /** The part of it that is in an arena. */
+  get heldBytes(): number {
+    return (this.slab.regions[this.index] ?? -1) >= 0 ? lengthOf(this) : 0
+  }
+
+  strip(): void {
+    this.origin.slabs.arena.release(this.slab, this.index)
+  }
+
+  record(): Record {
+    const { database, channel, head, tail, seq, time, extra } = this
+    const { key, digest = '', forwardId, traceparent, seen, holdMs, more } = extra
+    const record: Unfinished<Record> = { database, channel, head, tail, seq, time }
+    if (extra === noExtra) return record
+    if (key !== undefined) {
+      record.key = key
+      record.digest = digest
+    }
+    if (forwardId !== undefined) record.forwardId = forwardId
+    if (traceparent !== undefined) record.traceparent = traceparent
+    if (seen !== undefined) record.seen = seen
+    if (holdMs !== undefined) record.holdMs = holdMs
+    if (more !== undefined) record.more = more
+    return record
+  }
+
+  copy(nowMs: number): ReplicatedRecord {
+    const copy = this.record() as Unfinished<ReplicatedRecord>
+    copy.ageMs = Math.max(0, nowMs - this.bornMs)
+    const { position } = this
+    if (position !== undefined) copy.position = position
+    return copy
+  }
+}
+
+/**
+ * Stores a record in a free cell. Its origin must then keep it (`append`) and release it (`drop`). `channelRef`: its channel, if
+ * that exists already.
+ */
+export const entryOf = (
+  origin: OriginLog,
+  seq: number,
+  time: number,
+  message: NewMessage & Terms,
+  bornMs: number,
+  channelRef: ChannelRef = { database: message.database, name: message.channel },
+): Entry => {
+  const entry = origin.slabs.take(origin)
+  const { slab, index } = entry
+  slab.seqs[index] = seq
+  slab.times[index] = time
+  slab.bornMs[index] = Math.floor(bornMs)
+  slab.sizes[index] = sizeOf(message)
+  slab.channelRefs[index] = channelRef
+  const { key, head, tail, traceparent, more } = message
+  slab.headLengths[index] = head.length
+  if (key !== undefined || traceparent !== undefined || more !== undefined) setExtra(slab, index, extraOf(message))
+  if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
+  return entry
+}
+
+/** Replaces the cell of a record that is gone. */
+export const emptyCell = -1
+
+/**
+ * The records of one node, from 1 to `received`. Old ones are removed one by one. A missing record was committed and
+ * evicted, here or on the node that it was copied from.
+ */
+export class OriginLog {
+  /** Index in the vectors of `OrderedLog`. It changes when origins come or go. */
+  slot = 0
+  received = 0
+  committed = 0
+  /** All channels: records up to here may be evicted, and no channel remembers it. An older cursor hears of a gap. */
+  evictedUpTo = 0
+  /** The origin was forgotten up to here before it returned. A cursor that does not name it has read these records. */
+  forgotten = 0
+  /** Lamport time of the last record. */
+  time = 0
+  /** The record whose id was made last, and that id. See `idOf`. */
+  namedSeq = 0
+  name = ''
+  /** When its last record arrived. A dead origin is forgotten some retention times later. */
+  touchedMs = 0
+  readonly slabsWithSpace: Slab[] = []
+  readonly #cells = new Int32Ring()
+  /** Sequence number of the first cell. */
+  #base = 1
+  /** No record before this one is in a ring. */
+  #oldest = 1
+
+  constructor(
+    readonly id: NodeId,
+    readonly slabs: RecordStore,
+  ) {}
+
+  /** The first record that may be held. */
+  get first(): number {
+    return this.#base
+  }
+
+  at(seq: number): Entry | undefined {
+    const index = seq - this.#base
+    const cell = index < 0 ? emptyCell : (this.#cells.at(index) ?? emptyCell)
+    return cell === emptyCell ? undefined : this.slabs.entry(cell)
+  }
+
+  append(entry: Entry): void {
+    this.#cells.push(entry.cell)
+    this.received = entry.seq
+    this.time = entry.time
+    this.touchedMs = entry.bornMs
+  }
+
+  /** Moves `received` up to `seq`. The records between were evicted where they came from. */
+  skip(seq: number, time: number, nowMs: number): void {
+    if (this.#cells.length === 0) this.#base = seq + 1
+    else for (let i = this.received; i < seq; i++) this.#cells.push(emptyCell)
+    this.received = seq
+    this.time = Math.max(this.time, time)
+    this.touchedMs = nowMs
+  }
+
+  /** The last position before an incomplete batch. Delivered messages belong to complete batches. */
+  get whole(): number {
+    for (let seq = this.received; seq > this.committed; seq--) {
+      const more = this.at(seq)?.more ?? 0
+      if (more > 0) return seq + more > this.received ? seq - 1 : this.received
+    }
+    return this.received
+  }
+
+  /** Drops all records that were not committed. */
+  cut(): void {
+    if (this.received === this.committed) return
+    this.time = this.timeAt(this.committed)
+    for (; this.received > this.committed; this.received--) {
+      this.drop(this.received)
+      if (this.#cells.length > 0) this.#cells.remove(this.#cells.length - 1)
+    }
+    if (this.#cells.length === 0) this.#base = this.received + 1
+  }
+
+  /** Drops one record. Leading cells are removed once their records are gone. */
+  drop(seq: number): void {
+    const entry = this.at(seq)
+    if (!entry) return
+    entry.strip()
+    this.slabs.release(entry.cell)
+    this.#cells.put(seq - this.#base, emptyCell)
+    for (; this.#cells.at(0) === emptyCell; this.#base++) this.#cells.shift()
+  }
+
+  /** A ring holds this record now. Later records may have come first. */
+  keep(seq: number): void {
+    if (seq < this.#oldest) this.#oldest = seq
+  }
+
+  /** Returns the oldest record that is in a ring. */
+  oldest(): Entry | undefined {
+    if (this.#oldest < this.#base) this.#oldest = this.#base
+    for (; this.#oldest <= this.committed; this.#oldest++) {
+      const entry = this.at(this.#oldest)
+      if (entry?.kept) return entry
+    }
+    return undefined
+  }
+
+  /** Returns the last number that is held with at most this time, or 0 if such records are gone. */
+  upTo(time: number): number {
+    if (this.time <= time) return this.received
+    let low = this.#base
+    let high = this.received
+    while (low < high) {
+      const middle = (low + high) >> 1
+      const entry = this.next(middle - 1, high - middle)
+      if (entry !== undefined && entry.time <= time) low = entry.seq + 1
+      else high = middle
+    }
+    let seq = low - 1
+    while (seq >= this.#base && this.at(seq) === undefined) seq--
+    return seq < this.#base ? 0 : seq
+  }
+
+  /**
+   * Returns the time of a record. If it is gone, the result is at least its time and less than that of the next one.
+   */
+  timeAt(seq: number): number {
+    if (seq >= this.received) return this.time
+    const entry = this.at(seq)
+    if (entry) return entry.time
+    const next = this.next(seq, this.received - seq)
+    return next ? next.time - 1 : this.time
+  }
+
+  /** Returns the next record that is held, if it is among the next `lookahead` ones. */
+  next(seq: number, lookahead: number): Entry | undefined {
+    for (let i = seq + 1; i <= seq + lookahead; i++) {
+      const entry = this.at(i)
+      if (entry) return entry
+    }
+    return undefined
+  }
+}
+
+/** V8 copies shorter parts of a text. A longer part keeps the whole text in memory. */
+const pieceLength = 13
+
+/**
+ * Returns a copy that does not keep the original text in memory. The text must not contain half of a surrogate pair.
+ */
+export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
+
+const detachBytes = (text: string): string =>
+  text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
+
+/** Returns a message that is valid after the current step. Its content may still be in the buffer of its request. */
+export const detachMessage = (message: NewMessage): OwnedMessage => {
+  const { head, tail } = message
+  return { ...message, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
+}
+
+const overhead = 200
+
+/** Returns the memory that a record needs: its content, and an estimate for the rest. */
+export const sizeOf = (message: Pick<NewMessage, 'head' | 'tail' | 'channel'>): number =>
+  message.head.length + message.tail.length + message.channel.length + overhead
+
+export const sizeOfAll = (messages: readonly NewMessage[]): number => {
+  let sum = 0
+  for (const message of messages) sum += sizeOf(message)
+  return sum
+}
