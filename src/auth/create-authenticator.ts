@@ -7,19 +7,28 @@ import { AuditedAuthenticator } from './audited.js'
 import type { Secrets } from './secrets.js'
 import { TokenAuthenticator } from './token-authenticator.js'
 
+/** Fixed limits of access control. Times are in seconds. */
+export const authDefaults = {
+  /** Time limit for an answer of trytond. */
+  authTimeout: 5,
+  /** Simultaneous session checks at trytond. One client or database uses at most half. */
+  maxSessionChecks: 256,
+  /** Lifetime of a ticket, which replaces a token in a URL. */
+  ticketTimeout: 30,
+  auditLog: '',
+  logBufferBytes: 2 ** 20,
+}
+
+export type AuthLimits = Readonly<typeof authDefaults>
+
 /** The options for access control. `src/config` documents them. Times are in seconds. */
-export interface AuthOptions {
+export interface AuthOptions extends AuthLimits {
   readonly auth: string
   readonly authCache: number
-  readonly authTimeout: number
-  readonly maxSessionChecks: number
   readonly jwtCookie: string
   readonly jwtIssuer: string
   readonly jwtAudience: string
   readonly jwtLeeway: number
-  readonly ticketTimeout: number
-  readonly auditLog: string
-  readonly logBufferBytes: number
 }
 
 /** Returns the access control that the options ask for. Undefined if everyone may publish and read. */

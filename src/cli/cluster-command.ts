@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { type OptionName, optionNames } from '../config/options.js'
-import { addNodeFlags, clusterOptions, commandOf, configOption, numberFrom } from './flags.js'
+import { clusterOptions } from '../config/sources.js'
+import { addNodeFlags, commandOf, configOption, numberFrom } from './flags.js'
 
 export const clusterCommand = (): Command => {
   const shared = optionNames.filter((name: OptionName) => !clusterOptions.includes(name))

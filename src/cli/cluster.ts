@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { OptionName, Options } from '../config/options.js'
+import { clusterOptions, givenOptions, variableOf } from '../config/sources.js'
 import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
-import { clusterOptions, localServers, variableOf } from './flags.js'
+import { localServers } from './flags.js'
 import { host, type Layout, placesFor, plansFor, runNodes, viewOf } from './local-nodes.js'
-import { givenOptions } from './option-sources.js'
 import { goOnWithoutReader, print, say } from './terminal.js'
 
 export interface ClusterFlags extends Layout {

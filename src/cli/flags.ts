@@ -1,72 +1,8 @@
 import { Command, InvalidArgumentError, Option } from 'commander'
-import {
-  brokenRule,
-  type Kinds,
-  type OptionName,
-  type Options,
-  optionGroups,
-  optionNames,
-  specOf,
-} from '../config/options.js'
+import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
+import { kebab } from '../config/sources.js'
+import { brokenRule, bytesOf, kinds, numberOf, parseOption, secondsOf, splitList } from '../config/validate.js'
 import { type FaultKind, faultKinds } from '../verify/plan.js'
-
-export type Environment = { readonly [name: string]: string | undefined }
-
-/** retentionCount → retention-count */
-export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
-
-/** retentionCount → CARILLON_RETENTION_COUNT */
-export const variableOf = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
-
-const same = (text: string): string => text
-
-const splitList = (text: string): readonly string[] =>
-  text
-    .split(',')
-    .map((item) => item.trim())
-    .filter((item) => item !== '')
-
-const numberOf = (text: string): number => (text.trim() === '' ? Number.NaN : Number(text))
-
-const timeUnits = new Map(Object.entries({ ms: 0.001, '': 1, s: 1, m: 60, min: 60, h: 3600, d: 86_400 }))
-const byteUnits = new Map(Object.entries({ '': 1, k: 1024, m: 2 ** 20, g: 2 ** 30 }))
-
-/** Returns NaN for other text than a number and one of these units. */
-const amountOf = (text: string, units: ReadonlyMap<string, number>): number => {
-  const [, number, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(text.trim()) ?? []
-  return Number(number) * (units.get(unit.toLowerCase()) ?? Number.NaN)
-}
-
-/** 90, 1.5s, 500ms, 5m, 2h or 1d as seconds. */
-const secondsOf = (text: string): number => amountOf(text, timeUnits)
-
-/** 65536, 64k, 64KiB */
-const bytesOf = (text: string): number => amountOf(text.trim().replace(/i?b$/i, ''), byteUnits)
-
-const truths = new Map(Object.entries({ true: true, 1: true, yes: true, false: false, 0: false, no: false }))
-
-/** Parsers and placeholders by kind. Invalid text becomes a value that breaks the option's rule. */
-const kinds: { readonly [Name in keyof Kinds]: { parse(text: string): unknown; readonly placeholder: string } } = {
-  text: { parse: same, placeholder: 'text' },
-  address: { parse: same, placeholder: 'host:port' },
-  addresses: { parse: splitList, placeholder: 'host:port,…' },
-  url: { parse: same, placeholder: 'url' },
-  origins: { parse: splitList, placeholder: 'origin,…' },
-  hosts: { parse: splitList, placeholder: 'host,…' },
-  networks: { parse: splitList, placeholder: 'network,…' },
-  databases: { parse: splitList, placeholder: 'url,…' },
-  servers: { parse: same, placeholder: 'nats://host:port,…' },
-  word: { parse: same, placeholder: 'word' },
-  auth: { parse: same, placeholder: 'none|jwt|trytond=url' },
-  flag: { parse: (text) => truths.get(text.toLowerCase()), placeholder: '' },
-  count: { parse: numberOf, placeholder: 'number' },
-  bytes: { parse: bytesOf, placeholder: 'bytes' },
-  seconds: { parse: secondsOf, placeholder: 'seconds' },
-  choice: { parse: same, placeholder: 'word' },
-  processes: { parse: (text) => (text === 'auto' ? text : numberOf(text)), placeholder: 'number|auto' },
-}
-
-export const parseOption = (name: OptionName, text: string): unknown => kinds[specOf(name).kind].parse(text)
 
 const sizeOf = (bytes: number): string => {
   if (bytes % 2 ** 30 === 0 && bytes > 0) return `${bytes / 2 ** 30}GiB`
@@ -116,7 +52,7 @@ export const commandOf = (name: string, examples: readonly string[]): Command =>
 
 export const configOption = new Option(
   '--config <file>',
-  'file with options (TOML or YAML); flags and variables override it',
+  'file with options (TOML or JSON); flags and variables override it',
 ).env('CARILLON_CONFIG')
 
 /** Adds a flag for each of these options. Secrets have none, and only --help-all shows advanced ones. */
@@ -135,25 +71,6 @@ export const addNodeFlags = (command: Command, wanted: readonly OptionName[] = o
     command.help()
   })
 }
-
-/** True for options that must not be arguments, because every user can read the arguments of a process. */
-export const isPrivate = (name: OptionName): boolean => specOf(name).secret === true || specOf(name).masked === true
-
-/** Returns the options as arguments for a child process, without private ones. */
-export const asArguments = (given: Partial<Options>): readonly string[] =>
-  Object.entries(given).flatMap(([name, value]) => {
-    if (isPrivate(name as OptionName)) return []
-    if (typeof value === 'boolean') return value ? [`--${kebab(name)}`] : []
-    return [`--${kebab(name)}`, Array.isArray(value) ? value.join(',') : String(value)]
-  })
-
-/** Returns the private options as environment variables. */
-export const asVariables = (given: Partial<Options>): { readonly [name: string]: string } =>
-  Object.fromEntries(
-    Object.entries(given)
-      .filter(([name]) => isPrivate(name as OptionName))
-      .map(([name, value]) => [variableOf(name as OptionName), String(value)]),
-  )
 
 /** Flags of all commands that connect to servers. */
 export interface ServerFlags {
@@ -199,8 +116,8 @@ export const bytesFrom =
 /** Parses `all` or a comma-separated list of faults. */
 export const faultsFrom = (text: string): readonly FaultKind[] => {
   const names = new Set(text === 'all' ? faultKinds : splitList(text))
-  const kinds = faultKinds.filter((kind) => names.has(kind))
-  if (kinds.length === names.size && kinds.length > 0) return kinds
+  const faults = faultKinds.filter((kind) => names.has(kind))
+  if (faults.length === names.size && faults.length > 0) return faults
   throw new InvalidArgumentError(`There are ${faultKinds.join(', ')}, and all.`)
 }
 
@@ -229,20 +146,3 @@ export const databaseOption = new Option('--database <name>', 'database (tenant)
 /** Creates a command that uses channels of running servers. */
 export const clientCommandOf = (name: string, examples: readonly string[]): Command =>
   addServerFlags(commandOf(name, examples)).addOption(databaseOption)
-
-/** Options that `carillon cluster` sets for each node, or does not support, such as TLS. Users may set the others. */
-export const clusterOptions: readonly OptionName[] = [
-  'listen',
-  'peerListen',
-  'advertise',
-  'url',
-  'adminListen',
-  'tlsCert',
-  'tlsKey',
-  'peerCa',
-  'join',
-  'name',
-  'secret',
-  'secretFile',
-  'insecure',
-]

@@ -1,5 +1,6 @@
 import { Argument, type Command, CommanderError, Option, type OutputConfiguration } from 'commander'
 import { transports, workloads } from '../../bench/plan.js'
+import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
 import { clusterCommand } from './cluster-command.js'
 import { Failure } from './failure.js'
@@ -260,6 +261,8 @@ export const program = (output: OutputConfiguration = {}): Command => {
 export const verdictOn = (error: unknown): { readonly exitCode: number; readonly words: string } => {
   // Commander also throws after printing help.
   if (error instanceof CommanderError) return { exitCode: error.exitCode === 0 ? 0 : 2, words: '' }
+  if (error instanceof BusError && error.code === 'bad_option')
+    return { exitCode: 2, words: `carillon: ${error.message}` }
   if (error instanceof Failure) return { exitCode: error.exitCode, words: `carillon: ${error.message}` }
   return { exitCode: 1, words: error instanceof Error ? (error.stack ?? error.message) : String(error) }
 }

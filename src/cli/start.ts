@@ -1,14 +1,13 @@
-import { resolveOptions } from '../config/options.js'
-import { type Overrides, withOverrides } from '../config/reload.js'
 import { readSecrets } from '../config/secrets.js'
+import { type GivenFlags, givenOptions, type Overrides, unreadableFile, withOverrides } from '../config/sources.js'
+import { resolveOptions } from '../config/validate.js'
 import { BusError, createNode, type Node, type Options } from '../index.js'
 import { startNode, workerOverrides } from '../node/create-node.js'
 import { optionsVariable } from '../node/workers/messages.js'
 import { followMember } from '../node/workers/worker.js'
 import type { Workers } from '../node/workers/workers.js'
 import { messageOf } from '../runtime/error-message.js'
-import { Failure, unreadableFile } from './failure.js'
-import { type GivenFlags, givenOptions } from './option-sources.js'
+import { Failure } from './failure.js'
 import { goOnWithoutReader, say } from './terminal.js'
 
 export type StartFlags = GivenFlags & {
@@ -33,7 +32,7 @@ export const inWords = (error: unknown): unknown => {
     error instanceof Error ? error : {}
   const words = portWords[code ?? '']
   if (syscall === 'listen' && words) return new Failure(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
-  if (syscall === 'open' && path && code) return unreadableFile(path, code)
+  if (syscall === 'open' && path && code) return inWords(unreadableFile(path, code))
   return error
 }
 

@@ -1,25 +1,261 @@
-import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
-import type { MeshOptions } from '../backend/mesh/mesh.js'
-import { BusError } from '../core/errors.js'
-import { type HttpOptions, httpDefaults } from '../http/limits.js'
-import { trytondOf } from '../protocols/tryton/authenticator.js'
-import { type Address, isLoopback, parseAddress } from '../runtime/address.js'
-import { didYouMean } from './did-you-mean.js'
-import type { Spec } from './option-spec.js'
-import { groups, table } from './option-table.js'
-import { addressForm, hasCredentials, type Kinds, kinds } from './option-types.js'
+import { coreDefaults as core } from '../core/options.js'
+import { httpDefaults as http } from '../http/limits.js'
 
-export type { Spec } from './option-spec.js'
-export type { Kinds } from './option-types.js'
+export type Kind =
+  | 'text'
+  | 'word'
+  | 'choice'
+  | 'flag'
+  | 'count'
+  | 'bytes'
+  | 'seconds'
+  | 'processes'
+  | 'address'
+  | 'addresses'
+  | 'url'
+  | 'origins'
+  | 'hosts'
+  | 'networks'
+  | 'databases'
+  | 'servers'
+  | 'auth'
+
+/**
+ * One option of a node. Its type, default, checks, flag, variable and documentation come from this.
+ * A limit becomes an option only if a guide tells users to change it.
+ */
+export interface Spec {
+  readonly kind: Kind
+  readonly default: string | number | boolean | readonly string[]
+  readonly min?: number
+  readonly max?: number
+  readonly choices?: readonly string[]
+  /** Shown by --help-all only. */
+  readonly advanced?: true
+  /** The option may be empty. The node then uses a computed value, or none. */
+  readonly blank?: true
+  /** Never logged and never a flag, because every user of the machine can read the arguments of a process. */
+  readonly secret?: true
+  /** The value may contain a password, so error messages do not repeat it. */
+  readonly masked?: true
+  /** SIGHUP applies a new value, or new content of the named file. */
+  readonly reload?: true
+  readonly help: string
+}
+
+type Specs = { readonly [name: string]: Spec }
+
+const [kib, mib, gib, million] = [2 ** 10, 2 ** 20, 2 ** 30, 1_000_000]
+
+// biome-ignore format: a table with two lines per option
+const node = {
+  listen: { kind: 'address', default: '127.0.0.1:7400',
+    help: 'Address and port for clients; port 0 takes a free one. A name such as localhost stands for all its addresses.' },
+  url: { kind: 'url', default: '', blank: true, max: 2048,
+    help: 'Public URL of this node, if it differs from --listen.' },
+  adminListen: { kind: 'address', default: '', blank: true,
+    help: 'Extra address for metrics and status, without authentication.' },
+  workers: { kind: 'processes', default: 0, min: 0, max: 256,
+    help: 'Processes that serve the clients of this node, all on its port. auto: one less than the machine has cores; 0: the node serves them itself.' },
+  name: { kind: 'text', default: '', blank: true, max: 128,
+    help: 'Name of the node: unique in the cluster, the same after a restart. Default: its peer address.' },
+  drainTimeout: { kind: 'seconds', default: 10, min: 0, max: 3600,
+    advanced: true, help: 'How long a stopping node waits for publishes in progress. It ends polls and streams within half of that time.' },
+  logLevel: { kind: 'choice', reload: true, default: 'info', choices: ['debug', 'info', 'warn', 'error', 'silent'],
+    help: 'Minimum level to log.' },
+  logFormat: { kind: 'choice', default: 'auto', choices: ['auto', 'json', 'text'],
+    help: 'Format of the log; auto is text on a terminal and JSON elsewhere.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const cluster = {
+  peerListen: { kind: 'address', default: '127.0.0.1:7500',
+    help: 'Address and port for other nodes; port 0 takes a free one. A name such as localhost stands for all its addresses.' },
+  advertise: { kind: 'address', default: '', blank: true,
+    help: 'Address that other nodes dial, if it differs from --peer-listen.' },
+  join: { kind: 'addresses', default: [],
+    help: 'Peer addresses of other nodes; a DNS name may stand for several nodes.' },
+  observe: { kind: 'addresses', default: [],
+    help: 'Peer addresses of nodes to follow. This node then serves clients, but is not a member, so it costs the cluster little.' },
+  observerLag: { kind: 'seconds', default: core.observerLagMs / 1000, min: 0.1, max: 3600,
+    advanced: true, help: 'With --observe: a node that has heard no member for longer is not ready, and sends its clients elsewhere.' },
+  cluster: { kind: 'text', default: 'carillon', min: 1, max: 128,
+    help: 'Name of the cluster; only nodes with the same name connect.' },
+  suspectTimeout: { kind: 'seconds', default: core.suspectMs / 1000, min: 0.5, max: 300,
+    advanced: true, help: 'Silence after which the other nodes exclude a node.' },
+  goneTimeout: { kind: 'seconds', default: core.goneMs / 1000, min: 1, max: 31_536_000,
+    advanced: true, help: 'Silence after which a node counts as gone for good; until then the others keep what its clients may need.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const jetstream = {
+  jetstream: { kind: 'servers', default: '', blank: true, masked: true, max: 4096,
+    help: 'Use NATS JetStream at these servers (nats://host:4222,…) as the log. Nodes then need no peers.' },
+  jetstreamPrefix: { kind: 'word', default: 'carillon', min: 1, max: 32,
+    advanced: true, help: 'Prefix of the names of streams and subjects; nodes with the same prefix form one cluster.' },
+  jetstreamReplicas: { kind: 'count', default: 1, min: 1, max: 5,
+    advanced: true, help: 'Replicas of each stream that a node creates.' },
+  jetstreamStorage: { kind: 'choice', default: 'file', choices: ['file', 'memory'],
+    advanced: true, help: 'Storage of each stream that a node creates.' },
+  jetstreamRetentionSeconds: { kind: 'seconds', default: 0, min: 0, max: 31_536_000,
+    advanced: true, help: 'How long the NATS servers keep messages; 0 uses --retention-seconds.' },
+  jetstreamRetentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 1024 * gib,
+    advanced: true, help: 'Maximum bytes of one stream; the NATS servers reserve this much.' },
+  jetstreamCredentials: { kind: 'text', default: '', blank: true,
+    advanced: true, help: 'File with NATS credentials (.creds).' },
+  jetstreamTokenFile: { kind: 'text', default: '', blank: true,
+    advanced: true, help: 'File with the token for the NATS servers.' },
+  jetstreamTlsCa: { kind: 'text', default: '', blank: true,
+    advanced: true, help: 'File with the CA certificates (PEM) of the NATS servers.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const access = {
+  secret: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 32, max: 4096,
+    help: 'Shared secret of the cluster.' },
+  secretFile: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with the shared secret of the cluster; further lines are old secrets that are still accepted.' },
+  tlsCert: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with the certificate (PEM) of this node and its intermediate CAs; both ports then use TLS. NATS servers that ask for a certificate get this one.' },
+  tlsKey: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with the private key (PEM) of --tls-cert.' },
+  peerCa: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with the CA (PEM) of the nodes\' certificates; turns on mutual TLS and replaces --secret-file.' },
+  auth: { kind: 'auth', default: 'none',
+    help: 'Access control: none, jwt (signed tokens) or trytond=URL (Tryton sessions, which may only subscribe).' },
+  jwtSecret: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 32, max: 4096,
+    help: 'Secret that signs tokens (HS256).' },
+  jwtSecretFile: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with the secret that signs tokens (HS256); secrets on further lines are accepted, too.' },
+  jwtKeyFile: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with the public keys of the token issuer (RS256, ES256), as PEM or JSON Web Key Set.' },
+  jwksUrl: { kind: 'url', reload: true, default: '', blank: true, max: 2048,
+    help: 'URL of the token issuer\'s JSON Web Key Set (RS256, ES256).' },
+  jwksCache: { kind: 'seconds', reload: true, default: 600, min: 1, max: 86_400,
+    advanced: true, help: 'How often the key set is fetched. A removed key stays valid at most this long, if the URL answers.' },
+  jwtIssuer: { kind: 'text', default: '', blank: true, max: 2048,
+    help: 'Required claim iss of tokens; empty accepts any.' },
+  jwtAudience: { kind: 'text', default: '', blank: true, max: 2048,
+    help: 'Required claim aud of tokens; empty accepts any.' },
+  revokedTokens: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with tokens that are no longer accepted, by id (jti), subject or time of issue.' },
+  jwtLeeway: { kind: 'seconds', default: 10, min: 0, max: 300,
+    advanced: true, help: 'Accepted difference between the clocks of node and token issuer.' },
+  jwtCookie: { kind: 'text', default: 'carillon', blank: true, max: 128,
+    advanced: true, help: 'Cookie that may carry the token; empty turns cookies off.' },
+  authCache: { kind: 'seconds', default: 30, min: 0, max: 300,
+    advanced: true, help: 'How long a confirmed Tryton session is trusted without asking trytond again.' },
+  token: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 16, max: 4096,
+    help: 'API key for trusted backends, which may publish and read everything (Authorization: Bearer).' },
+  tokenFile: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'File with API keys for trusted backends, one per line; settings after a key limit it.' },
+  insecure: { kind: 'flag', default: false,
+    help: 'Accept publishes and subscriptions from everyone on any address.' },
+  allowHost: { kind: 'hosts', reload: true, default: http.allowedHosts,
+    help: 'Host names under which clients reach this node without --auth, and admins reach --admin-listen; * accepts any. Addresses, --url and private names need no entry.' },
+  corsOrigin: { kind: 'origins', reload: true, default: http.corsOrigins,
+    help: 'Origins of web pages that may publish and subscribe; * accepts any.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const retention = {
+  retentionCount: { kind: 'count', default: core.retentionCount, min: 1, max: million,
+    help: 'Messages kept per channel.' },
+  retentionSeconds: { kind: 'seconds', default: core.retentionMs / 1000, min: 1, max: 86_400,
+    help: 'How long messages and idempotency keys are kept.' },
+  retentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 64 * gib,
+    help: 'Message bytes kept by the node.' },
+  maxMemory: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
+    help: 'Heap for channels, keys, polls and streams, in bytes; further ones are refused. A quarter is set aside for kept messages. 0 takes 60 % of the heap limit of Node.js.' },
+  maxChannels: { kind: 'count', default: core.channelsMax, min: 1, max: 100 * million,
+    help: 'Maximum channels with messages.' },
+  maxDatabaseShare: { kind: 'count', default: core.databaseShare, min: 1, max: 100,
+    advanced: true, help: 'Percent of a limit that one database may use of what other databases leave; applies to memory, channels, polls, streams, subscriptions and inbound bytes.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const publishing = {
+  maxMessageBytes: { kind: 'bytes', default: http.bodyBytes, min: kib, max: 16 * mib,
+    help: 'Maximum bytes of one message and of any other request body; the same on all nodes.' },
+  maxBatchBytes: { kind: 'bytes', default: http.batchBytes, min: kib, max: 256 * mib,
+    advanced: true, help: 'Maximum bytes of all messages in one request or WebSocket message.' },
+  publishTimeout: { kind: 'seconds', default: core.publishTimeoutMs / 1000, min: 0.1, max: 300,
+    advanced: true, help: 'Time limit for a publish; the response then says that its result is unknown.' },
+  publishRate: { kind: 'count', default: http.publishRate, min: 0, max: 1_000_000_000,
+    help: 'Messages per second that one client may publish after its --publish-burst; 0 sets no limit. A client is the subject of its token, else its address.' },
+  publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
+    advanced: true, help: 'Messages that one client may publish at once under --publish-rate.' },
+  trytonListen: { kind: 'databases', default: [], masked: true,
+    help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes; repeatable.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const subscribing = {
+  longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
+    advanced: true, help: 'Longest wait of a poll, and the wait of Tryton clients.' },
+  maxStreams: { kind: 'count', default: http.streamsMax, min: 1, max: 10 * million,
+    help: 'Maximum open event streams and WebSockets.' },
+  streamHeartbeat: { kind: 'seconds', default: http.heartbeatMs / 1000, min: 1, max: 3600,
+    help: 'Longest silence on a stream before the node sends a heartbeat.' },
+} as const satisfies Specs
+
+// biome-ignore format: a table with two lines per option
+const clients = {
+  maxConnections: { kind: 'count', default: http.connectionsMax, min: 1, max: million,
+    help: 'Maximum open client connections.' },
+  maxConnectionsPerAddress: { kind: 'count', default: http.connectionsPerAddressMax, min: 1, max: million,
+    help: 'Maximum open connections from one address, or from one IPv6 network of 64 bits. Proxies in --trust-proxy have no limit of their own.' },
+  trustProxy: { kind: 'networks', reload: true, default: http.trustedProxies,
+    help: 'Addresses and networks of proxies whose X-Forwarded-For header names the client. With --auth trytond, proxies on this machine need no entry.' },
+  proxies: { kind: 'count', reload: true, default: http.proxyCount, min: 0, max: 16,
+    advanced: true, help: 'Number of proxies that every request passes, for proxies with changing addresses; replaces --trust-proxy.' },
+  standardSockets: { kind: 'flag', default: http.standardSockets,
+    advanced: true, help: 'Use only documented functions of Node.js for client connections. This is slower; it helps if a new release of Node.js causes problems.' },
+  maxHeaderBytes: { kind: 'bytes', default: http.headerBytes, min: kib, max: mib,
+    advanced: true, help: 'Maximum bytes of request line and headers.' },
+  maxUrlBytes: { kind: 'bytes', default: http.urlBytes, min: 256, max: mib,
+    advanced: true, help: 'Maximum bytes of a request\'s URL.' },
+  keepAliveTimeout: { kind: 'seconds', default: http.keepAliveMs / 1000, min: 1, max: 3600,
+    help: 'Closes connections that are idle for this long. A proxy in front should close first.' },
+} as const satisfies Specs
+
+/** Options by the headings of `--help`. */
+const groups = {
+  Node: node,
+  Cluster: cluster,
+  JetStream: jetstream,
+  'Access and secrets': access,
+  'Retention and memory': retention,
+  Publishing: publishing,
+  Subscribing: subscribing,
+  'Client connections': clients,
+}
+
+const table = { ...node, ...cluster, ...jetstream, ...access, ...retention, ...publishing, ...subscribing, ...clients }
 
 export type OptionName = keyof typeof table
 
-type Value<S extends Spec> = S extends { readonly choices: readonly (infer Choice)[] } ? Choice : Kinds[S['kind']]
+/** The type of each kind of option that is not a string. */
+interface Types {
+  flag: boolean
+  count: number
+  bytes: number
+  seconds: number
+  processes: number | 'auto'
+  addresses: readonly string[]
+  origins: readonly string[]
+  hosts: readonly string[]
+  networks: readonly string[]
+  databases: readonly string[]
+}
 
-/**
- * All options of a node. Times are in seconds, sizes in bytes. An empty string means that the node computes the
- * value.
- */
+type Value<S extends Spec> = S extends { readonly choices: readonly (infer Choice)[] }
+  ? Choice
+  : S['kind'] extends keyof Types
+    ? Types[S['kind']]
+    : string
+
+/** All options of a node. Times are in seconds, sizes in bytes. For an empty string, the node computes the value. */
 export type Options = { readonly [Name in OptionName]: Value<(typeof table)[Name]> }
 
 export const optionNames = Object.keys(table) as readonly OptionName[]
@@ -33,181 +269,3 @@ export const optionGroups = Object.entries(groups).map(([title, group]) => ({
   title,
   names: Object.keys(group) as readonly OptionName[],
 }))
-
-export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
-
-/** Returns the rule that the value breaks (`must be …`), or undefined if the value is valid. */
-export const brokenRule = (name: OptionName, value: unknown): string | undefined => {
-  const spec: Spec = table[name]
-  if (spec.blank && value === '') return undefined
-  const kind = kinds[spec.kind]
-  return kind.holds(value, spec) ? undefined : `must be ${kind.rule(spec)}`
-}
-
-const refuse = (name: string, rule: string): never => {
-  throw new BusError('bad_option', `${name} ${rule}`)
-}
-
-/** True if messages must not repeat the value, because messages are logged. */
-export const isSensitive = (name: OptionName, value: unknown): boolean =>
-  specOf(name).secret === true || specOf(name).masked === true || hasCredentials(value)
-
-const displayed = (name: OptionName, value: unknown): string =>
-  isSensitive(name, value) ? 'what was given' : (JSON.stringify(value) ?? String(value))
-
-/** Parses an address that has already been checked. */
-export const addressOf = (text: string): Address =>
-  parseAddress(text) ?? refuse('address', `must be ${addressForm}, not ${text}`)
-
-/** Returns the peer address. Nodes on JetStream have none. */
-const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
-  jetstream === '' ? parseAddress(peerListen) : undefined
-
-/** Refuses options that would give everyone access by accident. */
-const refuseOpenAccess = (options: Options): void => {
-  const [client, peer] = [parseAddress(options.listen), peerOf(options)]
-  if (client && !isLoopback(client.host) && !options.insecure && options.auth === 'none') {
-    const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
-    refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)
-  }
-  if (options.auth === 'none' && (options.token !== '' || options.tokenFile !== '')) {
-    refuse('tokenFile', 'and token (CARILLON_TOKEN) have no effect without --auth: everyone may publish')
-  }
-  if (options.auth === 'none' && options.auditLog !== '')
-    refuse('auditLog', 'has no effect without --auth: everyone may publish')
-  if (options.token !== '' && options.tokenFile !== '') refuse('tokenFile', 'and token exclude each other')
-  if (options.proxies > 0 && options.trustProxy.length > 0) refuse('proxies', 'and trustProxy exclude each other')
-  if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')
-  if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
-    const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
-    refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
-  }
-  if (peer && isWildcard(peer.host) && options.advertise === '') {
-    refuse('advertise', `must say where other nodes reach this one, since peerListen is ${options.peerListen}`)
-  }
-}
-
-const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
-  if ((tlsCert === '') !== (tlsKey === ''))
-    refuse('tlsCert', 'and tlsKey need each other: give both --tls-cert and --tls-key')
-  if (peerCa !== '' && tlsCert === '')
-    refuse('peerCa', 'needs tlsCert and tlsKey: peers prove themselves to each other')
-}
-
-const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
-
-/** Allows only one source of keys, so that a token cannot choose the key that verifies it. */
-const refuseMissingKeys = (options: Options): void => {
-  const given = jwtKeys.filter((name) => options[name] !== '')
-  const [first, second] = given
-  if (options.auth !== 'jwt') {
-    if (first) refuse(first, 'has no effect without --auth jwt')
-    if (options.revokedTokens !== '') refuse('revokedTokens', 'has no effect without --auth jwt')
-  } else if (second) refuse(second, `and ${first} exclude each other`)
-  else if (!first) {
-    const ways = '--jwt-secret-file, --jwt-key-file or --jwks-url'
-    refuse('auth', `jwt needs a key that signs tokens: give ${ways}; "carillon token" signs tokens for trials`)
-  }
-}
-
-/** The first limit must not be smaller than the second. Otherwise it refuses what the second one allows. */
-const notLess: readonly (readonly [OptionName, OptionName])[] = [
-  ['maxBatchBytes', 'maxMessageBytes'],
-  ['maxInboundBytes', 'maxBatchBytes'],
-  ['maxUnacknowledgedBytes', 'maxMessageBytes'],
-  ['retentionBytes', 'maxMessageBytes'],
-  ['bodyTimeout', 'headerTimeout'],
-  ['suspectTimeout', 'heartbeat'],
-]
-
-const refuseContradictions = (options: Options): void => {
-  const { jetstream, join, observe, workers, jetstreamRetentionSeconds: keptSeconds, retentionSeconds } = options
-  if (jetstream !== '' && join.length > 0)
-    refuse('join', 'has no effect with jetstream (--jetstream): nodes on JetStream have no peers')
-  if (observe.length > 0 && join.length > 0)
-    refuse('observe', 'and join exclude each other: a node follows a cluster or is a member of it')
-  if (observe.length > 0 && jetstream !== '')
-    refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
-  if (workers !== 0 && jetstream !== '')
-    refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
-  if (keptSeconds > 0 && keptSeconds < retentionSeconds)
-    refuse(
-      'jetstreamRetentionSeconds',
-      `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
-    )
-  for (const [more, less] of notLess) {
-    if (Number(options[more]) >= Number(options[less])) continue
-    refuse(more, `must not be less than ${less}, which is ${options[less]}; it is ${options[more]}`)
-  }
-}
-
-/** Fills in the defaults and checks all options. Throws BusError `bad_option` with option, rule and value. */
-export const resolveOptions = (given: Partial<Options>): Options => {
-  const options: { [name: string]: unknown } = { ...defaults }
-  for (const [name, value] of Object.entries(given)) {
-    if (value === undefined) continue
-    if (!Object.hasOwn(table, name))
-      refuse(name, `is not an option${didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`}`)
-    const rule = brokenRule(name as OptionName, value)
-    if (rule) refuse(name, `${rule}, not ${displayed(name as OptionName, value)}`)
-    options[name] = value
-  }
-  refuseOpenAccess(options as unknown as Options)
-  refuseIncompleteTls(options as unknown as Options)
-  refuseMissingKeys(options as unknown as Options)
-  refuseContradictions(options as unknown as Options)
-  return options as unknown as Options
-}
-
-/** Converts seconds to milliseconds, rounded to microseconds to remove floating-point errors. */
-const msOf = (seconds: number): number => Math.round(seconds * 1e6) / 1000
-
-/** Returns the limits of one part of the node: its defaults, replaced by the options that set them. */
-export const limitsFor = <Limits extends object>(
-  part: 'core' | 'http' | 'peer',
-  partDefaults: Limits,
-  options: Options,
-): Limits => {
-  const set: { [limit: string]: unknown } = {}
-  for (const name of optionNames) {
-    const spec = specOf(name)
-    const limit = spec[part]
-    const value = options[name]
-    if (limit !== undefined) set[limit] = spec.kind === 'seconds' ? msOf(Number(value)) : value
-  }
-  return { ...partDefaults, ...set }
-}
-
-/** Trusted by default with trytond, because Tryton clients often reach a node through a proxy on the same machine. */
-const localProxies = ['127.0.0.0/8', '::1']
-
-/** Returns the limits of the client port. */
-export const httpLimitsFor = (options: Options): HttpOptions => {
-  const { allowedHosts, ...others } = limitsFor('http', httpDefaults, options)
-  const own = options.url === '' ? [] : [new URL(options.url).hostname]
-  const requestMemoryBytes = Math.max(others.requestMemoryBytes, options.maxMemory / 4)
-  const limits = { ...others, requestMemoryBytes, allowedHosts: [...allowedHosts, ...own] }
-  const isLocal = trytondOf(options.auth) !== undefined && limits.trustedProxies.length === 0 && limits.proxyCount === 0
-  return isLocal ? { ...limits, trustedProxies: localProxies } : limits
-}
-
-/** Bytes of a frame between nodes that are not message data. */
-const frameSlack = 2 ** 20
-
-/**
- * Returns the limits of the peer port. A frame must have room for the largest message, or it could not be replicated.
- */
-export const peerLimitsFor = (options: Options): PeerOptions => {
-  const limits = limitsFor('peer', peerDefaults, options)
-  const frameBytes = Math.max(limits.frameBytes, options.maxMessageBytes + frameSlack)
-  return { ...limits, frameBytes, queueBytes: Math.max(limits.queueBytes, 2 * frameBytes) }
-}
-
-/** Returns the options of the links between nodes. */
-export const meshOptionsFor = (options: Options): MeshOptions => ({
-  cluster: options.cluster,
-  join: options.join,
-  observe: options.observe,
-  listen: addressOf(options.peerListen),
-  limits: peerLimitsFor(options),
-})

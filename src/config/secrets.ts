@@ -1,12 +1,56 @@
-import { createHash } from 'node:crypto'
+import { createHash, createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
+import { createSecureContext } from 'node:tls'
 import { readApiKey } from '../auth/api-keys.js'
 import { fileKeys, RemoteKeys, secretKeys } from '../auth/keys.js'
 import { readRevokedTokens } from '../auth/revoked-tokens.js'
 import type { KeySource, Secrets } from '../auth/secrets.js'
 import { BusError } from '../core/errors.js'
+import { messageOf } from '../runtime/error-message.js'
 import { readText } from '../runtime/text-file.js'
-import { brokenRule, type Options } from './options.js'
-import { type ReadFile, readTls } from './tls-files.js'
+import { certificatesIn, type Tls } from '../runtime/tls.js'
+import type { Options } from './options.js'
+import { brokenRule } from './validate.js'
+
+/** Returns the text of a file. */
+type ReadFile = (file: string) => Promise<string>
+
+const refuseFile = (file: string, rule: string): never => {
+  throw new BusError('bad_option', `${file} ${rule}`)
+}
+
+/** Old CA certificates are not marked as such, but sign themselves. */
+const isAuthority = (certificate: X509Certificate): boolean => certificate.ca || certificate.checkIssued(certificate)
+
+const privateKeyIn = (pem: string): KeyObject | undefined => {
+  try {
+    return createPrivateKey(pem)
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws BusError `bad_option` if one is empty or holds
+ * something else. Node.js would accept such files: with an empty CA file, it trusts every CA that the system trusts.
+ */
+const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {
+  if (tlsCert === '') return undefined
+  const [cert, key] = await Promise.all([read(tlsCert), read(tlsKey)])
+  const [own] = certificatesIn(cert)
+  if (!own) return refuseFile(tlsCert, 'holds no certificate (--tls-cert)')
+  const privateKey = privateKeyIn(key)
+  if (!privateKey) return refuseFile(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
+  if (!own.checkPrivateKey(privateKey)) refuseFile(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
+  const ca = peerCa === '' ? undefined : await read(peerCa)
+  if (ca !== undefined && !certificatesIn(ca).some(isAuthority))
+    refuseFile(peerCa, 'holds no CA certificate (--peer-ca)')
+  try {
+    createSecureContext({ cert, key, ca })
+  } catch (error) {
+    refuseFile(tlsCert, `can't be used: ${messageOf(error)}`)
+  }
+  return { cert, key, peerCa: ca }
+}
 
 type Secret = 'secret' | 'token' | 'jwtSecret'
 
@@ -65,13 +109,15 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   return found
 }
 
+/** The time limit of a request for the key set, and the minimum time between two requests. */
+const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
+
 const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
-  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCache, jwksPause, authTimeout } = options
+  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCache } = options
   if (auth !== 'jwt') return undefined
   if (jwtKeyFile !== '') return fileKeys(await read(jwtKeyFile), jwtKeyFile)
   if (jwksUrl === '') return secretKeys(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read))
-  const [timeoutMs, cacheMs, pauseMs] = [authTimeout * 1000, jwksCache * 1000, jwksPause * 1000]
-  return new RemoteKeys({ url: jwksUrl, timeoutMs, cacheMs, pauseMs })
+  return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCache * 1000 })
 }
 
 export const readSecrets = async (options: Options): Promise<Secrets> => {

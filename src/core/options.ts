@@ -1,6 +1,6 @@
 /**
- * Options of the core, in milliseconds, bytes or counts. `config/options.ts` declares the public options and fills
- * these in. The simulator sets them directly.
+ * Options of the core, in milliseconds, bytes or counts. `config/limits.ts` sets some of them from the
+ * public options. The simulator sets them directly.
  */
 export const coreDefaults = {
   name: 'node',

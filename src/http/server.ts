@@ -196,10 +196,9 @@ export class HttpServer {
 
   /** Changes the limits in place, because all parts share the same object. */
   renew(options: HttpOptions, keys: Secrets): void {
-    const { cors, authenticator, publishRate, repeatedPolls, knownHeads } = this.#context
+    const { cors, authenticator, repeatedPolls, knownHeads } = this.#context
     Object.assign(this.#context.options, options)
     cors.renew(options.corsOrigins)
-    publishRate.renew()
     repeatedPolls.forget()
     knownHeads.forget()
     authenticator?.renew?.(keys)

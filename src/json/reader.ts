@@ -52,7 +52,7 @@ export interface JsonLimits {
 }
 
 const tooManyValues = ({ jsonValues }: JsonLimits): BusError => {
-  const advice = 'send fewer messages at a time, or raise --max-json-values'
+  const advice = 'send fewer messages at a time'
   return new BusError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
 }
 

@@ -1,4 +1,5 @@
-import { addressOf, isWildcard, type Options } from '../config/options.js'
+import type { Options } from '../config/options.js'
+import { addressOf, isWildcard } from '../config/validate.js'
 import { type Address, formatAddress } from '../runtime/address.js'
 
 /**

@@ -1,37 +1,54 @@
 import type { CreateBackend } from '../backend/backend.js'
-import { Mesh } from '../backend/mesh/mesh.js'
-import { meshOptionsFor, type Options, resolveOptions } from '../config/options.js'
+import { Mesh, type MeshOptions } from '../backend/mesh/mesh.js'
+import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js'
+import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
+import { addressOf, resolveOptions } from '../config/validate.js'
 import { BusError } from '../core/errors.js'
 import { loadPg } from '../protocols/tryton/pg-listener.js'
 import { Node } from './node.js'
 import type { ProcessRole } from './process-role.js'
 
+export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
+  cluster,
+  join,
+  observe,
+  listen: addressOf(peerListen),
+  limits: limits.peer,
+})
+
 /** Loads the code for JetStream only if the options ask for it. */
-const backendFor = async (options: Options, role?: ProcessRole): Promise<CreateBackend> => {
-  if (role?.part === 'worker') return workerBackend(options, role.member)
-  if (options.jetstream === '') return (parts) => new Mesh(meshOptionsFor(options), parts)
+const backendFor = async (options: Options, limits: Limits, role?: ProcessRole): Promise<CreateBackend> => {
+  const mesh = meshOptionsFor(options, limits)
+  if (role?.part === 'worker') return workerBackend(mesh, role.member)
+  if (options.jetstream === '') return (parts) => new Mesh(mesh, parts)
   const { loadJetStream } = await import('../backend/jetstream/jetstream-backend.js')
-  return loadJetStream(options)
+  return loadJetStream({ ...options, ...limits.jetStream })
 }
 
 /** Follows the member on this machine. */
 const workerBackend =
-  (options: Options, member: string): CreateBackend =>
+  (mesh: MeshOptions, member: string): CreateBackend =>
   (parts) => {
     const tls = parts.tls && { ...parts.tls, isLocal: true }
-    return new Mesh({ ...meshOptionsFor(options), listen: undefined, join: [], observe: [member] }, { ...parts, tls })
+    return new Mesh({ ...mesh, listen: undefined, join: [], observe: [member] }, { ...parts, tls })
   }
 
 /** The member alone has these ports and connections. */
 export const workerOverrides: Partial<Options> = { adminListen: '', trytonListen: [] }
 
 /** Starts a node, or one process of a node. */
-export const startNode = async (given: Partial<Options>, role?: ProcessRole): Promise<Node> => {
+export const startNode = async (
+  given: Partial<Options>,
+  role?: ProcessRole,
+  overrides?: LimitOverrides,
+): Promise<Node> => {
   const all = resolveOptions(given)
   const options = role?.part === 'worker' ? { ...all, ...workerOverrides } : all
   if (options.trytonListen.length > 0) await loadPg()
-  const node = new Node(options, await readSecrets(options), await backendFor(options, role), role)
+  const limits = limitsFor(options, overrides)
+  const secrets = await readSecrets(options)
+  const node = new Node({ options, limits, secrets, createBackend: await backendFor(options, limits, role), role })
   await node.start()
   return node
 }

@@ -81,6 +81,7 @@ export const asText = (line: string): string => {
 }
 
 const retryMs = 50
+const bufferBytes = 2 ** 20
 
 /**
  * Writes log lines to standard error synchronously, so that a crashing process loses none.
@@ -88,19 +89,13 @@ const retryMs = 50
  * buffered.
  */
 class LogOutput {
-  readonly #bufferBytes: number
   #waiting: Buffer = Buffer.alloc(0)
   #timer: NodeJS.Timeout | undefined
-
-  constructor(bufferBytes: number) {
-    this.#bufferBytes = bufferBytes
-  }
 
   write(line: string): void {
     const bytes = Buffer.from(line)
     if (this.#waiting.length === 0) this.#waiting = bytes
-    else if (this.#waiting.length + bytes.length <= this.#bufferBytes)
-      this.#waiting = Buffer.concat([this.#waiting, bytes])
+    else if (this.#waiting.length + bytes.length <= bufferBytes) this.#waiting = Buffer.concat([this.#waiting, bytes])
     if (!this.#timer) this.#flush()
   }
 
@@ -116,10 +111,10 @@ class LogOutput {
   }
 }
 
-type LogOptions = Pick<Options, 'logLevel' | 'logFormat' | 'logBufferBytes'>
+type LogOptions = Pick<Options, 'logLevel' | 'logFormat'>
 
-export const createLogger = ({ logLevel, logFormat, logBufferBytes }: LogOptions): Logger => {
-  const output = new LogOutput(logBufferBytes)
+export const createLogger = ({ logLevel, logFormat }: LogOptions): Logger => {
+  const output = new LogOutput()
   const text = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
   const stream = text ? { write: (line: string) => output.write(asText(line)) } : output
   return pino({ level: logLevel, base: null, redact: [...redaction] }, stream)

@@ -1,6 +1,6 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
-import type { Options } from '../config/options.js'
+import type { Limits } from '../config/limits.js'
 import { costs } from '../core/channels/usage.js'
 import type { Report } from '../core/protocol.js'
 
@@ -33,58 +33,63 @@ const mib = 2 ** 20
 const ownBytes = 64 * mib
 
 /**
- * The largest part of the heap that each option may use. The rest is for requests in progress and for garbage.
+ * The largest part of the heap that each limit may use. The rest is for requests in progress and for garbage.
  * Unacknowledged messages are on the heap while they wait for a view, for JetStream or for the source of an observer.
  */
-const heapShares = { maxMemory: 0.6, maxOutboundTotalBytes: 0.15, maxUnacknowledgedBytes: 0.15 } as const
-/** For connections on which nothing waits. */
-const connectionShare = 0.3
+const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
 /** One address keeps this part of a lowered connection limit, or the larger part that its option gives it. */
 const addressShare = 0.25
 /** The largest parts of the memory outside of the heap, where messages lie. */
-const outsideShares = { retentionBytes: 0.6, maxInboundBytes: 0.2, maxUnacknowledgedBytes: 0.15 } as const
-
-type Name = keyof typeof heapShares | keyof typeof outsideShares
+const outsideShares = { retention: 0.6, inbound: 0.2, unacknowledged: 0.15 }
 
 export interface MemoryBudget {
-  readonly options: Options
+  readonly limits: Limits
   /** To be logged if the limits add up to more than the memory. */
   readonly report: Report | undefined
 }
 
 /** Lowers limits that the memory of this process has no room for. */
-export const fitToMemory = (options: Options, { heapBytes, totalBytes }: ProcessMemory): MemoryBudget => {
+export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMemory): MemoryBudget => {
   const heap = Math.min(heapBytes, totalBytes / 2)
   const outside = Math.max(0, totalBytes - heap - ownBytes)
-  // One message, or one request, must fit in any case.
-  const least = options.maxBatchBytes
-  const fitted: { [name in Name]?: number } = {}
+  const { core, http } = limits
   const lowered: string[] = []
-  const fit = (name: Name, bytes: number): void => {
-    const most = Math.max(least, Math.floor(bytes))
-    const given = fitted[name] ?? options[name]
-    fitted[name] = given > 0 ? Math.min(given, most) : most
-    if (given > most) lowered.push(`${name}: ${toMib(given)} to ${toMib(most)} MiB`)
+  const lower = (name: string, given: number, most: number): number => {
+    if (given > most) lowered.push(`${name}: ${given} to ${most}`)
+    return given > 0 ? Math.min(given, most) : most
   }
-  for (const [name, share] of Object.entries(heapShares)) fit(name as Name, heap * share)
-  for (const [name, share] of Object.entries(outsideShares)) fit(name as Name, outside * share)
-  const maxConnections = Math.min(options.maxConnections, Math.floor((heap * connectionShare) / costs.subscriber))
-  if (maxConnections < options.maxConnections)
-    lowered.push(`maxConnections: ${options.maxConnections} to ${maxConnections}`)
-  const { maxConnectionsPerAddress: given } = options
-  const share = Math.max(addressShare, given / options.maxConnections)
-  const maxConnectionsPerAddress = Math.min(given, Math.ceil(maxConnections * share))
-  if (maxConnectionsPerAddress < given)
-    lowered.push(`maxConnectionsPerAddress: ${given} to ${maxConnectionsPerAddress}`)
-  const { maxMemory = 0 } = fitted
+  // One message, or one request, must fit in any case.
+  const fit = (name: string, given: number, bytes: number): number =>
+    lower(name, given, Math.max(http.batchBytes, Math.floor(bytes)))
+  const unacknowledged = Math.min(heap * heapShares.unacknowledged, outside * outsideShares.unacknowledged)
+  const memoryBytes = fit('maxMemory', core.memoryBytes, heap * heapShares.memory)
+  const fittedCore = {
+    ...core,
+    memoryBytes,
+    retentionBytes: fit('retentionBytes', core.retentionBytes, outside * outsideShares.retention),
+    unacknowledgedBytes: fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
+  }
+  const connections = Math.floor((heap * heapShares.connections) / costs.subscriber)
+  const connectionsMax = lower('maxConnections', http.connectionsMax, connections)
+  const perAddress = Math.ceil(
+    connectionsMax * Math.max(addressShare, http.connectionsPerAddressMax / http.connectionsMax),
+  )
+  const fittedHttp = {
+    ...http,
+    connectionsMax,
+    connectionsPerAddressMax: lower('maxConnectionsPerAddress', http.connectionsPerAddressMax, perAddress),
+    inboundBytes: fit('inboundBytes', http.inboundBytes, outside * outsideShares.inbound),
+    outboundTotalBytes: fit('outboundTotalBytes', http.outboundTotalBytes, heap * heapShares.outbound),
+    requestMemoryBytes: Math.max(http.requestMemoryBytes, memoryBytes / 4),
+  }
   const wanted =
-    options.maxChannels * costs.channel +
-    options.maxKeys * costs.key +
-    options.maxWaiters * costs.subscriber +
-    options.maxSubscriptions * costs.subscription
-  const detail = { memory_mib: toMib(maxMemory), limits_mib: toMib(wanted), lowered }
-  const report = wanted > maxMemory || lowered.length > 0 ? { event: 'limits_exceed_memory', detail } : undefined
-  return { options: { ...options, ...fitted, maxConnections, maxConnectionsPerAddress }, report }
+    core.channelsMax * costs.channel +
+    core.keysMax * costs.key +
+    core.subscribersMax * costs.subscriber +
+    core.subscriptionsMax * costs.subscription
+  const detail = { memory_mib: toMib(memoryBytes), limits_mib: toMib(wanted), lowered }
+  const report = wanted > memoryBytes || lowered.length > 0 ? { event: 'limits_exceed_memory', detail } : undefined
+  return { limits: { ...limits, core: fittedCore, http: fittedHttp }, report }
 }
 
 const toMib = (bytes: number): number => Math.round(bytes / mib)

@@ -2,13 +2,14 @@ import type { Logger } from 'pino'
 import { createAuthenticator } from '../auth/create-authenticator.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Backend, CreateBackend, Self } from '../backend/backend.js'
-import { addressOf, httpLimitsFor, limitsFor, type Options } from '../config/options.js'
-import { reloadOf } from '../config/reload.js'
+import { accessSettingsFor, type Limits } from '../config/limits.js'
+import type { Options } from '../config/options.js'
+import { reloadOf } from '../config/sources.js'
+import { addressOf } from '../config/validate.js'
 import type { Bus } from '../core/bus.js'
 import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
-import { coreDefaults } from '../core/options.js'
 import type { ChannelList, Effect, Input, Report } from '../core/protocol.js'
 import { HttpServer } from '../http/server.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
@@ -19,13 +20,21 @@ import { advertisedAddressOf } from './advertised-address.js'
 import { endSubscribers } from './end-readers.js'
 import { InFlightPublishes, keepable } from './in-flight-publishes.js'
 import { createLogger, logReport } from './logger.js'
-import { fitToMemory, processMemory } from './memory-budget.js'
+import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
 import { isTrue, type ProcessRole, workerPatienceMs } from './process-role.js'
 import { ResultDelivery } from './result-delivery.js'
 import { type NodeStatus, SelfCheck } from './self-check.js'
 
 /** How long a stopping node goes on confirming messages, until the others have a view without it. */
 const releaseMs = 2000
+
+export interface NodeParts {
+  readonly options: Options
+  readonly limits: Limits
+  readonly secrets: Secrets
+  readonly createBackend: CreateBackend
+  readonly role?: ProcessRole | undefined
+}
 
 /**
  * Runs one engine: turns events on sockets into inputs, and carries out the engine's effects.
@@ -35,6 +44,7 @@ const releaseMs = 2000
  */
 export class Node implements Bus {
   #options: Options
+  readonly #budget: MemoryBudget
   #log: Logger
   readonly #backend: Backend
   readonly #bridges: readonly DatabaseBridge[]
@@ -61,15 +71,16 @@ export class Node implements Bus {
     this.#reportFailure = resolve
   })
 
-  constructor(options: Options, secrets: Secrets, createBackend: CreateBackend, role?: ProcessRole) {
+  constructor({ options, limits, secrets, createBackend, role }: NodeParts) {
     this.#options = options
     this.#role = role
     this.#secrets = [...secrets.secrets]
     this.#selfCheck.renew(secrets)
     this.#log = createLogger(options)
     const report = (report: Report): void => this.report(report)
-    const authenticator = createAuthenticator(options, secrets, report)
-    const http = httpLimitsFor(fitToMemory(options, processMemory(role?.processes)).options)
+    const authenticator = createAuthenticator({ ...options, ...limits.auth }, secrets, report)
+    this.#budget = fitToMemory(limits, processMemory(role?.processes))
+    const { http } = this.#budget.limits
     this.http = new HttpServer({
       bus: this,
       authenticator,
@@ -170,10 +181,7 @@ export class Node implements Bus {
     this.#log.level = options.logLevel
     this.#secrets.splice(0, this.#secrets.length, ...secrets.secrets)
     this.#backend.renew(tls)
-    this.http.renew(httpLimitsFor(fitToMemory(options, processMemory(this.#role?.processes)).options), {
-      ...secrets,
-      tls,
-    })
+    this.http.renew({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, { ...secrets, tls })
     const files = this.#selfCheck.renew({ ...secrets, tls })
     this.#log.info({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()
@@ -207,8 +215,8 @@ export class Node implements Bus {
   #startEngine(): void {
     const { name, address } = this.#self
     const own = { name, address, url: this.#url, founder: this.#backend.founds }
-    const { options, report } = fitToMemory(this.#options, processMemory(this.#role?.processes))
-    const engine = this.#backend.engine({ ...limitsFor('core', coreDefaults, options), ...own })
+    const { limits, report } = this.#budget
+    const engine = this.#backend.engine({ ...limits.core, ...own })
     this.#engine = engine
     this.#self.id = engine.id
     this.#log.info({ id: engine.id, pid: process.pid, url: this.#url, address }, 'started')

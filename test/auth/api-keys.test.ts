@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
-import { resolveOptions } from '../../src/config/options.js'
 import { readSecrets } from '../../src/config/secrets.js'
+import { resolveOptions } from '../../src/config/validate.js'
 import { bearer, secret, startAuthServer } from '../support/auth-server.js'
 
 const key = 'a-key-of-a-server'

@@ -19,7 +19,13 @@ const linesOf = (file: string): readonly object[] =>
 test('the audit log tells who did what on which channel, from which address, on all transports', async (t) => {
   const folder = t.testdir({ revoked: '# none' })
   const [auditLog, revokedTokens] = [join(folder, 'audit.log'), join(folder, 'revoked')]
-  const options = { auth: 'jwt', jwtSecret: secret, auditLog, revokedTokens, trustProxy: ['127.0.0.1'] } as const
+  const options = {
+    auth: 'jwt',
+    jwtSecret: secret,
+    limits: { auth: { auditLog } },
+    revokedTokens,
+    trustProxy: ['127.0.0.1'],
+  } as const
   const stage = await StreamingNode.set(t, options)
   const token = await mint({ sub: 'ann', publish: ['a', 'c'], subscribe: ['a'] })
   const post = (path: string, body: string, by: string): Promise<Response> =>
@@ -68,7 +74,12 @@ test('the audit log tells who did what on which channel, from which address, on 
 test('a refusal names the client if its token is genuine, and always a reason', async (t) => {
   const folder = t.testdir({ revoked: 'sub eve' })
   const [auditLog, revokedTokens] = [join(folder, 'audit.log'), join(folder, 'revoked')]
-  const { node } = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, auditLog, revokedTokens })
+  const { node } = await StreamingNode.set(t, {
+    auth: 'jwt',
+    jwtSecret: secret,
+    limits: { auth: { auditLog } },
+    revokedTokens,
+  })
   const events = '/main/bus/events?channel=a'
   const cases = [
     [events, { sub: 'ann' }, /has no right to subscribe/],
@@ -87,7 +98,12 @@ test('a refusal names the client if its token is genuine, and always a reason', 
 
 test('requests for the state of the node at --admin-listen are recorded, and health checks are not', async (t) => {
   const [auditLog, port] = [join(t.testdir({}), 'audit.log'), await freePort()]
-  await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, auditLog, adminListen: `${host}:${port}` })
+  await StreamingNode.set(t, {
+    auth: 'jwt',
+    jwtSecret: secret,
+    limits: { auth: { auditLog } },
+    adminListen: `${host}:${port}`,
+  })
   const get = (path: string, name: string): Promise<unknown> =>
     talk(port, `GET ${path} HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`)
   await get('/livez', host)

@@ -57,7 +57,7 @@ test('a bad token where no stream would be opened anyway is refused like any oth
 })
 
 test('a ticket expires soon, but its stream stays open', async (t) => {
-  const stage = await StreamingNode.set(t, { ...options, ticketTimeout: 3 })
+  const stage = await StreamingNode.set(t, { ...options, limits: { auth: { ticketTimeout: 3 } } })
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(stage, token)
   const stream = stage.events(`channel=a&ticket=${ticket}`)
@@ -81,7 +81,7 @@ test('streams end with the token', async (t) => {
 })
 
 test('a socket publishes and subscribes as its ticket allows, also when that has run out', async (t) => {
-  const stage = await StreamingNode.set(t, { ...options, ticketTimeout: 3 })
+  const stage = await StreamingNode.set(t, { ...options, limits: { auth: { ticketTimeout: 3 } } })
   const token = await mint({ subscribe: ['a'], publish: ['b'] })
   const ticket = await ticketFor(stage, token)
   const socket = stage.socket(`?ticket=${ticket}`)

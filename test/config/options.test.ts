@@ -1,21 +1,11 @@
 import { Command } from 'commander'
 import { test } from 'tap'
-import { peerDefaults } from '../../src/backend/mesh/limits.js'
-import { addNodeFlags, asArguments, asVariables, variableOf } from '../../src/cli/flags.js'
-import { givenOptions } from '../../src/cli/option-sources.js'
+import { addNodeFlags } from '../../src/cli/flags.js'
 import { program } from '../../src/cli/program.js'
-import {
-  defaults,
-  limitsFor,
-  type Options,
-  optionGroups,
-  optionNames,
-  peerLimitsFor,
-  resolveOptions,
-  specOf,
-} from '../../src/config/options.js'
-import { coreDefaults } from '../../src/core/options.js'
-import { httpDefaults } from '../../src/http/limits.js'
+import { limitsFor } from '../../src/config/limits.js'
+import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../../src/config/options.js'
+import { asArguments, asVariables, givenOptions, variableOf } from '../../src/config/sources.js'
+import { resolveOptions } from '../../src/config/validate.js'
 import { formatAddress, parseAddress } from '../../src/runtime/address.js'
 
 const refusal = (given: { readonly [name: string]: unknown }): string => {
@@ -28,91 +18,73 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-test('the defaults are those of the core', (t) => {
-  t.same(resolveOptions({}), defaults)
-  t.equal(defaults.listen, '127.0.0.1:7400')
-  t.equal(defaults.peerListen, '127.0.0.1:7500')
-  t.equal(defaults.retentionSeconds, 300)
-  const { name, address, url, founder, ...rest } = limitsFor('core', coreDefaults, defaults)
-  t.match(coreDefaults, rest)
-  t.match({ name, address, url, founder }, { founder: true })
+test('a node has at most 75 options', (t) => {
+  t.ok(optionNames.length <= 75, `${optionNames.length} options`)
   t.end()
 })
 
-/** Values without an option: identity, protocol, contract, and intervals of background work. */
-const fixed = {
-  core: [
-    'name',
-    'address',
-    'url',
-    'founder',
-    'coalesceMs',
-    'gatherMs',
-    'observerPauseMs',
-    'retransmitMs',
-    'cursorOriginsMax',
-    'frameBytes',
-    'streamBatchMax',
-  ],
-  http: [
-    'channelBytes',
-    'keyBytes',
-    'jsonDepth',
-    'checkMs',
-    'lingerMs',
-    'lingerMax',
-    'dropBytes',
-    'fastPath',
-    'requestMemoryBytes',
-    'streamCheckMs',
-  ],
-  peer: [
-    'preauthBytes',
-    'fragmentsMax',
-    'redialMs',
-    'redialAgainMs',
-    'dialMinMs',
-    'probeMs',
-    'proveAgainMs',
-    'blockedMs',
-    'closeMs',
-  ],
-} as const
-
-test('every limit has one option, with the same default, or is fixed', (t) => {
-  for (const [part, limits] of Object.entries({ core: coreDefaults, http: httpDefaults, peer: peerDefaults })) {
-    const name = part as keyof typeof fixed
-    const set = optionNames.map((option) => specOf(option)[name]).filter((limit) => limit !== undefined)
-    t.same([...set, ...fixed[name]].sort(), Object.keys(limits).sort(), part)
-    t.same(limitsFor(name, limits, defaults), limits, part)
-  }
-  t.same(peerLimitsFor(defaults), peerDefaults)
+test('an option sets its limits and no others', (t) => {
+  const flat = (options: Options): ReadonlyMap<string, string> =>
+    new Map(
+      Object.entries(limitsFor(options)).flatMap(([part, limits]) =>
+        Object.entries(limits).map(([name, value]) => [`${part}.${name}`, JSON.stringify(value)]),
+      ),
+    )
+  const usual = flat(defaults)
+  const changed = (given: Partial<Options>): object =>
+    Object.fromEntries(
+      [...flat(resolveOptions(given))]
+        .filter(([name, value]) => usual.get(name) !== value)
+        .map(([name, value]) => [name, JSON.parse(value)]),
+    )
+  const cases: readonly (readonly [Partial<Options>, object])[] = [
+    [{ observerLag: 0.3 }, { 'core.observerLagMs': 300 }],
+    [{ suspectTimeout: 1.1 }, { 'core.suspectMs': 1100 }],
+    [{ goneTimeout: 7 }, { 'core.goneMs': 7000 }],
+    [{ publishTimeout: 7 }, { 'core.publishTimeoutMs': 7000 }],
+    [{ retentionCount: 7 }, { 'core.retentionCount': 7 }],
+    [{ retentionSeconds: 1.25 }, { 'core.retentionMs': 1250 }],
+    [{ retentionBytes: 2 ** 21 }, { 'core.retentionBytes': 2 ** 21 }],
+    [{ maxMemory: 7 }, { 'core.memoryBytes': 7 }],
+    [{ maxChannels: 7 }, { 'core.channelsMax': 7 }],
+    [{ maxDatabaseShare: 7 }, { 'core.databaseShare': 7, 'http.databaseShare': 7 }],
+    [{ maxMessageBytes: 2000 }, { 'http.bodyBytes': 2000 }],
+    [{ maxBatchBytes: 2 ** 21 }, { 'http.batchBytes': 2 ** 21, 'http.frameBytes': 2 ** 21 }],
+    [{ maxHeaderBytes: 2000 }, { 'http.headerBytes': 2000 }],
+    [{ maxUrlBytes: 2000 }, { 'http.urlBytes': 2000 }],
+    [{ publishRate: 7 }, { 'http.publishRate': 7 }],
+    [{ publishBurst: 7 }, { 'http.publishBurst': 7 }],
+    [{ longPollTimeout: 7 }, { 'http.longPollTimeoutMs': 7000 }],
+    [{ streamHeartbeat: 7 }, { 'http.heartbeatMs': 7000 }],
+    [{ keepAliveTimeout: 7 }, { 'http.keepAliveMs': 7000 }],
+    [{ maxStreams: 7 }, { 'http.streamsMax': 7 }],
+    [{ maxConnections: 7 }, { 'http.connectionsMax': 7 }],
+    [{ maxConnectionsPerAddress: 7 }, { 'http.connectionsPerAddressMax': 7 }],
+    [{ standardSockets: true }, { 'http.standardSockets': true }],
+    [{ corsOrigin: ['*'] }, { 'http.corsOrigins': ['*'] }],
+    [{ allowHost: ['a'], url: 'https://b/c' }, { 'http.allowedHosts': ['a', 'b'] }],
+    [{ trustProxy: ['10.0.0.1'] }, { 'http.trustedProxies': ['10.0.0.1'] }],
+    [{ proxies: 2 }, { 'http.proxyCount': 2 }],
+  ]
+  for (const [given, limits] of cases) t.strictSame(changed(given), limits, Object.keys(given).join())
   t.end()
 })
 
-test('an option sets its limit and no other', (t) => {
-  for (const option of optionNames) {
-    const spec = specOf(option)
-    if (spec.min === undefined || spec.secret || typeof spec.default !== 'number') continue
-    const options = { ...defaults, [option]: spec.min }
-    for (const [part, limits] of Object.entries({ core: coreDefaults, http: httpDefaults, peer: peerDefaults })) {
-      const limit = spec[part as keyof typeof fixed]
-      const value = spec.kind === 'seconds' ? spec.min * 1000 : spec.min
-      const expected = limit === undefined ? limits : { ...limits, [limit]: value }
-      t.same(limitsFor(part as keyof typeof fixed, limits, options), expected, option)
-    }
-  }
-  t.end()
-})
-
-test('whatever message is let in fits between peers', (t) => {
-  const messageBytes = 16 * 2 ** 20
-  const limits = peerLimitsFor(
-    resolveOptions({ maxMessageBytes: messageBytes, maxBatchBytes: messageBytes, maxPeerQueueBytes: 2 ** 20 }),
-  )
-  t.ok(limits.frameBytes > messageBytes + 2 ** 19)
-  t.ok(limits.queueBytes >= 2 * limits.frameBytes)
-  t.equal(peerLimitsFor(resolveOptions({ maxPeerFrameBytes: 2 ** 25 })).frameBytes, 2 ** 25)
+test('no fixed limit refuses what the largest options allow', (t) => {
+  const largest = (name: OptionName): number => specOf(name).max ?? 0
+  const [maxMessageBytes, maxBatchBytes, maxConnections] = [
+    largest('maxMessageBytes'),
+    largest('maxBatchBytes'),
+    largest('maxConnections'),
+  ]
+  const { core, http, peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes, maxConnections }))
+  t.ok(peer.frameBytes > maxMessageBytes + 2 ** 19)
+  t.ok(peer.queueBytes >= 2 * peer.frameBytes)
+  t.ok(core.unacknowledgedBytes >= maxMessageBytes)
+  t.ok(http.jsonValues >= maxMessageBytes / 2, 'a value takes at least two bytes')
+  t.ok(http.inboundBytes >= maxBatchBytes)
+  t.ok(core.subscribersMax >= maxConnections)
+  t.ok((specOf('suspectTimeout').min ?? 0) * 1000 > core.heartbeatMs)
   t.end()
 })
 
@@ -133,7 +105,7 @@ test('help shows each option once, under a heading', (t) => {
     optionGroups.flatMap(({ names }) => names),
     optionNames,
   )
-  for (const name of ['max-waiters', 'join', 'cors-origin', 'retention-count', 'retention-bytes']) {
+  for (const name of ['max-streams', 'join', 'cors-origin', 'retention-count', 'retention-bytes']) {
     t.equal(shown.split(`  --${name} <`).length, 2, name)
   }
   t.end()
@@ -149,7 +121,6 @@ test('given options are kept, and a missing one is not an error', (t) => {
   }
   t.match(resolveOptions(given), given)
   t.equal(refusal({ corsOrigin: ['https://a:8443', 'capacitor://localhost'] }), 'taken')
-  t.equal(limitsFor('core', coreDefaults, resolveOptions(given)).retentionMs, 1250)
   t.same(resolveOptions({ name: undefined } as unknown as Partial<Options>), defaults)
   t.end()
 })
@@ -192,8 +163,6 @@ test('a refusal names the option, the rule and the value', (t) => {
     [{ corsOrigin: ['https://a:443'] }, /^corsOrigin must be a list of origins/],
     [{ corsOrigin: ['a'] }, /^corsOrigin must be a list of origins/],
     [{ maxBatchBytes: 2 ** 19 }, 'maxBatchBytes must not be less than maxMessageBytes, which is 1048576; it is 524288'],
-    [{ headerTimeout: 40 }, 'bodyTimeout must not be less than headerTimeout, which is 40; it is 30'],
-    [{ heartbeat: 5 }, 'suspectTimeout must not be less than heartbeat, which is 5; it is 3'],
     [{ insecure: 'yes' }, 'insecure must be true or false, not "yes"'],
     [{ logLevel: 'loud' }, 'logLevel must be one of debug, info, warn, error, silent, not "loud"'],
     [{ cluster: '' }, 'cluster must be text, from 1 to 128 characters long, not ""'],
@@ -302,7 +271,7 @@ test('variables are checked like flags', (t) => {
     ['CARILLON_INSECURE', 'true', undefined],
     ['CARILLON_INSECURE', '0', undefined],
     ['CARILLON_INSECURE', 'perhaps', /^CARILLON_INSECURE must be true or false, not "perhaps"$/],
-    ['CARILLON_MAX_KEYS', '', /^CARILLON_MAX_KEYS must be a whole number .*, not ""$/],
+    ['CARILLON_MAX_CHANNELS', '', /^CARILLON_MAX_CHANNELS must be a whole number .*, not ""$/],
     ['CARILLON_RETENTION_BYTES', '1.5g', undefined],
     ['CARILLON_RETENTION_BYTES', '2048 KB', undefined],
     ['CARILLON_RETENTION_BYTES', 'many', /must be a whole number of bytes/],
@@ -310,7 +279,7 @@ test('variables are checked like flags', (t) => {
   ]
   for (const [variable, text, message] of table) {
     const read = (): Partial<Options> => givenOptions({}, { [variable]: text })
-    if (message) t.throws(read, { name: 'Failure', exitCode: 2, message }, `${variable}=${text}`)
+    if (message) t.throws(read, { code: 'bad_option', message }, `${variable}=${text}`)
     else t.doesNotThrow(read, `${variable}=${text}`)
   }
   const secret = { CARILLON_SECRET: 'a secret that is long enough for it' }

@@ -36,7 +36,7 @@ test('members, elements and escapes count towards jsonValues', async (t) => {
   ]
   const publish = (value: string) => server.post('/main/bus/publish', `{"channel":"a","message":{"v":${value}}}`)
   for (const value of values(97)) t.equal((await publish(value)).status, 200)
-  for (const value of values(98)) t.match(await publish(value), { status: 413, body: /--max-json-values/ })
+  for (const value of values(98)) t.match(await publish(value), { status: 413, body: /send fewer messages/ })
   t.ok(httpDefaults.jsonValues > httpDefaults.bodyBytes / 2 + 10, 'by default, every single message fits')
 })
 

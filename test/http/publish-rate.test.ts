@@ -7,7 +7,6 @@ import { isNetwork } from '../../src/runtime/address.js'
 import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import { StreamingNode } from '../support/streaming-node.js'
-import { reload } from '../support/test-nodes.js'
 import { TestServer } from '../support/test-server.js'
 
 const from = (address: string, forwarded?: string) => ({
@@ -205,8 +204,7 @@ test('a socket that sends on and on is closed', async (t) => {
   const stage = await StreamingNode.set(t, {
     publishRate: 1,
     publishBurst: 1,
-    rateLimitPause: 60,
-    maxPipelinedRequests: 3,
+    limits: { http: { publishPauseMs: 60_000, pipelineMax: 3 } },
   })
   const socket = stage.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
@@ -220,8 +218,8 @@ test('a socket that sends on and on is closed', async (t) => {
   )
 })
 
-test('on sockets; a rate that is taken back; and it is counted where it is looked for', async (t) => {
-  const burst = { publishRate: 1, publishBurst: 1, rateLimitPause: 0 }
+test('sockets and requests share one rate, and refusals are counted', async (t) => {
+  const burst = { publishRate: 1, publishBurst: 1, limits: { http: { publishPauseMs: 0 } } }
   const stage = await StreamingNode.set(t, burst)
   const socket = stage.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
@@ -235,9 +233,4 @@ test('on sockets; a rate that is taken back; and it is counted where it is looke
   t.equal(await stage.count('limit_publish_rate'), 2)
   const metrics = await (await fetch(`${stage.node.url}/metrics`)).text()
   t.match(metrics, /^carillon_limits_reached_total\{limit="publish_rate"\} 2$/m)
-  await reload(stage.node, {})
-  t.equal((await stage.post('publish', three)).status, 200)
-  await reload(stage.node, burst)
-  t.equal((await stage.post('publish', JSON.stringify({ messages }))).status, 200)
-  t.equal((await stage.post('publish', one)).status, 429)
 })

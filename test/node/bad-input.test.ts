@@ -127,7 +127,11 @@ const abandonPolls = async (node: Node): Promise<void> => {
 }
 
 test('bad input on any port does not disturb good clients', async (t) => {
-  const options = { cluster: 'test', headerTimeout: 0.5, bodyTimeout: 1, retentionCount: 100_000 }
+  const options = {
+    cluster: 'test',
+    limits: { http: { headerTimeoutMs: 500, bodyTimeoutMs: 1000 } },
+    retentionCount: 100_000,
+  }
   const nodes = await startNodes(t, 3, options)
   const run = async (cursor: string, meanwhile: (pair: Pair) => Promise<unknown>): Promise<Pair> => {
     const pair = new Pair(nodes, cursor)

@@ -1,11 +1,12 @@
 import { type Test, test } from 'tap'
 import type { Limit } from '../../src/core/errors.js'
 import type { Status } from '../../src/core/protocol.js'
-import type { Node, Options } from '../../src/index.js'
+import type { Node } from '../../src/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { codeOf, RawConnection } from '../support/raw-connection.js'
 import { ask } from '../support/request.js'
 import { EventReader } from '../support/stream-clients.js'
+import type { TestOptions } from '../support/test-nodes.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -37,7 +38,7 @@ type Count = (name: string) => Promise<number>
 
 interface Case {
   readonly limit: Limit
-  readonly options: Partial<Options>
+  readonly options: TestOptions
   /** Exceeds the limit once. */
   reach(t: Test, node: Node, count: Count): Promise<void>
 }
@@ -62,7 +63,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'pipeline',
-    options: { maxPipelinedRequests: 1 },
+    options: { limits: { http: { pipelineMax: 1 } } },
     reach: async (t, node, count) => {
       const wire = await post(t, node, 'poll', forEver)
       wire.send('POST', '/main/bus/poll', forEver)
@@ -74,7 +75,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'subscribers',
-    options: { maxWaiters: 1 },
+    options: { limits: { core: { subscribersMax: 1 } } },
     reach: async (t, node, count) => {
       await post(t, node, 'poll', forEver)
       await until('it waits', async () => (await count('subscribers')) === 1)
@@ -115,7 +116,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'unacknowledged_bytes',
-    options: { maxUnacknowledgedBytes: mib },
+    options: { limits: { core: { unacknowledgedBytes: mib } } },
     reach: async (t, node) => {
       const messages = [1, 2].map(() => ({ channel: 'a', message: { text: 'x'.repeat(0.9 * mib) } }))
       await refusedOn(t, await post(t, node, 'publish', JSON.stringify({ messages })), 503)
@@ -123,7 +124,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'inbound_bytes',
-    options: { maxInboundBytes: mib, maxBatchBytes: mib, maxMessageBytes: mib },
+    options: { limits: { http: { inboundBytes: mib } }, maxBatchBytes: mib, maxMessageBytes: mib },
     reach: async (t, node) => {
       const halves = [await wireTo(t, node), await wireTo(t, node)]
       const head = `POST /main/bus/publish HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: ${mib}`

@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { readNewMessage } from '../../src/api/publish.js'
-import { resolveOptions } from '../../src/config/options.js'
+import { limitsFor } from '../../src/config/limits.js'
+import { resolveOptions } from '../../src/config/validate.js'
 import { Channels } from '../../src/core/channels/channels.js'
 import { Engine } from '../../src/core/engine.js'
 import { JetStreamLog } from '../../src/core/jetstream/jetstream-log.js'
@@ -118,13 +119,16 @@ test('readers of one step share one copy of a long message', (t) => {
 })
 
 test('limits are lowered to the memory of the process, and the log says so', (t) => {
-  const given = resolveOptions({})
-  const large = fitToMemory(given, { heapBytes: 4 * 2 ** 30, totalBytes: 2 ** 34 }).options
-  t.equal(large.maxConnections, given.maxConnections)
-  const { options, report } = fitToMemory(given, { heapBytes: 192 * 2 ** 20, totalBytes: 2 ** 29 })
-  t.ok(options.maxConnections < given.maxConnections)
-  t.ok(options.maxConnectionsPerAddress < options.maxConnections / 2, 'one address leaves connections to others')
-  t.ok(options.maxMemory < 150 * 2 ** 20)
+  const given = limitsFor(resolveOptions({}))
+  const large = fitToMemory(given, { heapBytes: 4 * 2 ** 30, totalBytes: 2 ** 34 }).limits
+  t.equal(large.http.connectionsMax, given.http.connectionsMax)
+  const {
+    limits: { core, http },
+    report,
+  } = fitToMemory(given, { heapBytes: 192 * 2 ** 20, totalBytes: 2 ** 29 })
+  t.ok(http.connectionsMax < given.http.connectionsMax)
+  t.ok(http.connectionsPerAddressMax < http.connectionsMax / 2, 'one address leaves connections to others')
+  t.ok(core.memoryBytes > 0 && core.memoryBytes < 150 * 2 ** 20)
   t.equal(report?.event, 'limits_exceed_memory')
   t.end()
 })

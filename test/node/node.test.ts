@@ -157,10 +157,10 @@ test('another secret, or the name of another cluster, never gets in', async (t) 
       name: 'wrong secret',
       secret: 'this is not the secret of the cluster',
       join,
-      bootstrapTimeout: 0.5,
+      limits: { core: { bootstrapMs: 500 } },
     }),
-    startNode(t, { name: 'wrong cluster', secret, cluster: 'other', join, bootstrapTimeout: 0.5 }),
-    startNode(t, { name: 'no secret', join, bootstrapTimeout: 0.5 }),
+    startNode(t, { name: 'wrong cluster', secret, cluster: 'other', join, limits: { core: { bootstrapMs: 500 } } }),
+    startNode(t, { name: 'no secret', join, limits: { core: { bootstrapMs: 500 } } }),
   ])
   await publish(one, 'a', { n: 1 })
   for (const stranger of strangers) {
@@ -209,7 +209,12 @@ test('two secrets are good at once while nodes change from one to the other, and
     await guest.close()
     await agreed([one, two])
   }
-  const late = await startNode(t, { name: 'late', secret: old, join: [one.address], bootstrapTimeout: 0.3 })
+  const late = await startNode(t, {
+    name: 'late',
+    secret: old,
+    join: [one.address],
+    limits: { core: { bootstrapMs: 300 } },
+  })
   await until('it knows why', () => late.status().refusals?.length === 1)
   t.same(namesInView(late), ['late'])
   t.same(namesInView(one), ['node-1', 'node-2'])
@@ -229,13 +234,16 @@ test('a secret file that holds none is an error before anything listens', async 
 
 test('options of the node take effect', async (t) => {
   const limits = {
-    maxMessageBytes: 1024,
-    maxBatchMessages: 2,
-    maxChannelsPerRequest: 2,
-    maxPollLimit: 3,
-    longPollTimeout: 0.1,
+    http: { messagesPerRequest: 2, channelsPerRequest: 2, pollLimitMax: 3 },
+    core: { subscribersMax: 1 },
   }
-  const node = await startNode(t, { ...limits, corsOrigin: ['https://a'], retentionCount: 1, maxWaiters: 1 })
+  const node = await startNode(t, {
+    maxMessageBytes: 1024,
+    longPollTimeout: 0.1,
+    corsOrigin: ['https://a'],
+    retentionCount: 1,
+    limits,
+  })
   const message = { channel: 'a', message: {} }
   const post = (path: string, body: unknown): Promise<Reply> => ask(node.url, 'POST', path, body)
   const rows: readonly (readonly [path: string, body: object, status: number, text: RegExp])[] = [

@@ -2,11 +2,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { defaults } from '../../src/config/options.js'
-import { reloadOf } from '../../src/config/reload.js'
+import { reloadOf } from '../../src/config/sources.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { freePort } from '../support/free-port.js'
-import { carillon } from '../support/paths.js'
 import { EventReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
 
@@ -14,11 +13,11 @@ import { until } from '../support/until.js'
 tap.setTimeout(120_000)
 
 test('reloads what can change at run time, and reports the rest', (t) => {
-  const after = { ...defaults, corsOrigin: ['*'], maxWaiters: 5, maxStreams: 7 }
+  const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreams: 7 } as const
   const { options, taken, left } = reloadOf(defaults, after)
-  t.same(taken, ['corsOrigin', 'maxStreams'])
-  t.same(left, ['maxWaiters'])
-  t.same(options, { ...after, maxWaiters: defaults.maxWaiters })
+  t.same(taken, ['logLevel', 'corsOrigin'])
+  t.same(left, ['maxStreams'])
+  t.same(options, { ...after, maxStreams: defaults.maxStreams })
   t.end()
 })
 
@@ -33,15 +32,19 @@ test('another certificate can be taken on, but neither TLS itself nor a CA of pe
   t.end()
 })
 
-test('SIGHUP: other tokens, origins and limits, and clients of old tokens are disconnected', async (t) => {
+test('SIGHUP: other tokens and origins apply, and clients of old tokens are disconnected', async (t) => {
   const folder = t.testdir({ key: secret, tokens: 'the-first-operator-token' })
-  const file = join(folder, 'node.yaml')
-  const configure = (more: string): void =>
-    writeFileSync(
-      file,
-      `listen: 127.0.0.1:0\npeer-listen: 127.0.0.1:0\nauth: jwt\njwt-secret-file: ${folder}/key\ntoken-file: ${folder}/tokens\nlog-format: json\n${more}`,
-    )
-  configure('')
+  const file = join(folder, 'node.json')
+  const options = {
+    listen: '127.0.0.1:0',
+    'peer-listen': '127.0.0.1:0',
+    auth: 'jwt',
+    'jwt-secret-file': `${folder}/key`,
+    'token-file': `${folder}/tokens`,
+    'log-format': 'json',
+  }
+  const configure = (more: object): void => writeFileSync(file, JSON.stringify({ ...options, ...more }))
+  configure({})
   const cli = new Cli(['start', '--config', file])
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
@@ -61,7 +64,7 @@ test('SIGHUP: other tokens, origins and limits, and clients of old tokens are di
 
   writeFileSync(join(folder, 'tokens'), 'the-second-operator-token')
   writeFileSync(join(folder, 'key'), `${'n'.repeat(40)}\n`)
-  configure('cors-origin: https://a.example\nretention-count: 7\n')
+  configure({ 'cors-origin': 'https://a.example', 'retention-count': 7 })
   cli.process.kill('SIGHUP')
   const [told] = await cli.shows(/\{[^\n]*"msg":"reloaded"\}/, 'stderr')
   const files = ['tokens', 'key'].map((name) => join(folder, name))
@@ -73,7 +76,7 @@ test('SIGHUP: other tokens, origins and limits, and clients of old tokens are di
   t.equal((await publish(await mint({ publish: ['a'] }, { key: Buffer.from('n'.repeat(40)) }), '{"n":3}')).status, 200)
   t.match((await stream.events.find(({ type }) => type === 'end')).data, '"code":"unauthorized"')
 
-  configure('retention-cuont: 7\n')
+  configure({ 'retention-cuont': 7 })
   cli.process.kill('SIGHUP')
   await cli.shows(/"why":"[^\n]*did you mean retention-count\?","msg":"reload_failed"/, 'stderr')
   t.equal((await publish('the-second-operator-token', '{"n":4}')).status, 200, 'it goes on as it is')
@@ -82,22 +85,19 @@ test('SIGHUP: other tokens, origins and limits, and clients of old tokens are di
   t.equal((await cli.ended).code, 0)
 })
 
-test('SIGHUP: secrets of peers are changed one by one, and limits, and no client is dropped', async (t) => {
+test('SIGHUP: secrets of peers are changed one by one, and no client is dropped', async (t) => {
   const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
   const folder = t.testdir({ secret: old })
-  const program = carillon
-  const file = join(folder, 'node.yaml')
-  const configure = (batchCount: number): void =>
-    writeFileSync(
-      file,
-      `listen: 127.0.0.1:0\nlog-format: json\nsecret-file: ${folder}/secret\nmax-batch-messages: ${batchCount}\n`,
-    )
-  configure(1000)
+  const file = join(folder, 'node.json')
+  writeFileSync(
+    file,
+    JSON.stringify({ listen: '127.0.0.1:0', 'log-format': 'json', 'secret-file': `${folder}/secret` }),
+  )
   const ports = [await freePort(), await freePort()]
   const peers = ports.map((port) => `127.0.0.1:${port}`)
   const start = (name: string, peer: string, env: NodeJS.ProcessEnv = {}): Cli => {
     const own = ['--config', file, '--name', name, '--peer-listen', peer, '--join', peers.join()]
-    const cli = new Cli(['start', ...own], env, undefined, program)
+    const cli = new Cli(['start', ...own], env)
     t.teardown(() => cli.kill())
     return cli
   }
@@ -131,14 +131,12 @@ test('SIGHUP: secrets of peers are changed one by one, and limits, and no client
       body: JSON.stringify({ messages: Array.from({ length: count }, () => ({ channel: 'a', message: {} })) }),
     })
   t.equal((await publish(3)).status, 200)
-  configure(2)
   for (const secrets of [`${old}\n${young}`, `${young}\n${old}`, young]) {
     t.equal(unlinked(), before, 'links stay until a secret is removed')
     writeFileSync(join(folder, 'secret'), secrets)
     await reload()
     t.match(await (await publish(2)).json(), { copies: 2 }, 'between any two as well')
   }
-  t.equal((await publish(3)).status, 400, 'more than there may be now')
   const late = start('late', '127.0.0.1:0', { CARILLON_SECRET: old })
   await late.shows(/the secrets differ/, 'stderr')
   const guest = start('guest', '127.0.0.1:0', { CARILLON_SECRET: young })

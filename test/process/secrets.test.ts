@@ -7,7 +7,6 @@ import { talk } from '../node/raw-requests.js'
 import { mint, rsa } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
-import { carillon } from '../support/paths.js'
 import { SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
 
@@ -110,13 +109,9 @@ const talkBriefly = async (port: number, request: string): Promise<void> => {
   await response?.body?.cancel().catch(() => {})
 }
 
-const start = async (t: Test, args: readonly string[], env: NodeJS.ProcessEnv, program: string): Promise<Cli> => {
-  const cli = new Cli(
-    ['start', '--log-level', 'debug', '--report-interval', '0', '--long-poll-timeout', '0.1', ...args],
-    env,
-    undefined,
-    program,
-  )
+const start = async (t: Test, args: readonly string[], env: NodeJS.ProcessEnv): Promise<Cli> => {
+  const limits = { http: { reportMs: 0 }, peer: { reportMs: 0 } }
+  const cli = Cli.start(limits, ['--log-level', 'debug', '--long-poll-timeout', '0.1', ...args], env)
   t.teardown(() => cli.kill())
   await cli.shows(/started/, 'stderr')
   return cli
@@ -142,28 +137,17 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
     ),
   }
   const folder = t.testdir({ jwt: `${secrets.jwt}\n`, tokens: `${secrets.server}\n`, peer: `${secrets.peer}\n` })
-  const program = carillon
   const ports = await Promise.all(Array.from({ length: 8 }, freePort))
   const at = (i: number): string => `${host}:${ports[i]}`
   const listen = (i: number, name: string): string[] => ['--listen', at(i), '--peer-listen', at(i + 1), '--name', name]
   const own = ['--auth', 'jwt', '--secret-file', join(folder, 'peer'), '--token-file', join(folder, 'tokens')]
-  const one = await start(t, [...listen(0, 'json'), ...own, '--jwt-secret-file', join(folder, 'jwt')], {}, program)
-  const two = await start(
-    t,
-    [...listen(2, 'text'), '--join', at(1), '--log-format', 'text', '--auth', 'jwt'],
-    {
-      CARILLON_SECRET: secrets.peer,
-      CARILLON_JWKS_URL: `http://${at(6)}/keys`,
-      CARILLON_TRYTON_LISTEN: `postgresql://user:${secrets.database}@${at(7)}/main`,
-    },
-    program,
-  )
-  await start(
-    t,
-    [...listen(4, 'stranger'), '--join', `${at(1)},${at(3)}`],
-    { CARILLON_SECRET: secrets.stranger },
-    program,
-  )
+  const one = await start(t, [...listen(0, 'json'), ...own, '--jwt-secret-file', join(folder, 'jwt')], {})
+  const two = await start(t, [...listen(2, 'text'), '--join', at(1), '--log-format', 'text', '--auth', 'jwt'], {
+    CARILLON_SECRET: secrets.peer,
+    CARILLON_JWKS_URL: `http://${at(6)}/keys`,
+    CARILLON_TRYTON_LISTEN: `postgresql://user:${secrets.database}@${at(7)}/main`,
+  })
+  await start(t, [...listen(4, 'stranger'), '--join', `${at(1)},${at(3)}`], { CARILLON_SECRET: secrets.stranger })
   const [port = 0, , other = 0] = ports
   await until('two nodes are linked', () => /linked peer=json/.test(two.stderr))
 

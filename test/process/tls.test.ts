@@ -5,15 +5,16 @@ import { connect, type TLSSocket } from 'node:tls'
 import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
 import type { Status } from '../../src/core/protocol.js'
-import type { Node, Options } from '../../src/index.js'
+import type { Node } from '../../src/index.js'
 import { Authority, type Certificate, withoutOpenssl as skip } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
+import type { TestOptions } from '../support/test-nodes.js'
 import { agreed, namesInView, reload, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 tap.setTimeout(120_000)
 
-const optionsOf = ({ cert, key }: Certificate): Partial<Options> => ({ tlsCert: cert, tlsKey: key })
+const optionsOf = ({ cert, key }: Certificate): TestOptions => ({ tlsCert: cert, tlsKey: key })
 
 const ask = (
   node: { readonly url: string },
@@ -92,15 +93,15 @@ test('peers with certificates of one CA need no secret; others are refused', {
   const folder = t.testdir()
   const [authority, foreign] = [new Authority(folder, 'ca'), new Authority(folder, 'foreign')]
   const peerCa = authority.file
-  const make = (name: string, certificate: Certificate, more: Partial<Options> = {}): Promise<Node> =>
+  const make = (name: string, certificate: Certificate, more: TestOptions = {}): Promise<Node> =>
     startNode(t, { name, ...optionsOf(certificate), peerCa, ...more })
   const one = await make('one', authority.issue('one'))
   const two = await make('two', authority.issue('two'), { join: [one.address] })
   await agreed([one, two])
-  const fastPath = { join: [one.address], bootstrapTimeout: 0.5 }
-  const forged = await make('forged', foreign.issue('forged'), { ...fastPath, peerCa: foreign.file })
-  const trusting = await make('trusting', foreign.issue('trusting'), fastPath)
-  const plain = await startNode(t, { name: 'plain', ...fastPath })
+  const quick = { join: [one.address], limits: { core: { bootstrapMs: 500 } } }
+  const forged = await make('forged', foreign.issue('forged'), { ...quick, peerCa: foreign.file })
+  const trusting = await make('trusting', foreign.issue('trusting'), quick)
+  const plain = await startNode(t, { name: 'plain', ...quick })
   for (const node of [forged, trusting, plain]) {
     await until('it knows why', () => node.status().refusals?.length === 1, 20_000)
     t.match(node.status().refusals, [{ reason: node === plain ? /--tls-cert/ : /--peer-ca/ }])
@@ -116,7 +117,7 @@ test('a node with TLS and one without name the remedy and do not serve alone', {
   const authority = new Authority(t.testdir(), 'ca')
   const secure = optionsOf(authority.issue('secure'))
   const withCa = { ...secure, peerCa: authority.file }
-  const pairs: readonly (readonly [what: string, founder: Partial<Options>, joining: Partial<Options>])[] = [
+  const pairs: readonly (readonly [what: string, founder: TestOptions, joining: TestOptions])[] = [
     ['TLS is missing', secure, {}],
     ['TLS with certificates of peers is missing', withCa, {}],
     ['TLS is not expected', {}, secure],
@@ -132,7 +133,7 @@ test('a node with TLS and one without name the remedy and do not serve alone', {
       secret,
       ...options,
       join: [founder.address],
-      bootstrapTimeout: 0.3,
+      limits: { core: { bootstrapMs: 300 } },
     })
     await until(`${what}: it knows why`, () => node.status().refusals?.length === 1)
     t.match(node.status().refusals, [{ address: founder.address, reason: /TLS.*--tls-cert/ }], what)
@@ -183,7 +184,7 @@ test('peers take on other certificates, of another CA at last, and the view stay
   await agreed([...nodes, guest])
   const stale = old.issue('stale')
   const late = await startNode(t, {
-    ...{ name: 'late', ...optionsOf(stale), peerCa, join: [first.address], bootstrapTimeout: 0.3 },
+    ...{ name: 'late', ...optionsOf(stale), peerCa, join: [first.address], limits: { core: { bootstrapMs: 300 } } },
   })
   await until('it knows why', () => late.status().refusals?.length === 1)
   t.same(namesInView(late), ['late'])
@@ -198,8 +199,8 @@ test('peers by certificates that machines trust, and a secret: names are checked
   const launch = async (to: string) => {
     const files = ['--tls-cert', good.cert, '--tls-key', good.key, '--secret-file', `${folder}/secret`]
     const ports = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', to]
-    const flags = ['start', '--log-format', 'json', '--bootstrap-timeout', '0.5', ...files, ...ports]
-    const cli = new Cli(flags, { NODE_EXTRA_CA_CERTS: authority.file })
+    const flags = ['--log-format', 'json', ...files, ...ports]
+    const cli = Cli.start({ core: { bootstrapMs: 500 } }, flags, { NODE_EXTRA_CA_CERTS: authority.file })
     t.teardown(() => cli.kill())
     const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
     return async (): Promise<Status> => JSON.parse((await ask({ url }, authority.pem, 'GET', '/cluster')).text)
@@ -208,7 +209,12 @@ test('peers by certificates that machines trust, and a secret: names are checked
     await startNode(t, { name: 'one', secret, ...optionsOf(good) }),
     await startNode(t, { name: 'elsewhere', secret, ...optionsOf(misnamed) }),
   ]
-  const doubting = await startNode(t, { secret, ...optionsOf(good), join: [one.address], bootstrapTimeout: 0.3 })
+  const doubting = await startNode(t, {
+    secret,
+    ...optionsOf(good),
+    join: [one.address],
+    limits: { core: { bootstrapMs: 300 } },
+  })
   const [two, deceived] = await Promise.all([launch(one.address), launch(elsewhere.address)])
   await until('a view of two', async () => (await two()).view.members.length === 2)
   t.equal(namesInView(one).length, 2)

@@ -107,7 +107,7 @@ test('a node without a common protocol reports it and does not serve alone', asy
   if (!one || !two || !three) return
   await three.stop()
   three.program = later
-  three.start({ CARILLON_BOOTSTRAP_TIMEOUT: '0.05' })
+  three.start()
   for (const node of [one, two]) await until('the others go on', () => node.joined(2))
   const seen = await until(
     'it has met both',

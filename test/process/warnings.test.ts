@@ -7,7 +7,7 @@ import { until } from '../support/until.js'
 
 test('a name that does not resolve is a warning in the log and in the status', async (t) => {
   const ports = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0']
-  const cli = new Cli(['start', ...ports, '--bootstrap-timeout', '0.1', '--join', 'nowhere.invalid:7500'])
+  const cli = Cli.start({ core: { bootstrapMs: 100 } }, [...ports, '--join', 'nowhere.invalid:7500'])
   t.teardown(() => cli.kill())
   const warning = 'nowhere.invalid does not resolve; this node runs alone: check --join and DNS'
   await cli.shows(new RegExp(`"level":40,.*"reason":"${warning}"`), 'stderr')

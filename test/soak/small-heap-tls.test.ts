@@ -19,11 +19,23 @@ const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
 const { cert, key } = new Authority(tap.testdir(), 'ca').issue('node')
 RawConnection.tls = { cert: readFileSync(`${tap.testdirName}/ca.pem`, 'utf8'), key: '' }
 const port = await freePort()
-const cli = new Cli(
+const cli = Cli.start(
+  { core: { subscribersMax: 100 }, http: { headerTimeoutMs: 300_000, bodyTimeoutMs: 300_000 } },
   [
-    ...['start', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--tls-cert', cert, '--tls-key', key],
-    ...['--auth', 'jwt', '--max-waiters', '100', '--max-streams', '20', '--max-connections-per-address', '120'],
-    ...['--header-timeout', '300', '--body-timeout', '300'],
+    '--listen',
+    `${host}:${port}`,
+    '--peer-listen',
+    `${host}:0`,
+    '--tls-cert',
+    cert,
+    '--tls-key',
+    key,
+    '--auth',
+    'jwt',
+    '--max-streams',
+    '20',
+    '--max-connections-per-address',
+    '120',
   ],
   { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
   'tethered',

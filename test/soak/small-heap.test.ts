@@ -17,9 +17,13 @@ const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
 /** One node with a heap of 192 MiB for all tests of this file. Each attack must leave it as it was. */
 const start = async (): Promise<{ readonly cli: Cli; readonly port: number; readonly url: string }> => {
   const port = await freePort()
-  const limits = ['--max-subscriptions', '100000', '--max-channels', '5000']
-  const args = ['start', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, ...limits]
-  const cli = new Cli(args, { NODE_OPTIONS: '--max-old-space-size=192' }, 'tethered')
+  const args = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--max-channels', '5000']
+  const cli = Cli.start(
+    { core: { subscriptionsMax: 100_000 } },
+    args,
+    { NODE_OPTIONS: '--max-old-space-size=192' },
+    'tethered',
+  )
   const url = `http://${host}:${port}`
   await eventually('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200)
   return { cli, port, url }

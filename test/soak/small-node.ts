@@ -109,10 +109,21 @@ export const soakSmallNode = async ({ scale, seconds, flags }: SmallPlan): Promi
     const authority = new Authority(folder, 'ca')
     const { cert, key } = authority.issue('node')
     const all = [
-      ...['--tls-cert', cert, '--tls-key', key, '--auth', 'jwt', ...flags],
-      ...['--max-connections-per-address', `${2000 * scale}`, '--max-subscriptions', `${80_000 * scale}`],
+      '--tls-cert',
+      cert,
+      '--tls-key',
+      key,
+      '--auth',
+      'jwt',
+      '--max-connections-per-address',
+      `${2000 * scale}`,
+      ...flags,
     ]
-    node = await AttackedNode.launch(all, { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret })
+    const limits = { core: { subscriptionsMax: 80_000 * scale } }
+    node = await AttackedNode.launch(
+      { flags: all, limits },
+      { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
+    )
     return await drive(node, { port: node.port, ca: authority.pem, token: await tokenOf('greedy'), scale }, seconds)
   } finally {
     await node?.kill()

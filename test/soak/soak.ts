@@ -2,6 +2,7 @@ import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import type { Faults } from '../../bench/sequence-check.js'
+import type { LimitOverrides } from '../../src/config/limits.js'
 import type { Status } from '../../src/core/protocol.js'
 import { freePort, host } from '../support/free-port.js'
 import { ask } from '../support/request.js'
@@ -51,13 +52,24 @@ export interface Outcome {
 
 const extraSecondsMax = 90
 
+interface Setup {
+  readonly flags: readonly string[]
+  readonly limits: LimitOverrides
+}
+
 /** Short limits, so that a soak takes no minutes, and the publish rate of a client. */
-const shortLimits = [
-  ...['--cluster', 'test', '--publish-rate', '500', '--publish-burst', '500', '--max-pipelined-requests', '32'],
-  ...['--retention-seconds', '10', '--retention-count', '150', '--header-timeout', '2', '--body-timeout', '3'],
-  ...['--slow-consumer-timeout', '2', '--write-timeout', '2', '--retention-bytes', '64MiB'],
-  ...['--max-channels', '300'],
-]
+const shortLimits: Setup = {
+  flags: [
+    '--cluster=test',
+    '--publish-rate=500',
+    '--publish-burst=500',
+    '--retention-seconds=10',
+    '--retention-count=150',
+    '--retention-bytes=64MiB',
+    '--max-channels=300',
+  ],
+  limits: { http: { pipelineMax: 32, headerTimeoutMs: 2000, bodyTimeoutMs: 3000, slowMs: 2000, writeTimeoutMs: 2000 } },
+}
 
 /** One node as a process with an inspector. */
 export class AttackedNode {
@@ -69,12 +81,20 @@ export class AttackedNode {
     readonly port: number,
     readonly peerPort: number,
     readonly adminPort: number,
-    flags: readonly string[],
+    { flags, limits }: Setup,
     variables: NodeJS.ProcessEnv,
   ) {
     const own = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`]
-    const args = ['start', '--log-format', 'json', '--admin-listen', `${host}:${adminPort}`, ...own, ...flags]
-    const node = [`--inspect=${host}:0`, program('../../bin/carillon')]
+    const args = [
+      JSON.stringify(limits),
+      '--log-format',
+      'json',
+      '--admin-listen',
+      `${host}:${adminPort}`,
+      ...own,
+      ...flags,
+    ]
+    const node = [`--inspect=${host}:0`, program('../support/start-with-limits')]
     const env = { ...process.env, ...variables, CARILLON_SECRET: 'a secret that only the tests know' }
     this.#process = spawn(process.execPath, [...node, ...args], { env, stdio: ['ignore', 'ignore', 'pipe'] })
     this.#process.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -83,8 +103,8 @@ export class AttackedNode {
   }
 
   /** Pins its main thread to this core, if one is given. */
-  static async launch(flags: readonly string[], env: NodeJS.ProcessEnv, core?: string): Promise<AttackedNode> {
-    const node = new AttackedNode(await freePort(), await freePort(), await freePort(), flags, env)
+  static async launch(setup: Setup, env: NodeJS.ProcessEnv, core?: string): Promise<AttackedNode> {
+    const node = new AttackedNode(await freePort(), await freePort(), await freePort(), setup, env)
     try {
       const url = await until('the inspector', () => /ws:\/\/\S+/.exec(node.log)?.[0], 30_000)
       node.inspector = await Inspector.attach(url)

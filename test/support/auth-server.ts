@@ -1,6 +1,6 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto'
 import { SignJWT } from 'jose'
-import { createAuthenticator } from '../../src/auth/create-authenticator.js'
+import { authDefaults, createAuthenticator } from '../../src/auth/create-authenticator.js'
 import { secretKeys } from '../../src/auth/keys.js'
 import type { KeySource } from '../../src/auth/secrets.js'
 import { defaults, type Options } from '../../src/config/options.js'
@@ -58,7 +58,7 @@ export const startAuthServer = async (
 ): Promise<AuthServer> => {
   const reports: Report[] = []
   const { keys: jwt = secretKeys([secret]), tokens = [] } = given
-  const options = { ...defaults, auth: 'jwt', jwtLeeway: 0, ...given.options }
+  const options = { ...defaults, ...authDefaults, auth: 'jwt', jwtLeeway: 0, ...given.options }
   const secrets = [Buffer.from('a secret of peers')]
   const guard = createAuthenticator(options, { secrets, tokens, jwt }, (report) => reports.push(report))
   return { stage: await TestServer.set(t, given.http ?? {}, guard), reports }

@@ -1,5 +1,6 @@
 import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { isAbsolute } from 'node:path'
+import type { LimitOverrides } from '../../src/config/limits.js'
 import { fromRoot } from './paths.js'
 import { until } from './until.js'
 
@@ -48,6 +49,11 @@ export class Cli {
         resolve({ code, signal, stdout: this.#stdout, stderr: this.#stderr })
       })
     })
+  }
+
+  /** Runs `carillon start` with other fixed limits. It has no workers. */
+  static start(limits: LimitOverrides, args: readonly string[], env?: NodeJS.ProcessEnv, manner?: 'tethered'): Cli {
+    return new Cli([JSON.stringify(limits), ...args], env, manner, 'test/support/start-with-limits.ts')
   }
 
   get stdout(): string {

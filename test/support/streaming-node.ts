@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Status } from '../../src/core/protocol.js'
-import type { Options } from '../../src/index.js'
 import type { Node } from '../../src/node/node.js'
 import { Authority } from './certificates.js'
 import { EventReader, SocketReader } from './stream-clients.js'
 import { TcpProxy } from './tcp-proxy.js'
+import type { TestOptions } from './test-nodes.js'
 import { startNode } from './test-nodes.js'
 
 interface Teardown {
@@ -23,12 +23,12 @@ export class StreamingNode {
     readonly port = portOf(node),
   ) {}
 
-  static async set(t: Teardown, options: Partial<Options> = {}): Promise<StreamingNode> {
+  static async set(t: Teardown, options: TestOptions = {}): Promise<StreamingNode> {
     return new StreamingNode(t, await startNode(t, options))
   }
 
   /** The node speaks TLS, and a proxy lets plain clients reach it. */
-  static async setTls(t: Teardown, options: Partial<Options> = {}): Promise<StreamingNode> {
+  static async setTls(t: Teardown, options: TestOptions = {}): Promise<StreamingNode> {
     const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
     t.teardown(() => rmSync(folder, { recursive: true }))
     const { cert, key } = new Authority(folder, 'ca').issue('node')

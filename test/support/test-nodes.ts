@@ -1,6 +1,8 @@
-import { resolveOptions } from '../../src/config/options.js'
+import type { LimitOverrides } from '../../src/config/limits.js'
 import { readSecrets } from '../../src/config/secrets.js'
-import { createNode, type Node, type Options, type Status } from '../../src/index.js'
+import { resolveOptions } from '../../src/config/validate.js'
+import type { Node, Options, Status } from '../../src/index.js'
+import { startNode as start } from '../../src/node/create-node.js'
 import { ask, type Reply } from './request.js'
 import { until } from './until.js'
 
@@ -8,19 +10,22 @@ interface Teardown {
   teardown(end: () => Promise<void>): void
 }
 
+/** Options of a node, and other values for its fixed limits. */
+export type TestOptions = Partial<Options> & { readonly limits?: LimitOverrides }
+
 export const secret = 'a secret that only the tests know'
 
 const quiet = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent', drainTimeout: 0.2 } as const
 
 /** Starts a node in this process on free ports. It closes when the test ends. */
-export const startNode = async (t: Teardown, options: Partial<Options> = {}): Promise<Node> => {
-  const node = await createNode({ ...quiet, ...options })
+export const startNode = async (t: Teardown, { limits, ...options }: TestOptions = {}): Promise<Node> => {
+  const node = await start({ ...quiet, ...options }, undefined, limits)
   t.teardown(() => node.close())
   return node
 }
 
 /** Reloads secrets and certificates, like SIGHUP. */
-export const reload = async (node: Node, given: Partial<Options>): Promise<void> => {
+export const reload = async (node: Node, { limits: _, ...given }: TestOptions): Promise<void> => {
   const options = resolveOptions({ ...quiet, ...given })
   node.renew(options, await readSecrets(options))
 }
@@ -35,11 +40,7 @@ export const agreed = (nodes: readonly Node[]): Promise<boolean> => {
 }
 
 /** Starts nodes of one cluster, which join by the address of the first. */
-export const startNodes = async (
-  t: Teardown,
-  count: number,
-  options: Partial<Options> = {},
-): Promise<readonly Node[]> => {
+export const startNodes = async (t: Teardown, count: number, options: TestOptions = {}): Promise<readonly Node[]> => {
   const founder = await startNode(t, { name: 'node-1', ...options, secret })
   const nodes = [founder]
   for (let i = 2; i <= count; i++) {

@@ -256,7 +256,7 @@ class JetStreamBackend implements Backend {
   }
 
   async #fetch({ database, fetch, from }: Extract<LogRequest, { is: 'fetch' }>): Promise<void> {
-    const bytes = this.#dependencies.options.jetstreamPageBytes
+    const bytes = this.#dependencies.options.pageBytes
     const stream = streamOf(this.#prefix, database)
     await this.#try(
       database,

@@ -38,8 +38,17 @@ export const loadNats = async (load = (name: string): Promise<unknown> => import
   }
 }
 
+export const jetStreamDefaults = {
+  /** How long the NATS servers detect a message that a node sends again. */
+  duplicateWindowMs: 120_000,
+  /** Message bytes fetched at once for subscribers of old messages. */
+  pageBytes: 2 ** 20,
+}
+
+export type JetStreamLimits = Readonly<typeof jetStreamDefaults>
+
 /** The options for JetStream. `src/config` documents them. */
-export interface JetStreamOptions {
+export interface JetStreamOptions extends JetStreamLimits {
   readonly name: string
   readonly retentionSeconds: number
   readonly jetstream: string
@@ -48,26 +57,25 @@ export interface JetStreamOptions {
   readonly jetstreamStorage: 'file' | 'memory'
   readonly jetstreamRetentionSeconds: number
   readonly jetstreamRetentionBytes: number
-  readonly jetstreamDuplicateWindow: number
-  readonly jetstreamPageBytes: number
   readonly jetstreamCredentials: string
   readonly jetstreamTokenFile: string
   readonly jetstreamTlsCa: string
-  readonly jetstreamTlsCert: string
-  readonly jetstreamTlsKey: string
+  readonly tlsCert: string
+  readonly tlsKey: string
 }
 
 const urlsOf = (log: string): readonly URL[] =>
   log.split(',').map((each) => new URL(each.includes('://') ? each : `nats://${each}`))
 
-const tlsOf = (options: JetStreamOptions): Pick<NodeConnectionOptions, 'tls'> => {
-  const { jetstream, jetstreamTlsCa, jetstreamTlsCert, jetstreamTlsKey } = options
-  const files = {
-    ...(jetstreamTlsCa && { caFile: jetstreamTlsCa }),
-    ...(jetstreamTlsCert && { certFile: jetstreamTlsCert }),
-    ...(jetstreamTlsKey && { keyFile: jetstreamTlsKey }),
-  }
-  return Object.keys(files).length > 0 || jetstream.includes('tls://') ? { tls: files } : {}
+/** The node presents its own certificate to NATS servers that ask for one. */
+const tlsOf = ({
+  jetstream,
+  jetstreamTlsCa: caFile,
+  tlsCert: certFile,
+  tlsKey: keyFile,
+}: JetStreamOptions): Pick<NodeConnectionOptions, 'tls'> => {
+  if (caFile === '' && !jetstream.includes('tls://')) return {}
+  return { tls: { ...(caFile && { caFile }), ...(certFile && { certFile, keyFile }) } }
 }
 
 /** Returns the options of the NATS client. Reads the files that the options name. */

@@ -100,7 +100,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, database: s
       num_replicas: options.jetstreamReplicas,
       max_age: maxAgeMs * nanosPerMs,
       max_bytes: options.jetstreamRetentionBytes,
-      duplicate_window: Math.min(maxAgeMs, options.jetstreamDuplicateWindow * 1000) * nanosPerMs,
+      duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
     })
   } catch (error) {
     failure = error

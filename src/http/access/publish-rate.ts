@@ -33,11 +33,6 @@ export class PublishRate {
     return this.#buckets.size
   }
 
-  /** Call it when the options change. */
-  renew(): void {
-    if (this.options.publishRate === 0) this.#buckets.clear()
-  }
-
   /** Throws BusError `too_many_requests` if the client has to wait. The bucket then stays as it is. */
   charge(messages: number, identity: Identity, clientAddress: string): void {
     if (identity.isServer) return

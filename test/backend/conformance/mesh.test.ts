@@ -10,7 +10,7 @@ tap.setTimeout(120_000)
 const count = 3
 
 test('a mesh, live', async (t) => {
-  const options = { retentionCount, suspectTimeout: 1, heartbeat: 0.1 }
+  const options = { retentionCount, suspectTimeout: 1, limits: { core: { heartbeatMs: 100 } } }
   const nodes = [...(await startNodes(t, count, options))]
   const nodeOf = (place: number) => nodes[place] as Node
   const restart = async (place: number): Promise<void> => {

@@ -12,7 +12,7 @@ import { until } from '../../support/until.js'
 
 /** A node behind a connection that the test can cut. */
 const stageBehindProxy = async (t: Test): Promise<{ stage: StreamingNode; proxy: TcpProxy; url: string }> => {
-  const stage = await StreamingNode.set(t, { streamRetry: 0 })
+  const stage = await StreamingNode.set(t, { limits: { http: { retryMs: 0 } } })
   const proxy = await TcpProxy.open(t)
   proxy.lay(stage.port)
   return { stage, proxy, url: `http://${host}:${proxy.port}` }

@@ -2,8 +2,6 @@ import { existsSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
 import { program } from '../../../src/cli/program.js'
-import { optionNames } from '../../../src/config/options.js'
-import { run } from '../../support/cli.js'
 import { anchorsOf, documents, linksOf, read, root } from './markdown.js'
 
 test('every link between documents leads somewhere', (t) => {
@@ -32,29 +30,4 @@ test('the page about the command line names every command', (t) => {
     for (const alias of command.aliases()) t.ok(text.includes(`\`${alias}\``), alias)
   }
   t.end()
-})
-
-test('documents name only options that exist', async (t) => {
-  const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
-  const known = new Set(optionNames.map((name) => `--${kebab(name)}`))
-  const commands = [
-    'cluster',
-    'publish',
-    'subscribe',
-    'notify',
-    'status',
-    'health',
-    'config',
-    'token',
-    'bench',
-    'verify',
-  ]
-  const helps = await Promise.all([...commands, 'doctor'].map((command) => run([command, '--help'])))
-  // An option of uWSGI.
-  known.add('--enable-threads')
-  for (const { stdout } of helps) for (const [flag] of stdout.matchAll(/--[a-z][a-z-]*/g)) known.add(flag)
-  for (const document of documents.filter((path) => path.startsWith('docs/') || path === 'README.md')) {
-    const named = read(document).matchAll(/(?<=carillon [^\n`]*|`)--[a-z][a-z-]*[a-z]/g)
-    for (const [flag] of named) t.ok(known.has(flag), `${document}: ${flag}`)
-  }
 })

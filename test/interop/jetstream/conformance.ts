@@ -2,9 +2,10 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import type { Test } from 'tap'
 import { streamOf } from '../../../src/backend/jetstream/streams.js'
-import type { Node, Options } from '../../../src/index.js'
+import type { Node } from '../../../src/index.js'
 import { ofAnotherMesh, pollAt, publishTo } from '../../backend/conformance/live.js'
 import { retentionCount, type World } from '../../backend/conformance/world.js'
+import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type NatsServer, urlsOf } from './nats.js'
@@ -26,10 +27,10 @@ export const manage = async (t: Test, servers: readonly NatsServer[]) => {
 export const onJetStream = async (
   t: Test,
   servers: readonly NatsServer[],
-  given: Partial<Options>,
+  given: TestOptions,
   lose: () => Promise<void>,
 ): Promise<World> => {
-  const options = { jetstream: urlsOf(servers), retentionCount, heartbeat: 0.1, ...given }
+  const options = { jetstream: urlsOf(servers), retentionCount, limits: { core: { heartbeatMs: 100 } }, ...given }
   const start = async (place: number) => {
     const node = await startNode(t, { ...options, name: `node-${place + 1}` })
     await until('it serves', () => node.ready, 30_000)

@@ -1,9 +1,10 @@
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test } from 'tap'
-import type { Node, Options } from '../../../src/index.js'
+import type { Node } from '../../../src/index.js'
 import { delivers } from '../../protocols/delivery/contract.js'
 import { freePort } from '../../support/free-port.js'
+import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { NatsServer, natsSkip } from './nats.js'
@@ -25,7 +26,7 @@ else {
   let sites = 0
 
   /** Each test has streams of its own. */
-  const startNodes = async (t: Test, count: number, options: Partial<Options>): Promise<readonly Node[]> => {
+  const startNodes = async (t: Test, count: number, options: TestOptions): Promise<readonly Node[]> => {
     const logPrefix = `site-${++sites}`
     const nodes: Node[] = []
     for (let i = 1; i <= count; i++) {
@@ -41,8 +42,7 @@ else {
     await until('they are ready', () => nodes.every(({ ready }) => ready))
     return nodes
   }
-  const alone = async (t: Test, options: Partial<Options>): Promise<Node> =>
-    (await startNodes(t, 1, options))[0] as Node
+  const alone = async (t: Test, options: TestOptions): Promise<Node> => (await startNodes(t, 1, options))[0] as Node
   const forget = async (node: Node, keep: number): Promise<void> => {
     await manager.streams.purge(`${prefixes.get(node)}_main`, { keep })
   }

@@ -111,7 +111,7 @@ test('continues after a stream was deleted and created again', { skip: natsSkip 
 })
 
 test('keys past the time in which the servers know them, and messages of others', { skip: natsSkip }, async (t) => {
-  const { servers, node } = await begin(t, { jetstreamDuplicateWindow: 0.1 })
+  const { servers, node } = await begin(t, { limits: { jetStream: { duplicateWindowMs: 100 } } })
   const first = await send(node, 1, 'k')
   const connection = await connect({ servers: `127.0.0.1:${servers[0]?.port}` })
   t.teardown(() => connection.close())

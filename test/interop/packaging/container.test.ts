@@ -4,6 +4,7 @@ import { createServer } from 'node:http'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { parse, parseAllDocuments } from 'yaml'
+import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
 import { createNode, type Node } from '../../../src/index.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
@@ -125,7 +126,7 @@ test('compose.yaml: three nodes with valid options that find each other and need
       secrets.map((each) => `/run/secrets/${each}`),
     )
     t.ok(Number.parseInt(stop_grace_period, 10) > options.drainTimeout)
-    t.ok(ulimits.nofile > options.maxConnections + options.maxPeerConnections)
+    t.ok(ulimits.nofile > options.maxConnections + peerDefaults.linksMax)
     const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, ...open } = environment
     t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
   }

@@ -41,7 +41,7 @@ const node = await createNode({ listen: '127.0.0.1:0', peerListen: '127.0.0.1:0'
 const bus = connect({ servers: [node.url] })
 await bus.publish('a', { n: 1 })
 for await (const event of bus.subscribe('a', { from: 'earliest' })) {
-  console.log(JSON.stringify([event.message.n, defaults.maxMembers, typeof RefusedError]))
+  console.log(JSON.stringify([event.message.n, defaults.retentionCount, typeof RefusedError]))
   break
 }
 await bus.close()
@@ -126,7 +126,7 @@ test('the package, as it would be published', async (t) => {
   await t.test('is imported, as a library and as a client', (t) => {
     writeFileSync(join(folder, 'main.mjs'), program)
     const { status, stdout, stderr } = spawnSync(process.execPath, ['main.mjs'], { cwd: folder, encoding: 'utf8' })
-    t.match({ status, stdout, stderr }, { status: 0, stdout: '[1,64,"function"]\n', stderr: '' })
+    t.match({ status, stdout, stderr }, { status: 0, stdout: '[1,1000,"function"]\n', stderr: '' })
     t.end()
   })
 

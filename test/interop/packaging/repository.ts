@@ -2,9 +2,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Command } from 'commander'
 import { addNodeFlags, configOption } from '../../../src/cli/flags.js'
-import { givenOptions } from '../../../src/cli/option-sources.js'
 import { program } from '../../../src/cli/program.js'
-import { type Options, resolveOptions } from '../../../src/config/options.js'
+import type { Options } from '../../../src/config/options.js'
+import { givenOptions } from '../../../src/config/sources.js'
+import { resolveOptions } from '../../../src/config/validate.js'
 import { root } from '../../support/paths.js'
 
 export { root }

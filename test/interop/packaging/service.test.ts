@@ -2,7 +2,8 @@ import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
-import { defaultConfig } from '../../../src/cli/config-text.js'
+import { peerDefaults } from '../../../src/backend/mesh/limits.js'
+import { defaultConfig } from '../../../src/cli/config.js'
 import { defaults } from '../../../src/config/options.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { optionsOf, textOf } from './repository.js'
@@ -34,7 +35,7 @@ test('it reloads by SIGHUP, has time to drain, and files for all connections', (
   t.equal(setting('Restart'), 'on-failure')
   t.equal(setting('RestartPreventExitStatus'), '2', 'wrong usage')
   t.ok(Number(setting('TimeoutStopSec')) > defaults.drainTimeout)
-  t.ok(Number(setting('LimitNOFILE')) > defaults.maxConnections + defaults.maxPeerConnections)
+  t.ok(Number(setting('LimitNOFILE')) > defaults.maxConnections + peerDefaults.linksMax)
   t.end()
 })
 

@@ -3,13 +3,11 @@ import { userInfo } from 'node:os'
 import { join } from 'node:path'
 import { parse } from 'smol-toml'
 import tap, { type Test, test } from 'tap'
-import { readConfig } from '../../../src/cli/config-file.js'
-import { defaultConfig, effectiveConfig, optionTable } from '../../../src/cli/config-text.js'
-import { givenOptions, sourcesOf } from '../../../src/cli/option-sources.js'
+import { defaultConfig, effectiveConfig, missingForProduction, optionTable } from '../../../src/cli/config.js'
 import { inWords } from '../../../src/cli/start.js'
-import { nearest } from '../../../src/config/did-you-mean.js'
-import { defaults, type Options, optionNames, resolveOptions, specOf } from '../../../src/config/options.js'
-import { missingForProduction } from '../../../src/config/production.js'
+import { defaults, type Options, optionNames, specOf } from '../../../src/config/options.js'
+import { givenOptions, readConfig, sourcesOf } from '../../../src/config/sources.js'
+import { didYouMean, resolveOptions } from '../../../src/config/validate.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
 import { readText } from '../../support/paths.js'
@@ -38,12 +36,10 @@ const expected = {
 }
 
 test('all file formats give the same options', (t) => {
-  const yaml =
-    'listen: 127.0.0.1:8400\nretention-count: 5\nretention-bytes: 64MiB\njoin: a:1,b:2\ninsecure: true\nsuspect-timeout: 1.5\n'
+  const json = JSON.stringify({ ...parse(toml), join: 'a:1,b:2' })
   t.same(readConfig(fileWith(t, 'a.toml', toml)), expected)
-  t.same(readConfig(fileWith(t, 'a.yaml', yaml)), expected)
-  t.same(readConfig(fileWith(t, 'a.yml', '')), {}, 'empty')
-  t.same(readConfig(fileWith(t, 'a.json', '{"name":"x"}')), { name: 'x' })
+  t.same(readConfig(fileWith(t, 'a.json', json)), expected)
+  t.same(readConfig(fileWith(t, 'a.toml', '')), {}, 'empty')
   t.end()
 })
 
@@ -56,24 +52,24 @@ test('an invalid setting is refused with its place and a suggestion', (t) => {
     ],
     ['a.toml', 'retentionCount = 5', /did you mean retention-count\?$/],
     ['a.toml', 'zzzzzzzz = 5', /zzzzzzzz is not an option$/],
-    ['a.toml', '[limits]\nmax-waiters = 5', /a\.toml: line 1: limits is not an option/],
-    ['a.yaml', '__proto__: 1', /is not an option/],
+    ['a.toml', '[limits]\nmax-streams = 5', /a\.toml: line 1: limits is not an option/],
+    ['a.json', '{"__proto__":1}', /is not an option/],
     ['a.toml', 'retention-count = "many"', /retention-count must be a whole number from 1 to 1000000, not "many"/],
     ['a.toml', 'retention-count = 1.5', /must be a whole number/],
     ['a.toml', 'name = 5', /name must be text/],
     ['a.toml', 'secret = "0123456789abcdef"', /secret does not belong here.*use secret-file/],
-    ['a.yaml', 'tryton-listen: mysql://u:p@h/x', /tryton-listen must be a list of URLs such as [^,]*$/],
+    ['a.toml', 'tryton-listen = "mysql://u:p@h/x"', /tryton-listen must be a list of URLs such as [^,]*$/],
     ['a.toml', 'name = "a', /a\.toml: line 1: Invalid TOML/],
-    ['a.yaml', 'name: a\nname: b', /a\.yaml: Map keys must be unique/],
-    ['a.yaml', '- 1', /must hold options/],
-    ['a.ini', '', /is a \.toml, \.yaml or \.json file/],
+    ['a.json', '{"jetstream":nats://u:p@h}', /a\.json: invalid JSON$/],
+    ['a.json', '[1]', /must hold options/],
+    ['a.yaml', '', /is a \.toml or \.json file/],
   ]
   for (const [name, text, message] of rows) {
     const file = fileWith(t, name, text)
-    t.throws(() => readConfig(file), { name: 'Failure', exitCode: 2, message }, text)
+    t.throws(() => readConfig(file), { code: 'bad_option', message }, text)
   }
-  t.throws(() => readConfig('/nowhere.toml'), { exitCode: 2, message: /can't be read \(ENOENT\)/ })
-  t.throws(() => resolveOptions({ maxWaitres: 5 } as object), /maxWaitres is not an option; did you mean maxWaiters\?/)
+  t.throws(() => readConfig('/nowhere.toml'), { code: 'bad_option', message: /can't be read \(ENOENT\)/ })
+  t.throws(() => resolveOptions({ maxStraems: 5 } as object), /maxStraems is not an option; did you mean maxStreams\?/)
   t.end()
 })
 
@@ -81,28 +77,28 @@ test('flags before variables before the file before defaults, and each value kno
   const config = fileWith(
     t,
     'a.toml',
-    'retention-count = 1\nmax-waiters = 2\nmax-keys = 3\nsecret-file = "f"\ntoken-file = "g"',
+    'retention-count = 1\nmax-streams = 2\npublish-rate = 3\nsecret-file = "f"\ntoken-file = "g"',
   )
   const flags = { config, retentionCount: 10, tokenFile: 'h' }
   const environment = {
     CARILLON_RETENTION_COUNT: '20',
-    CARILLON_MAX_WAITERS: '30',
+    CARILLON_MAX_STREAMS: '30',
     CARILLON_SECRET: '0123456789abcdef0123456789abcdef',
   }
   const given = {
     retentionCount: 10,
-    maxWaiters: 30,
-    maxKeys: 3,
+    maxStreams: 30,
+    publishRate: 3,
     secret: '0123456789abcdef0123456789abcdef',
     tokenFile: 'h',
   }
   t.same(givenOptions(flags, environment), given)
-  t.same(givenOptions({}, { CARILLON_CONFIG: config }).maxKeys, 3, 'a variable may name the file')
+  t.same(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
   const sources = sourcesOf(flags, environment)
   t.same(Object.fromEntries(sources), {
     retentionCount: '--retention-count',
-    maxWaiters: 'CARILLON_MAX_WAITERS',
-    maxKeys: config,
+    maxStreams: 'CARILLON_MAX_STREAMS',
+    publishRate: config,
     secret: 'CARILLON_SECRET',
     tokenFile: '--token-file',
   })
@@ -111,7 +107,7 @@ test('flags before variables before the file before defaults, and each value kno
   t.match(text, /^max-channels = 1000000$/m)
   t.match(text, /^# secret: given, CARILLON_SECRET$/m)
   t.notMatch(text, '0123456789abcdef0123456789abcdef')
-  t.match(parse(text), { 'max-waiters': 30 })
+  t.match(parse(text), { 'max-streams': 30 })
   t.end()
 })
 
@@ -134,11 +130,11 @@ test('the documents have the table of options', (t) => {
 
 test('suggests the name that was probably meant', (t) => {
   const names = ['retention-count', 'retention-bytes', 'waiters', 'keys']
-  t.equal(nearest('retention-coutn', names), 'retention-count')
-  t.equal(nearest('WAITERS', names), 'waiters')
-  t.equal(nearest('kesy', names), undefined)
-  t.equal(nearest('key', names), 'keys')
-  t.equal(nearest('x'.repeat(1000), names), undefined)
+  t.equal(didYouMean('retention-coutn', names), '; did you mean retention-count?')
+  t.equal(didYouMean('WAITERS', names), '; did you mean waiters?')
+  t.equal(didYouMean('kesy', names), '')
+  t.equal(didYouMean('key', names), '; did you mean keys?')
+  t.equal(didYouMean('x'.repeat(1000), names), '')
   t.end()
 })
 
@@ -147,7 +143,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   chmodSync(join(folder, 'open'), 0o644)
   chmodSync(join(folder, 'key'), 0o600)
   const remediesFor = (given: Partial<Options>): string => missingForProduction({ ...defaults, ...given }).join('\n')
-  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--audit-log']
+  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate']
   for (const option of wanted) t.match(remediesFor({}), option)
   const cases: readonly (readonly [Partial<Options>, string])[] = [
     [{ listen: '10.0.0.1:7400' }, '--tls-cert'],
@@ -163,7 +159,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     t.match(remediesFor(options), remedy)
     t.notMatch(remediesFor({}), remedy)
   }
-  const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, auditLog: 'audit.log' }
+  const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100 }
   t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key') }), '')
   // It is valid for two days.
   const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
@@ -183,7 +179,7 @@ test('a file that this user may not read is named with the remedy, and is wrong 
 test('carillon config', async (t) => {
   const good = fileWith(t, 'good.toml', toml)
   const [fine, bad, shown, byDefault, table, unread, production] = await Promise.all([
-    run(['config', 'check', '--config', good], '', { CARILLON_MAX_WAITRES: '5' }),
+    run(['config', 'check', '--config', good], '', { CARILLON_MAX_STRAEMS: '5' }),
     run(['config', 'check', '--retention-bytes', '1MiB', '--max-message-bytes', '2MiB']),
     run(['config', 'show'], '', { CARILLON_CONFIG: good }),
     run(['config', 'default']),
@@ -194,13 +190,13 @@ test('carillon config', async (t) => {
   t.match(fine, {
     code: 0,
     stdout: '',
-    stderr: /CARILLON_MAX_WAITRES is no variable.*did you mean CARILLON_MAX_WAITERS\?\n.*is fine/,
+    stderr: /CARILLON_MAX_STRAEMS is no variable.*did you mean CARILLON_MAX_STREAMS\?\n.*is fine/,
   })
   t.match(bad, { code: 2, stdout: '', stderr: /retentionBytes must not be less than maxMessageBytes/ })
   t.match(shown, { code: 0, stdout: /^retention-count = 5 # .*good\.toml$/m, stderr: '' })
   t.equal(byDefault.stdout, `${defaultConfig().trimEnd()}\n`)
   t.equal(table.stdout, `${optionTable().trimEnd()}\n`)
-  t.match(production, { code: 1, stdout: /^- .*--auth jwt/, stderr: /for production, 4 things are missing/ })
+  t.match(production, { code: 1, stdout: /^- .*--auth jwt/, stderr: /for production, 3 things are missing/ })
   t.match(unread, { code: 2, stderr: /\/nowhere can't be read \(ENOENT\)/ })
 })
 

@@ -22,7 +22,7 @@ test('no node outlives a cluster command that was killed', async (t) => {
 /** A node that never finds its peers, and its address. */
 const lonely = async (t: Test, more: readonly string[] = []): Promise<{ readonly cli: Cli; readonly url: string }> => {
   const where = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', '127.0.0.1:1']
-  const cli = new Cli(['start', ...where, '--bootstrap-timeout', '3600', ...more])
+  const cli = Cli.start({ core: { bootstrapMs: 3_600_000 } }, [...where, ...more])
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
   return { cli, url }

@@ -22,7 +22,13 @@ const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly nu
 const answered = [404, ...new Array<number>(19).fill(200)]
 
 const startNode = async (t: Test, flags: readonly string[]): Promise<{ readonly cli: Cli; readonly url: string }> => {
-  const cli = new Cli(['start', '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', ...flags])
+  const cli = Cli.start({ http: { reportMs: 0 } }, [
+    '--listen',
+    '127.0.0.1:0',
+    '--peer-listen',
+    '127.0.0.1:0',
+    ...flags,
+  ])
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/"?url"?[=:]"?(http:[^"\s]+)/, 'stderr')
   return { cli, url }
@@ -47,19 +53,18 @@ for (const format of ['text', 'json']) {
   })
 
   test(`a node runs on while the reader of its log is stopped: ${format}`, async (t) => {
-    const flags = ['--log-format', format, '--report-interval', '0', '--log-buffer-bytes', '10000']
-    const { cli, url } = await startNode(t, flags)
+    const { cli, url } = await startNode(t, ['--log-format', format])
     const { stderr } = cli.process
     stderr?.pause()
-    // Each refusal is one line of at least 100 bytes. A pipe holds fewer bytes than this.
-    for (let i = 0; i < 20; i++) await askMany(url, '/nowhere', 250)
+    // Each refusal is one line of at least 100 bytes. The pipe and the buffer of the log hold fewer bytes than this.
+    for (let i = 0; i < 80; i++) await askMany(url, '/nowhere', 250)
     t.equal((await fetch(`${url}/livez`)).status, 200)
     stderr?.resume()
     cli.process.kill('SIGTERM')
     const { code, stderr: log } = await cli.ended
     t.equal(code, 0)
     const lines = log.trimEnd().split('\n')
-    t.ok(lines.length < 5000, 'further lines are dropped')
+    t.ok(lines.length < 20_000, 'further lines are dropped')
     const torn = lines.filter((line) => !(format === 'json' ? /^\{.*\}$/ : /^\d\d:\d\d:\d\d\.\d{3} /).test(line))
     t.same(torn, [], 'each line is complete')
   })

@@ -1,12 +1,15 @@
 import type { BackendOptions } from '../../../src/backend/backend.js'
 import { Mesh, type MeshOptions } from '../../../src/backend/mesh/mesh.js'
-import { meshOptionsFor, type Options, resolveOptions } from '../../../src/config/options.js'
+import { limitsFor } from '../../../src/config/limits.js'
+import type { Options } from '../../../src/config/options.js'
 import { readSecrets } from '../../../src/config/secrets.js'
+import { resolveOptions } from '../../../src/config/validate.js'
 import { Engine } from '../../../src/core/engine.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Answer, Effect, Input, Now, Outcome } from '../../../src/core/protocol.js'
+import { meshOptionsFor } from '../../../src/node/create-node.js'
 import { Node } from '../../../src/node/node.js'
 import { clock, random } from '../../../src/runtime/clock.js'
 import { loadSubject, type Subject } from '../../simulation/load-subject.js'
@@ -140,11 +143,13 @@ class PlantedMesh extends Mesh {
 export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<Node> => {
   const options = resolveOptions(given)
   const core = await coreWith(name)
-  const node = new Node(
+  const limits = limitsFor(options)
+  const node = new Node({
     options,
-    await readSecrets(options),
-    (parts) => new PlantedMesh(core, meshOptionsFor(options), parts),
-  )
+    limits,
+    secrets: await readSecrets(options),
+    createBackend: (parts) => new PlantedMesh(core, meshOptionsFor(options, limits), parts),
+  })
   await node.start()
   return node
 }

@@ -1,7 +1,8 @@
 import { type Test, test } from 'tap'
-import type { Node, Options } from '../../../src/index.js'
+import type { Node } from '../../../src/index.js'
 import { host } from '../../support/free-port.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
+import type { TestOptions } from '../../support/test-nodes.js'
 import { agreed, poll, publish, secret } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type Item, type Reading, type Transport, transports } from './transports.js'
@@ -9,14 +10,14 @@ import { type Item, type Reading, type Transport, transports } from './transport
 const timeout = 180_000
 
 // Tryton's clients start with recent messages, which a busy machine makes old.
-const roomy = { firstPollWindow: 600 }
+const roomy = { limits: { http: { firstPollWindowMs: 600_000 } } }
 
 /** The log below the nodes. */
 export interface Ground {
   /** Starts a node outside of the cluster. */
-  alone(t: Test, options: Partial<Options>): Promise<Node>
+  alone(t: Test, options: TestOptions): Promise<Node>
   /** Starts nodes of one cluster. */
-  startNodes(t: Test, count: number, options: Partial<Options>): Promise<readonly Node[]>
+  startNodes(t: Test, count: number, options: TestOptions): Promise<readonly Node[]>
   /** True if both sides of a split go on. */
   readonly splits: boolean
   /** Evicts all messages of main but the last ones, which the node's ring also holds. */
@@ -51,7 +52,8 @@ const idsOf = async (node: Node, channels: readonly string[]): Promise<string[]>
 
 /** Checks every promise on every transport. Some take seconds. */
 export const delivers = (ground: Ground): void => {
-  const alone = (t: Test, options: Partial<Options> = {}): Promise<Node> => ground.alone(t, { ...roomy, ...options })
+  const alone = (t: Test, { limits, ...options }: TestOptions = {}): Promise<Node> =>
+    ground.alone(t, { ...options, limits: { ...limits, http: { ...roomy.limits.http, ...limits?.http } } })
 
   for (const transport of transports) {
     test(transport.name, { timeout }, async (t) => {
@@ -106,8 +108,8 @@ export const delivers = (ground: Ground): void => {
 
       await t.test('a cursor from nodes that nobody knows', async (t) => {
         // The other nodes may not know the new ones yet.
-        const fastPath = { suspectTimeout: 0.2, heartbeat: 0.1 }
-        const [elsewhere, node] = await Promise.all([alone(t), alone(t, fastPath)])
+        const quick = { limits: { core: { suspectMs: 200, heartbeatMs: 100 } } }
+        const [elsewhere, node] = await Promise.all([alone(t), alone(t, quick)])
         const foreign = await sent(elsewhere, 'a', 'elsewhere')
         const reading = open(t, transport, { node, channels: ['a'], from: foreign })
         const gap = (): Item | undefined => reading.items.items.find(({ is }) => is === 'gap')
@@ -130,7 +132,7 @@ export const delivers = (ground: Ground): void => {
           name: 'island',
           secret,
           join: [`${host}:${proxy.port}`],
-          bootstrapTimeout: 0.1,
+          limits: { core: { bootstrapMs: 100 } },
         })
         await until('the island serves', () => island.ready)
         await sent(island, 'a', 'island')
@@ -170,7 +172,7 @@ export const delivers = (ground: Ground): void => {
       })
 
       await t.test('what is too much is refused', async (t) => {
-        const node = await alone(t, { maxChannelsPerRequest: 2, maxWaiters: 1 })
+        const node = await alone(t, { limits: { http: { channelsPerRequest: 2 }, core: { subscribersMax: 1 } } })
         const many = open(t, transport, { node, channels: ['a', 'b', 'c'], from: 'earliest' })
         t.match(await many.items.find(({ is }) => is === 'refused'), { code: 'bad_request' })
         open(t, transport, { node, channels: ['a'], from: 'earliest' })

@@ -12,7 +12,12 @@ const bearer = { authorization: `Bearer ${token}` }
 const scene = async (t: Test): Promise<{ stage: StreamingNode; trytond: FakeTrytond }> => {
   const trytond = await FakeTrytond.start(t)
   trytond.sessions.add(`5:${key}`)
-  const stage = await StreamingNode.set(t, { auth: `trytond=${trytond.url}`, authCache: 0.1, authTimeout: 1, token })
+  const stage = await StreamingNode.set(t, {
+    auth: `trytond=${trytond.url}`,
+    authCache: 0.1,
+    limits: { auth: { authTimeout: 1 } },
+    token,
+  })
   return { stage, trytond }
 }
 

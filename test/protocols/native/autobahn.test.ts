@@ -189,7 +189,7 @@ const sizes: readonly Case[] = [
 
 for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, sizes })) {
   test(`Autobahn: ${title}`, { timeout: 120_000 }, async (t) => {
-    const stage = await StreamingNode.set(t, { maxFrameBytes: 2 ** 21, maxFrameFragments: 100 })
+    const stage = await StreamingNode.set(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } })
     for (const [name, bytes, expected] of cases) {
       const whole = Buffer.concat(bytes)
       await t.test(name, async (t) => {

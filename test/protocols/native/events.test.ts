@@ -128,7 +128,7 @@ test('errors before the start of a stream are normal answers', async (t) => {
 })
 
 test('requests behind a stream are not read, and many of them end the connection', async (t) => {
-  const stage = await StreamingNode.set(t, { maxStreamInputBytes: 16_384 })
+  const stage = await StreamingNode.set(t, { limits: { http: { streamInputBytes: 16_384 } } })
   const reader = stage.events('channel=a')
   await reader.events.first(1)
   const requests = await stage.count('http_requests')
@@ -193,7 +193,7 @@ test('a stopping node ends its streams a few at a time, so the other nodes can a
 })
 
 test('an EventSource reconnects after a temporary refusal', async (t) => {
-  const stage = await StreamingNode.set(t, { maxStreams: 1, streamRetry: 0 })
+  const stage = await StreamingNode.set(t, { maxStreams: 1, limits: { http: { retryMs: 0 } } })
   const other = stage.events('channel=a')
   await other.events.first(1)
   const source = new EventSource(`${stage.node.url}/main/bus/events?channel=a`)

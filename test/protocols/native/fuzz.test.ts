@@ -141,9 +141,7 @@ const quietOn = async (stage: StreamingNode): Promise<Quiet> => {
 test('any input on a WebSocket is answered in order or closes it with the right code', async (t) => {
   const stage = await StreamingNode.set(t, {
     retentionCount: 20,
-    maxFrameBytes: 65_536,
-    maxFrameFragments: 100,
-    reportInterval: 0,
+    limits: { http: { frameBytes: 65_536, fragmentsMax: 100, reportMs: 0 }, peer: { reportMs: 0 } },
   })
   const quiet = await quietOn(stage)
   let closed = 0

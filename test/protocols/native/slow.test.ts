@@ -21,8 +21,7 @@ const fill = async (stage: StreamingNode, channel: string, isFull: () => Promise
 
 test('a client that does not read is disconnected, and can resume without loss', async (t) => {
   const stage = await StreamingNode.set(t, {
-    slowConsumerTimeout: never,
-    slowConsumerBytes: 100_000,
+    limits: { http: { slowMs: never * 1000, slowBytes: 100_000 } },
     retentionCount: 10_000,
   })
   const slow = stage.events('channel=a')
@@ -46,7 +45,9 @@ test('a client that does not read is disconnected, and can resume without loss',
 })
 
 test('a client that reads too slowly is disconnected after a time limit', async (t) => {
-  const stage = await StreamingNode.set(t, { slowConsumerTimeout: 0.1, writeRate: 2 ** 30, slowConsumerBytes: 2 ** 30 })
+  const stage = await StreamingNode.set(t, {
+    limits: { http: { slowMs: 100, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
+  })
   const slow = stage.events('channel=a')
   await slow.events.first(1)
   slow.socket.pause()
@@ -56,18 +57,17 @@ test('a client that reads too slowly is disconnected after a time limit', async 
 
 test('a client that pauses misses nothing, and uses no memory meanwhile', async (t) => {
   const stage = await StreamingNode.set(t, {
-    slowConsumerTimeout: never,
-    slowConsumerBytes: 2 ** 30,
+    limits: { http: { slowMs: never * 1000, slowBytes: 2 ** 30 } },
     retentionCount: 10_000,
   })
   const slow = stage.events('channel=a&channel=b')
-  const fastPath = stage.events('channel=a&channel=b')
-  await Promise.all([slow.events.first(1), fastPath.events.first(1)])
+  const quick = stage.events('channel=a&channel=b')
+  await Promise.all([slow.events.first(1), quick.events.first(1)])
   slow.socket.pause()
   const ids: string[] = []
   // More bytes than the system buffers for a connection that nobody reads.
   for (let n = 0; n < 400; n++) ids.push(await stage.publish(n % 2 ? 'a' : 'b', { n, filler }))
-  await fastPath.events.first(401)
+  await quick.events.first(401)
   slow.socket.resume()
   for (let n = 0; n < 3; n++) ids.push(await stage.publish('a', { n }))
   const got = await slow.events.first(404)
@@ -79,7 +79,7 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
 })
 
 test('a WebSocket client that does not read its answers is not read either', async (t) => {
-  const stage = await StreamingNode.set(t, { slowConsumerTimeout: 0.1, writeRate: 2 ** 30 })
+  const stage = await StreamingNode.set(t, { limits: { http: { slowMs: 100, writeBytesPerSecond: 2 ** 30 } } })
   const socket = stage.socket()
   await socket.opened
   socket.ws.pause()

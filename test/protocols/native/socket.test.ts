@@ -186,10 +186,7 @@ test('a node that stops closes with 1001', async (t) => {
 
 test('limits of a socket', async (t) => {
   const stage = await StreamingNode.set(t, {
-    maxChannelsPerRequest: 2,
-    maxPipelinedRequests: 1,
-    maxInboundBytes: 2 ** 23,
-    maxFrameBytes: 2 ** 24,
+    limits: { http: { channelsPerRequest: 2, pipelineMax: 1, inboundBytes: 2 ** 23, frameBytes: 2 ** 24 } },
   })
   const client = stage.socket('?channel=a')
   await client.frames.first(1)

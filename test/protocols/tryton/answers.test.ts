@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap'
-import { createAuthenticator } from '../../../src/auth/create-authenticator.js'
-import { defaults, httpLimitsFor } from '../../../src/config/options.js'
+import { authDefaults, createAuthenticator } from '../../../src/auth/create-authenticator.js'
+import { limitsFor } from '../../../src/config/limits.js'
+import { defaults } from '../../../src/config/options.js'
 import type { Answered } from '../../support/fake-server.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
@@ -20,9 +21,9 @@ interface Scene {
 const scene = async (t: Test, version: Version = 6, authCache = 0): Promise<Scene> => {
   const trytond = await FakeTrytond.start(t, version)
   trytond.sessions.add(`5:${key}`)
-  const options = { ...defaults, auth: `trytond=${trytond.url}`, authCache, authTimeout: 10 }
+  const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCache, authTimeout: 10 }
   const guard = createAuthenticator(options, { secrets: [], tokens: [] }, () => {})
-  return { trytond, stage: await TestServer.set(t, httpLimitsFor(options), guard) }
+  return { trytond, stage: await TestServer.set(t, limitsFor(options).http, guard) }
 }
 
 const statusOf = async ({ stage }: Scene, header: string, database = 'tryton'): Promise<number> => {

@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap'
-import { createAuthenticator } from '../../../src/auth/create-authenticator.js'
-import { defaults, httpLimitsFor, type Options } from '../../../src/config/options.js'
+import { type AuthLimits, authDefaults, createAuthenticator } from '../../../src/auth/create-authenticator.js'
+import { limitsFor } from '../../../src/config/limits.js'
+import { defaults, type Options } from '../../../src/config/options.js'
 import type { Report } from '../../../src/core/protocol.js'
 import { codeOf, type RawConnection, type Reply } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'
@@ -18,12 +19,12 @@ interface Scene {
   readonly reports: readonly Report[]
 }
 
-const scene = async (t: Test, options: Partial<Options> = {}, version: 6 | 8 = 6): Promise<Scene> => {
+const scene = async (t: Test, options: Partial<Options & AuthLimits> = {}, version: 6 | 8 = 6): Promise<Scene> => {
   const trytond = await FakeTrytond.start(t, version)
   const reports: Report[] = []
-  const all = { ...defaults, auth: `trytond=${trytond.url}`, ...options }
+  const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
   const guard = createAuthenticator(all, { secrets: [], tokens: ['a-token'] }, (report) => reports.push(report))
-  const stage = await TestServer.set(t, httpLimitsFor(all), guard)
+  const stage = await TestServer.set(t, limitsFor(all).http, guard)
   return { trytond, stage, reports }
 }
 
@@ -127,7 +128,7 @@ test('a session reads and does not publish; a server with the token does both', 
   t.equal((await stage.post('/tryton/bus/publish', message, ['Authorization: Bearer b-token'])).status, 401)
   const right = ['Authorization: bearer   a-token-without-blanks']
   const guard = createAuthenticator(
-    { ...defaults, auth: `trytond=${trytond.url}` },
+    { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}` },
     { secrets: [], tokens: ['other', 'a-token-without-blanks'] },
     () => {},
   )

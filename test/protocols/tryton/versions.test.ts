@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap'
-import { createAuthenticator } from '../../../src/auth/create-authenticator.js'
-import { defaults, httpLimitsFor, type Options } from '../../../src/config/options.js'
+import { authDefaults, createAuthenticator } from '../../../src/auth/create-authenticator.js'
+import { limitsFor } from '../../../src/config/limits.js'
+import { defaults, type Options } from '../../../src/config/options.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 import { Desktop } from './desktop.js'
@@ -20,9 +21,9 @@ interface Site {
 const siteOf = async (t: Test, version: Version, proxies: number, options: Partial<Options> = {}): Promise<Site> => {
   const trytond = await FakeTrytond.start(t, version)
   trytond.numProxies = proxies
-  const all = { ...defaults, auth: `trytond=${trytond.url}`, ...options }
+  const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
   const guard = createAuthenticator(all, { secrets: [], tokens: [] }, () => {})
-  const stage = await TestServer.set(t, httpLimitsFor(all), guard)
+  const stage = await TestServer.set(t, limitsFor(all).http, guard)
   let behind = { trytond: trytond.url, node: `http://127.0.0.1:${stage.port}` }
   let url = behind.trytond
   for (let n = 0; n < proxies; n++) {

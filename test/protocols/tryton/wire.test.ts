@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap'
-import type { Node, Options } from '../../../src/index.js'
+import type { Node } from '../../../src/index.js'
 import { RawConnection, type Reply } from '../../support/raw-connection.js'
+import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { FakeTrytond } from './fake-trytond.js'
@@ -41,7 +42,7 @@ class Meeting {
     this.node = node
   }
 
-  static async at(t: Test, options: Partial<Options> = {}): Promise<Meeting> {
+  static async at(t: Test, options: TestOptions = {}): Promise<Meeting> {
     const trytond = await FakeTrytond.start(t)
     trytond.sessions.add(`5:${key}`).add(`6:${key}`)
     const node = await startNode(t, { auth: `trytond=${trytond.url}`, token, longPollTimeout: 10, ...options })
@@ -160,7 +161,7 @@ test('an evicted id returns the oldest kept message and a gap', async (t) => {
 })
 
 test('without an id, only recent messages are shown', async (t) => {
-  const meeting = await Meeting.at(t, { firstPollWindow: 0, longPollTimeout: 0.1 })
+  const meeting = await Meeting.at(t, { limits: { http: { firstPollWindowMs: 0 } }, longPollTimeout: 0.1 })
   const id = await meeting.publish('client:a', { n: 0 })
   const next = await meeting.publish('client:a', { n: 1 })
   t.same(await meeting.poll(['client:a']), { channel: null, message: null })

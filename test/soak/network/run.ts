@@ -3,7 +3,7 @@
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { asArguments } from '../../../src/cli/flags.js'
+import { asArguments } from '../../../src/config/sources.js'
 import type { NodePlan } from '../../../src/node/local-cluster.js'
 import type { Target } from '../../../src/verify/context.js'
 import { faultKinds } from '../../../src/verify/plan.js'

@@ -1,0 +1,91 @@
+import { type AuthLimits, authDefaults } from '../auth/create-authenticator.js'
+import { type JetStreamLimits, jetStreamDefaults } from '../backend/jetstream/nats.js'
+import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
+import { type CoreOptions, coreDefaults } from '../core/options.js'
+import { type HttpOptions, httpDefaults } from '../http/limits.js'
+import { trytondOf } from '../protocols/tryton/authenticator.js'
+import type { Options } from './options.js'
+
+/** The limits of each part of a node. Options set some of them; the others are fixed. */
+export interface Limits {
+  readonly core: CoreOptions
+  readonly http: HttpOptions
+  readonly peer: PeerOptions
+  readonly auth: AuthLimits
+  readonly jetStream: JetStreamLimits
+}
+
+/** Only tests pass these, to reach a fixed limit quickly. */
+export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[Part]> }
+
+/** Converts seconds to milliseconds, rounded to microseconds to remove floating-point errors. */
+const msOf = (seconds: number): number => Math.round(seconds * 1e6) / 1000
+
+const coreLimitsFor = (options: Options): CoreOptions => ({
+  ...coreDefaults,
+  observerLagMs: msOf(options.observerLag),
+  suspectMs: msOf(options.suspectTimeout),
+  goneMs: msOf(options.goneTimeout),
+  publishTimeoutMs: msOf(options.publishTimeout),
+  retentionCount: options.retentionCount,
+  retentionMs: msOf(options.retentionSeconds),
+  retentionBytes: options.retentionBytes,
+  memoryBytes: options.maxMemory,
+  channelsMax: options.maxChannels,
+  subscribersMax: Math.max(coreDefaults.subscribersMax, options.maxConnections),
+  databaseShare: options.maxDatabaseShare,
+})
+
+/** Trusted by default with trytond, because Tryton clients often reach a node through a proxy on the same machine. */
+const localProxies = ['127.0.0.0/8', '::1']
+
+/** Returns the settings of the client port that SIGHUP reloads. */
+export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy, proxies }: Options) => {
+  const trustsLocal = trytondOf(auth) !== undefined && trustProxy.length === 0 && proxies === 0
+  return {
+    corsOrigins: corsOrigin,
+    allowedHosts: url === '' ? allowHost : [...allowHost, new URL(url).hostname],
+    trustedProxies: trustsLocal ? localProxies : trustProxy,
+    proxyCount: proxies,
+  }
+}
+
+/** Fixed limits grow with the options for sizes, so that they never refuse what an option allows. */
+const httpLimitsFor = (options: Options): HttpOptions => ({
+  ...httpDefaults,
+  ...accessSettingsFor(options),
+  bodyBytes: options.maxMessageBytes,
+  jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.bodyBytes),
+  batchBytes: options.maxBatchBytes,
+  frameBytes: options.maxBatchBytes,
+  inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
+  headerBytes: options.maxHeaderBytes,
+  urlBytes: options.maxUrlBytes,
+  publishRate: options.publishRate,
+  publishBurst: options.publishBurst,
+  longPollTimeoutMs: msOf(options.longPollTimeout),
+  heartbeatMs: msOf(options.streamHeartbeat),
+  keepAliveMs: msOf(options.keepAliveTimeout),
+  streamsMax: options.maxStreams,
+  connectionsMax: options.maxConnections,
+  connectionsPerAddressMax: options.maxConnectionsPerAddress,
+  databaseShare: options.maxDatabaseShare,
+  standardSockets: options.standardSockets,
+})
+
+/** Bytes of a frame between nodes that are not message data. */
+const frameSlack = 2 ** 20
+
+/** A frame must have room for the largest message, or that message could not be replicated. */
+const peerLimitsFor = ({ maxMessageBytes }: Options): PeerOptions => ({
+  ...peerDefaults,
+  frameBytes: Math.max(peerDefaults.frameBytes, maxMessageBytes + frameSlack),
+})
+
+export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits => ({
+  core: { ...coreLimitsFor(options), ...overrides.core },
+  http: { ...httpLimitsFor(options), ...overrides.http },
+  peer: { ...peerLimitsFor(options), ...overrides.peer },
+  auth: { ...authDefaults, ...overrides.auth },
+  jetStream: { ...jetStreamDefaults, ...overrides.jetStream },
+})

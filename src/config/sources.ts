@@ -1,0 +1,229 @@
+import { userInfo } from 'node:os'
+import { extname } from 'node:path'
+import { parse as parseToml, TomlError } from 'smol-toml'
+import { BusError } from '../core/errors.js'
+import { readTextSync } from '../runtime/text-file.js'
+import { type OptionName, type Options, optionNames, specOf } from './options.js'
+import { brokenRule, didYouMean, isSensitive, parseOption } from './validate.js'
+
+export type Environment = { readonly [name: string]: string | undefined }
+
+/** retentionCount → retention-count */
+export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
+
+/** retentionCount → CARILLON_RETENTION_COUNT */
+export const variableOf = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
+
+/** True for options that must not be arguments, because every user can read the arguments of a process. */
+export const isPrivate = (name: OptionName): boolean => specOf(name).secret === true || specOf(name).masked === true
+
+/** Returns the options as arguments for a child process, without private ones. */
+export const asArguments = (given: Partial<Options>): readonly string[] =>
+  Object.entries(given).flatMap(([name, value]) => {
+    if (isPrivate(name as OptionName)) return []
+    if (typeof value === 'boolean') return value ? [`--${kebab(name)}`] : []
+    return [`--${kebab(name)}`, Array.isArray(value) ? value.join(',') : String(value)]
+  })
+
+/** Returns the private options as environment variables. */
+export const asVariables = (given: Partial<Options>): { readonly [name: string]: string } =>
+  Object.fromEntries(
+    Object.entries(given)
+      .filter(([name]) => isPrivate(name as OptionName))
+      .map(([name, value]) => [variableOf(name as OptionName), String(value)]),
+  )
+
+const badOption = (message: string): BusError => new BusError('bad_option', message)
+
+/** Returns the name of the user that runs this process. In containers it may have none. */
+const userName = (): string => {
+  try {
+    return userInfo().username
+  } catch {
+    return String(process.getuid?.())
+  }
+}
+
+/** Returns the error for a file that can't be read. */
+export const unreadableFile = (path: string, code: string | undefined): BusError => {
+  if (code !== 'EACCES') return badOption(`the file ${path} can't be read (${code})`)
+  const user = userName()
+  return badOption(`user ${user} may not read ${path}: chgrp ${user} ${path}; chmod 640 ${path}`)
+}
+
+const read = (file: string): string => {
+  try {
+    return readTextSync(file)
+  } catch (error) {
+    throw unreadableFile(file, (error as NodeJS.ErrnoException).code)
+  }
+}
+
+/** Returns ` line 3:` for the line that sets this key. Empty if it is not found, such as for a table. */
+const lineOf = (key: string, text: string): string => {
+  const lines = text.split('\n').map((line) => line.trimStart().replace(/^\[|^['"{\s]+/, ''))
+  const index = lines.findIndex((line) => line.startsWith(key) && /^['"]?\s*[=:\]]/.test(line.slice(key.length)))
+  return index < 0 ? '' : ` line ${index + 1}:`
+}
+
+const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
+
+/** `place` names the file and the line. */
+const optionOf = (key: string, place: string): OptionName => {
+  const name = byKey.get(key)
+  if (!name) throw badOption(`${place} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
+  if (!specOf(name).secret) return name
+  throw badOption(`${place} ${key} does not belong here, where many may read it: use ${key}-file`)
+}
+
+/** Errors of `JSON.parse` are not repeated, because they quote the text, which may contain a password. */
+const parse = (file: string, text: string): unknown => {
+  try {
+    return extname(file) === '.toml' ? parseToml(text) : JSON.parse(text)
+  } catch (error) {
+    const why = error instanceof TomlError ? `line ${error.line}: ${error.message.split('\n')[0]}` : 'invalid JSON'
+    throw badOption(`${file}: ${why}`)
+  }
+}
+
+/** Reads a TOML or JSON file whose keys are flags without dashes. Throws BusError `bad_option`. */
+export const readConfig = (file: string): Partial<Options> => {
+  if (!['.toml', '.json'].includes(extname(file))) throw badOption(`${file}: a configuration is a .toml or .json file`)
+  const text = read(file)
+  const content = parse(file, text)
+  if (typeof content !== 'object' || content === null || Array.isArray(content))
+    throw badOption(`${file}: must hold options, each with its value`)
+  const given: { [name: string]: unknown } = {}
+  for (const [key, raw] of Object.entries(content)) {
+    const place = `${file}:${lineOf(key, text)}`
+    const name = optionOf(key, place)
+    // Text is parsed like a flag, so that `64MiB` is a number and a list may be one string.
+    const value = typeof raw === 'string' ? parseOption(name, raw) : raw
+    const rule = brokenRule(name, value)
+    if (rule) throw badOption(`${place} ${key} ${rule}${isSensitive(name, raw) ? '' : `, not ${JSON.stringify(raw)}`}`)
+    given[name] = value
+  }
+  return given
+}
+
+export interface GivenFlags {
+  readonly config?: string
+  readonly [name: string]: unknown
+}
+
+interface Layer {
+  readonly source: (name: OptionName) => string
+  readonly given: { readonly [name: string]: unknown }
+}
+
+/** Pairs of options for the same value. A stronger source replaces both. */
+const ways: readonly (readonly [OptionName, OptionName])[] = [
+  ['secret', 'secretFile'],
+  ['token', 'tokenFile'],
+  ['jwtSecret', 'jwtSecretFile'],
+]
+
+const fromEnvironment = (environment: Environment): { readonly [name: string]: unknown } => {
+  const given: { [name: string]: unknown } = {}
+  for (const name of optionNames) {
+    const text = environment[variableOf(name)]
+    if (text === undefined) continue
+    const value = parseOption(name, text)
+    const rule = brokenRule(name, value)
+    if (rule) throw badOption(`${variableOf(name)} ${rule}${isSensitive(name, text) ? '' : `, not "${text}"`}`)
+    given[name] = value
+  }
+  return given
+}
+
+/** Returns all sources, the weakest first. */
+const layersOf = (flags: GivenFlags, environment: Environment): readonly Layer[] => {
+  const file = flags.config ?? environment.CARILLON_CONFIG
+  const flagged = Object.fromEntries(
+    optionNames.map((name) => [name, flags[name]]).filter(([, value]) => value !== undefined),
+  )
+  return [
+    ...(file ? [{ source: () => file, given: readConfig(file) }] : []),
+    { source: variableOf, given: fromEnvironment(environment) },
+    { source: (name) => `--${kebab(name)}`, given: flagged },
+  ]
+}
+
+const otherWays = (name: string): readonly OptionName[] =>
+  ways.flatMap(([one, other]) => (one === name ? [other] : other === name ? [one] : []))
+
+/** Combines the sources: flags override variables, which override the file. Missing options are left out. */
+const combined = (flags: GivenFlags, environment: Environment) => {
+  const options = new Map<OptionName, { readonly value: unknown; readonly source: string }>()
+  for (const { source, given } of layersOf(flags, environment)) {
+    const names = Object.keys(given) as OptionName[]
+    for (const other of names.flatMap(otherWays)) options.delete(other)
+    for (const name of names) options.set(name, { value: given[name], source: source(name) })
+  }
+  return [...options]
+}
+
+export const givenOptions = (flags: GivenFlags, environment: Environment): Partial<Options> =>
+  Object.fromEntries(combined(flags, environment).map(([name, { value }]) => [name, value]))
+
+/** Returns the source of each given option. */
+export const sourcesOf = (flags: GivenFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
+  new Map(combined(flags, environment).map(([name, { source }]) => [name, source]))
+
+export interface Reload {
+  /** The options that apply after the reload. */
+  readonly options: Options
+  readonly taken: readonly OptionName[]
+  /** Changed options that need a restart. */
+  readonly left: readonly OptionName[]
+  /** True if the ports keep their certificates, because the new options would turn TLS on or off. */
+  readonly keepsTls: boolean
+}
+
+const tlsNames: readonly OptionName[] = ['tlsCert', 'tlsKey', 'peerCa']
+
+/** True if TLS or mutual TLS would be turned on or off. An open port can only replace its certificate. */
+const isOtherTls = (before: Options, after: Options): boolean =>
+  tlsNames.some((name) => (before[name] === '') !== (after[name] === ''))
+
+const differs = (before: Options, after: Options, name: OptionName): boolean =>
+  JSON.stringify(before[name]) !== JSON.stringify(after[name])
+
+/** Compares the old and new options and returns which changes a running node can apply. */
+export const reloadOf = (before: Options, after: Options): Reload => {
+  const changed = optionNames.filter((name) => differs(before, after, name))
+  const fixed = isOtherTls(before, after) ? tlsNames : []
+  const taken = changed.filter((name) => specOf(name).reload && !fixed.includes(name))
+  const options = { ...before, ...Object.fromEntries(taken.map((name) => [name, after[name]])) }
+  return { options, taken, left: changed.filter((name) => !taken.includes(name)), keepsTls: fixed.length > 0 }
+}
+
+/** Options that a process uses in place of the configured ones, such as the real port in place of port 0. */
+export interface Overrides {
+  /** The configuration at the start. */
+  readonly configured: Options
+  readonly used: Partial<Options>
+}
+
+/** Applies the overrides to options whose configuration has not changed, so that a reload reports no change. */
+export const withOverrides = (options: Options, { configured, used }: Overrides): Options => {
+  const kept = optionNames.filter((name) => name in used && !differs(configured, options, name))
+  return { ...options, ...Object.fromEntries(kept.map((name) => [name, used[name]])) }
+}
+
+/** Options that `carillon cluster` sets for each node, or does not support, such as TLS. Users may set the others. */
+export const clusterOptions: readonly OptionName[] = [
+  'listen',
+  'peerListen',
+  'advertise',
+  'url',
+  'adminListen',
+  'tlsCert',
+  'tlsKey',
+  'peerCa',
+  'join',
+  'name',
+  'secret',
+  'secretFile',
+  'insecure',
+]

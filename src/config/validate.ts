@@ -1,0 +1,303 @@
+import { BusError } from '../core/errors.js'
+import { isOrigin } from '../http/access/cors.js'
+import { trytondOf } from '../protocols/tryton/authenticator.js'
+import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
+import { defaults, type Kind, type OptionName, type Options, optionNames, type Spec, specOf } from './options.js'
+
+type Range = Pick<Spec, 'min' | 'max'>
+
+const isText = (value: unknown): value is string => typeof value === 'string'
+
+const isAddress = (value: unknown): boolean => isText(value) && parseAddress(value) !== undefined
+
+/** True if the URL contains a user name or password. */
+const hasCredentials = (value: unknown): boolean => isText(value) && /^[^/?#]*\/\/[^/?#]*@/.test(value)
+
+/** Refuses URLs with a password, because `fetch` refuses them, too. */
+const isUrl = (value: unknown, range: Range): boolean =>
+  isText(value) &&
+  inRange(value.length, range) &&
+  URL.canParse(value) &&
+  /^https?:$/.test(new URL(value).protocol) &&
+  !hasCredentials(value)
+
+/** True for a PostgreSQL URL with a database name. Clients use the same name in their path. */
+const isDatabase = (value: string): boolean => {
+  if (!URL.canParse(value)) return false
+  const { protocol, pathname } = new URL(value)
+  return /^postgres(?:ql)?:$/.test(protocol) && /^\/[^/]+$/.test(pathname)
+}
+
+/** True for a list of NATS servers in the form that NATS clients accept. */
+const isServers = (value: unknown, range: Range): boolean =>
+  isText(value) &&
+  inRange(value.length, range) &&
+  /^(?:nats|tls):\/\//.test(value) &&
+  value.split(',').every((each) => {
+    const text = each.includes('://') ? each : `nats://${each}`
+    return URL.canParse(text) && /^(?:nats|tls):$/.test(new URL(text).protocol) && new URL(text).hostname !== ''
+  })
+
+const isWord = (value: unknown, range: Range): boolean =>
+  isText(value) && inRange(value.length, range) && /^[\w-]+$/.test(value)
+
+const isAuth = (value: unknown): boolean =>
+  isText(value) && (value === 'none' || value === 'jwt' || isUrl(trytondOf(value), { max: 2048 }))
+
+const inRange = (value: unknown, { min = 0, max = Number.MAX_SAFE_INTEGER }: Range): boolean =>
+  typeof value === 'number' && value >= min && value <= max
+
+const isInteger = (value: unknown, range: Range): boolean => Number.isSafeInteger(value) && inRange(value, range)
+
+const isHost = (text: string): boolean => text === '*' || /^[a-z0-9_-]+(?:\.[a-z0-9_-]+)*$/.test(text)
+
+export const splitList = (text: string): readonly string[] =>
+  text
+    .split(',')
+    .map((item) => item.trim())
+    .filter((item) => item !== '')
+
+export const numberOf = (text: string): number => (text.trim() === '' ? Number.NaN : Number(text))
+
+const timeUnits = new Map(Object.entries({ ms: 0.001, '': 1, s: 1, m: 60, min: 60, h: 3600, d: 86_400 }))
+const byteUnits = new Map(Object.entries({ '': 1, k: 1024, m: 2 ** 20, g: 2 ** 30 }))
+
+/** Returns NaN for other text than a number and one of these units. */
+const amountOf = (text: string, units: ReadonlyMap<string, number>): number => {
+  const [, number, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(text.trim()) ?? []
+  return Number(number) * (units.get(unit.toLowerCase()) ?? Number.NaN)
+}
+
+/** 90, 1.5s, 500ms, 5m, 2h or 1d as seconds. */
+export const secondsOf = (text: string): number => amountOf(text, timeUnits)
+
+/** 65536, 64k, 64KiB */
+export const bytesOf = (text: string): number => amountOf(text.trim().replace(/i?b$/i, ''), byteUnits)
+
+const truths = new Map(Object.entries({ true: true, 1: true, yes: true, false: false, 0: false, no: false }))
+
+const range = ({ min = 0, max }: Range): string => `from ${min} to ${max}`
+
+const addressForm = 'host:port or [IPv6]:port'
+
+interface KindRules {
+  /** Stands for the value in `--help`. */
+  readonly placeholder: string
+  /** Converts the text of a flag or variable. Invalid text becomes a value that breaks the rule. */
+  parse?(text: string): unknown
+  holds(value: unknown, spec: Spec): boolean
+  /** Returns the end of the error message that begins with `must be`. */
+  rule(spec: Spec): string
+}
+
+/** Returns the rules for a list of strings. As text, commas separate them. */
+const listOf = (item: string, holds: (item: string) => boolean, rule: string): KindRules => ({
+  placeholder: `${item},…`,
+  parse: splitList,
+  holds: (value) => Array.isArray(value) && value.every((each) => isText(each) && holds(each)),
+  rule: () => `a list of ${rule}`,
+})
+
+export const kinds: { readonly [Name in Kind]: KindRules } = {
+  text: {
+    placeholder: 'text',
+    holds: (value, spec) => isText(value) && inRange(value.length, spec),
+    rule: (spec) => (spec.max === undefined ? 'text' : `text, ${range(spec)} characters long`),
+  },
+  word: { placeholder: 'word', holds: isWord, rule: (spec) => `${range(spec)} letters, digits, - or _` },
+  choice: {
+    placeholder: 'word',
+    holds: (value, { choices = [] }) => isText(value) && choices.includes(value),
+    rule: ({ choices = [] }) => `one of ${choices.join(', ')}`,
+  },
+  flag: {
+    placeholder: '',
+    parse: (text) => truths.get(text.toLowerCase()),
+    holds: (value) => typeof value === 'boolean',
+    rule: () => 'true or false',
+  },
+  count: { placeholder: 'number', parse: numberOf, holds: isInteger, rule: (spec) => `a whole number ${range(spec)}` },
+  bytes: {
+    placeholder: 'bytes',
+    parse: bytesOf,
+    holds: isInteger,
+    rule: (spec) => `a whole number of bytes ${range(spec)}`,
+  },
+  seconds: {
+    placeholder: 'seconds',
+    parse: secondsOf,
+    holds: inRange,
+    rule: (spec) => `a number of seconds ${range(spec)}`,
+  },
+  processes: {
+    placeholder: 'number|auto',
+    parse: (text) => (text === 'auto' ? text : numberOf(text)),
+    holds: (value, spec) => value === 'auto' || isInteger(value, spec),
+    rule: (spec) => `auto or a whole number ${range(spec)}`,
+  },
+  address: { placeholder: 'host:port', holds: isAddress, rule: () => addressForm },
+  url: {
+    placeholder: 'url',
+    holds: isUrl,
+    rule: ({ max }) => `an http:// or https:// URL of at most ${max} characters, without a password`,
+  },
+  servers: {
+    placeholder: 'nats://host:port,…',
+    holds: isServers,
+    rule: () => 'nats://host:port,… or tls://host:port,…',
+  },
+  auth: { placeholder: 'none|jwt|trytond=url', holds: isAuth, rule: () => 'none, jwt, or trytond=URL' },
+  addresses: listOf('host:port', isAddress, addressForm),
+  origins: listOf('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
+  hosts: listOf('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
+  networks: listOf('network', isNetwork, 'addresses or networks such as 10.0.0.0/8'),
+  databases: listOf('url', isDatabase, 'URLs such as postgresql://user@host/database'),
+}
+
+export const parseOption = (name: OptionName, text: string): unknown => {
+  const { parse } = kinds[specOf(name).kind]
+  return parse ? parse(text) : text
+}
+
+/** Returns the edit distance: how many letters must be inserted, removed or replaced to turn `a` into `b`. */
+const distance = (a: string, b: string): number => {
+  let row = Array.from({ length: b.length + 1 }, (_, i) => i)
+  for (let i = 1; i <= a.length; i++) {
+    const next = [i]
+    for (let j = 1; j <= b.length; j++) {
+      const change = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1)
+      next.push(Math.min(change, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1))
+    }
+    row = next
+  }
+  return row[b.length] ?? 0
+}
+
+/** Longer text is not compared, because the comparison takes quadratic time. */
+const comparedMax = 64
+
+/** Returns `; did you mean …?` with the closest name, or an empty string if none is similar. */
+export const didYouMean = (written: string, names: readonly string[]): string => {
+  if (written.length > comparedMax) return ''
+  const distances = names.map((name) => distance(written.toLowerCase(), name.toLowerCase()))
+  const least = Math.min(...distances)
+  return least <= Math.max(1, written.length / 3) ? `; did you mean ${names[distances.indexOf(least)]}?` : ''
+}
+
+export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
+
+/** Returns the rule that the value breaks (`must be …`), or undefined if the value is valid. */
+export const brokenRule = (name: OptionName, value: unknown): string | undefined => {
+  const spec = specOf(name)
+  if (spec.blank && value === '') return undefined
+  const kind = kinds[spec.kind]
+  return kind.holds(value, spec) ? undefined : `must be ${kind.rule(spec)}`
+}
+
+const refuse = (name: string, rule: string): never => {
+  throw new BusError('bad_option', `${name} ${rule}`)
+}
+
+/** True if messages must not repeat the value, because messages are logged. */
+export const isSensitive = (name: OptionName, value: unknown): boolean =>
+  specOf(name).secret === true || specOf(name).masked === true || hasCredentials(value)
+
+const displayed = (name: OptionName, value: unknown): string =>
+  isSensitive(name, value) ? 'what was given' : (JSON.stringify(value) ?? String(value))
+
+/** Parses an address that has already been checked. */
+export const addressOf = (text: string): Address =>
+  parseAddress(text) ?? refuse('address', `must be ${addressForm}, not ${text}`)
+
+/** Returns the peer address. Nodes on JetStream have none. */
+const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
+  jetstream === '' ? parseAddress(peerListen) : undefined
+
+/** Refuses options that would give everyone access by accident. */
+const refuseOpenAccess = (options: Options): void => {
+  const [client, peer] = [parseAddress(options.listen), peerOf(options)]
+  if (client && !isLoopback(client.host) && !options.insecure && options.auth === 'none') {
+    const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
+    refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)
+  }
+  if (options.auth === 'none' && (options.token !== '' || options.tokenFile !== '')) {
+    refuse('tokenFile', 'and token (CARILLON_TOKEN) have no effect without --auth: everyone may publish')
+  }
+  if (options.token !== '' && options.tokenFile !== '') refuse('tokenFile', 'and token exclude each other')
+  if (options.proxies > 0 && options.trustProxy.length > 0) refuse('proxies', 'and trustProxy exclude each other')
+  if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')
+  if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
+    const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
+    refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
+  }
+  if (peer && isWildcard(peer.host) && options.advertise === '') {
+    refuse('advertise', `must say where other nodes reach this one, since peerListen is ${options.peerListen}`)
+  }
+}
+
+const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
+  if ((tlsCert === '') !== (tlsKey === ''))
+    refuse('tlsCert', 'and tlsKey need each other: give both --tls-cert and --tls-key')
+  if (peerCa !== '' && tlsCert === '')
+    refuse('peerCa', 'needs tlsCert and tlsKey: peers prove themselves to each other')
+}
+
+const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
+
+/** Allows only one source of keys, so that a token cannot choose the key that verifies it. */
+const refuseMissingKeys = (options: Options): void => {
+  const given = jwtKeys.filter((name) => options[name] !== '')
+  const [first, second] = given
+  if (options.auth !== 'jwt') {
+    if (first) refuse(first, 'has no effect without --auth jwt')
+    if (options.revokedTokens !== '') refuse('revokedTokens', 'has no effect without --auth jwt')
+  } else if (second) refuse(second, `and ${first} exclude each other`)
+  else if (!first) {
+    const ways = '--jwt-secret-file, --jwt-key-file or --jwks-url'
+    refuse('auth', `jwt needs a key that signs tokens: give ${ways}; "carillon token" signs tokens for trials`)
+  }
+}
+
+/** The first limit must not be smaller than the second. Otherwise it refuses what the second one allows. */
+const notLess = [
+  ['maxBatchBytes', 'maxMessageBytes'],
+  ['retentionBytes', 'maxMessageBytes'],
+] as const
+
+const refuseContradictions = (options: Options): void => {
+  const { jetstream, join, observe, workers, jetstreamRetentionSeconds: keptSeconds, retentionSeconds } = options
+  if (jetstream !== '' && join.length > 0)
+    refuse('join', 'has no effect with jetstream (--jetstream): nodes on JetStream have no peers')
+  if (observe.length > 0 && join.length > 0)
+    refuse('observe', 'and join exclude each other: a node follows a cluster or is a member of it')
+  if (observe.length > 0 && jetstream !== '')
+    refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
+  if (workers !== 0 && jetstream !== '')
+    refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
+  if (keptSeconds > 0 && keptSeconds < retentionSeconds)
+    refuse(
+      'jetstreamRetentionSeconds',
+      `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
+    )
+  for (const [more, less] of notLess) {
+    if (options[more] >= options[less]) continue
+    refuse(more, `must not be less than ${less}, which is ${options[less]}; it is ${options[more]}`)
+  }
+}
+
+/** Fills in the defaults and checks all options. Throws BusError `bad_option` with option, rule and value. */
+export const resolveOptions = (given: Partial<Options>): Options => {
+  const entries = Object.entries(given).filter(([, value]) => value !== undefined) as [OptionName, unknown][]
+  for (const [name, value] of entries) {
+    if (!optionNames.includes(name))
+      refuse(name, `is not an option${didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`}`)
+    const rule = brokenRule(name, value)
+    if (rule) refuse(name, `${rule}, not ${displayed(name, value)}`)
+  }
+  const options = { ...defaults, ...Object.fromEntries(entries) }
+  refuseOpenAccess(options)
+  refuseIncompleteTls(options)
+  refuseMissingKeys(options)
+  refuseContradictions(options)
+  return options
+}

@@ -1,0 +1,51 @@
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Command } from 'commander'
+import { test } from 'tap'
+import { program } from '../../src/cli/program.js'
+import { optionNames } from '../../src/config/options.js'
+import { variableOf } from '../../src/config/sources.js'
+import { fromRoot, readText } from '../support/paths.js'
+
+const flagsOf = ({ options, commands }: Command): readonly string[] => [
+  ...options.map(({ long = '' }) => long),
+  ...commands.flatMap(flagsOf),
+]
+
+/** Names that are not options of Carillon, by the program that has them. */
+const others = {
+  carillon: '--help CARILLON_SERVER CARILLON_DATABASE CARILLON_CONFIG',
+  node: '--jitless --permission --max-old-space-size --max-semi-space-size',
+  npm: '--global --ignore-scripts --omit',
+  curl: '--max-time --http2',
+  useradd: '--system --user-group --no-create-home --shell',
+  systemctl: '--now',
+  uwsgi: '--enable-threads',
+  docker: '--interval --start-period --retries --build --detach --wait',
+  kubernetes: '--from-literal CARILLON_PORT',
+}
+
+const known = new Set([
+  ...flagsOf(program()),
+  ...optionNames.map(variableOf),
+  ...Object.values(others).join(' ').split(' '),
+])
+
+/** Matches flags and variables, but not `var(--name)` in CSS, `--count > 0`, or `--max[-_]` in a pattern. */
+const names = /(?<![\w-]|var\()--[a-z][a-z\d-]*(?![\w[-]|\.[\w#]| [<>=]=* \d)|\bCARILLON_[A-Z_]*[A-Z]/g
+
+const filesIn = (folder: string): readonly string[] =>
+  readdirSync(fromRoot(folder), { recursive: true, encoding: 'utf8' })
+    .filter((name) => /\.(ts|py|html|md|ya?ml|json|service)$/.test(name))
+    .map((name) => join(folder, name))
+
+test('messages, comments and documents name only flags and variables that exist', (t) => {
+  const documents = ['README.md', 'ARCHITECTURE.md', 'CHANGELOG.md', 'SECURITY.md', 'Dockerfile', 'compose.yaml']
+  const unknown = [...filesIn('src'), ...filesIn('docs'), ...documents].flatMap((file) =>
+    Array.from(readText(file).matchAll(names), ([name]) => name)
+      .filter((name) => !known.has(name))
+      .map((name) => `${file}: ${name}`),
+  )
+  t.same([...new Set(unknown)], [])
+  t.end()
+})
