@@ -24,7 +24,7 @@ test('the compiled module comes from string-end.wat', async (t) => {
   const wabt = await loadWabt()
   const source = readText('src/json/string-end.wat')
   const { buffer } = wabt.parseWat('string-end.wat', source, { simd: true }).toBinary({})
-  t.equal(compiled, Buffer.from(buffer).toString('base64'), 'string-end-module.ts holds this text')
+  t.equal(compiled, Buffer.from(buffer).toString('base64'), 'string-end.ts holds this text')
 })
 
 const isRight = (bytes: Buffer, from: number, to: number): boolean =>
