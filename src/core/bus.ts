@@ -2,9 +2,7 @@ import type { ChannelList, Effect, Input, Now, Report, Status, Subscriber } from
 
 /** What the client port may use of the node. */
 export interface Bus {
-  /**
-   * Runs one step. Its results reach subscribers and publishers through their `ResultHandler`, during or after the call.
-   */
+  /** Runs one step. Its results reach the `ResultHandler` of each request, during or after the call. */
   step(input: Input): void
   readonly ready: boolean
   /** True if requests are worth trying. A node that is not ready may still answer polls. */

@@ -231,6 +231,13 @@ export interface KnownMember {
   readonly url: string
 }
 
+export const knownMember = (id: NodeId, { name, address, url }: Omit<KnownMember, 'id'>): KnownMember => ({
+  id,
+  name,
+  address,
+  url,
+})
+
 /** Clocks, in milliseconds of the calendar. */
 export interface SourceClocks {
   /** The clock of the cluster. */

@@ -68,13 +68,11 @@ export interface Poll {
    * once, because these clients poll again without a pause after an empty answer.
    */
   readonly lenientMs?: number | undefined
-  /**
-   * Maximum size of the messages in the answer, if it differs from the option `answerBytes`. One message always fits.
-   */
+  /** Maximum size of the messages in the answer, instead of the option `answerBytes`. One message always fits. */
   readonly bytes?: number
   /**
-   * Opens a stream. The subscriber receives `subscribed` once it has all messages, and then `push` for new ones, until it
-   * cancels or polls again. An `answer` ends the stream, and the subscriber continues with a poll from its cursor.
+   * Opens a stream. The subscriber receives `subscribed` once it has all messages, and then `push` for new ones, until
+   * it cancels or polls again. An `answer` ends the stream, and the subscriber continues with a poll from its cursor.
    */
   readonly isStream?: true
 }
@@ -111,8 +109,8 @@ export type Input =
   /** The time `engine.wakeAt` has come. A `tick` at any other time does no harm. */
   | { readonly type: 'tick' }
   /**
-   * The node stops: it takes no new requests, finishes publishes under way, and ends this share of its polls and streams.
-   * The default is 1: all of them.
+   * The node stops: it takes no new requests, finishes publishes under way, and ends this share of its polls and
+   * streams. The default is 1: all of them.
    */
   | { readonly type: 'drain'; readonly share?: number }
   /** An event from JetStream. */
@@ -133,9 +131,7 @@ export interface DeliveredMessage extends MessageBody {
 /** `other_log`: the cursor comes from another kind of log. */
 export type GapReason = 'evicted' | 'unknown_origin' | 'other_log'
 
-/**
- * The answer to a poll. Many subscribers may get the same object, so do not change it. It can serve as the key of a cache.
- */
+/** The answer to a poll. Many subscribers may share it, so do not change it. It can be the key of a cache. */
 export interface Answer {
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
@@ -161,7 +157,7 @@ export type Effect =
       readonly cursor: string
       readonly channels: readonly string[]
     }
-  /** The stream reads missed messages first. Keep these `channels`, and those of `subscribed`: they take no further memory. */
+  /** The stream reads missed messages first. Keep these `channels`, as for `subscribed`: the core shares them. */
   | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
   /** An open stream has these channels more, from this cursor on. */
   | {
@@ -302,6 +298,11 @@ export interface MemberStatus extends KnownMember {
   /** Living nodes that it does not hear over its own links. */
   readonly unheard: readonly NodeId[]
 }
+
+/** What a member always says of itself. */
+export const ownStatus = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard: [] } as const
+
+export const byName = (a: MemberStatus, b: MemberStatus): number => (a.name < b.name ? -1 : 1)
 
 /** The response to `/channels`. */
 export interface ChannelList {

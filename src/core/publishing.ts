@@ -42,7 +42,7 @@ export class PendingPublish {
     let i = 0
     let count = 0
     for (const message of messages) {
-      const holder = message.key === undefined ? undefined : channels.keyed(message.database, message.key, nowMs)
+      const holder = message.key === undefined ? undefined : channels.keys.get(message.database, message.key, nowMs)
       this.ids[i] = holder && idOf(holder)
       this.duplicates[i] = isDuplicate(holder, message.forwardId)
       if (!holder) this.fresh[count++] = i
@@ -193,7 +193,7 @@ export class Publishing {
     let hasConflict = false
     for (const { database, key, digest } of messages) {
       if (key === undefined) continue
-      const holder = channels.keyed(database, key, results.nowMs)
+      const holder = channels.keys.get(database, key, results.nowMs)
       if (!holder) newKeys++
       else if (holder.extra.digest !== digest) hasConflict = true
     }

@@ -90,10 +90,7 @@ export const isNull = (reader: JsonReader): boolean => {
   return true
 }
 
-/**
- * Control characters and unpaired surrogates. UTF-8 has no form for the latter, so different names could become
- * equal.
- */
+/** Control characters and lone surrogates. UTF-8 cannot encode the latter, so names could become equal. */
 const forbidden = /[\p{Cc}\p{Cs}]/u
 
 /** Matches ASCII names, whose length in bytes equals their length in characters. */

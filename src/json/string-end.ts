@@ -37,9 +37,7 @@ const plainFinder = (): Finder => {
   return { memory: bytes.buffer, find: (from, to) => walk(bytes, from, to) }
 }
 
-/**
- * Falls back to JavaScript without WebAssembly (`--jitless`), without its vectors, or with too little address space.
- */
+/** Falls back to JavaScript if WebAssembly (`--jitless`), its vectors or enough address space are missing. */
 const makeFinder = (): Finder => {
   try {
     const { Instance, Module } = (globalThis as unknown as { readonly WebAssembly: Compiler }).WebAssembly
@@ -67,9 +65,7 @@ export const placeOf = (found: number): number => found & ~signBit
 
 const { memory, find } = makeFinder()
 
-/**
- * The read buffer of all connections. Its bytes are valid only until the next read: use them at once, or copy them.
- */
+/** The read buffer of all connections. Its bytes are valid until the next read: use or copy them at once. */
 export const shared = Buffer.from(memory, 0, sharedBytes)
 
 const scratch = Buffer.from(memory, sharedBytes, scratchBytes)

@@ -227,7 +227,7 @@ export const fetchPage = async (options: PageOptions): Promise<Page> => {
   }
 }
 
-/** Corrects the page of a replica that lacks messages. Throws if it has none, because an empty page means deleted ones. */
+/** Corrects the page of a replica that lacks messages. Throws if it is empty, which would mean deleted ones. */
 export const checkedPage = ({ packets, ends }: Page, from: number, stream: Stream): Page => {
   const last = packets.at(-1)
   const hasMore = hasMessage(stream, last ? last.seq + 1 : from)

@@ -139,11 +139,7 @@ class JetStreamBackend implements Backend {
         void this.#list()
         break
       case 'open':
-        void this.#try(
-          request.database,
-          () => this.#open(request.database),
-          (reason) => ({ is: 'unopened', reason }),
-        )
+        void this.#open(request.database)
         break
       case 'read':
         void this.#read(request)
@@ -204,8 +200,13 @@ class JetStreamBackend implements Backend {
     return this.#manager
   }
 
-  async #open(database: string): Promise<DatabaseResult> {
-    return { is: 'opened', stream: await openStream(this.#access, this.#dependencies.options, database) }
+  async #open(database: string): Promise<void> {
+    const { options } = this.#dependencies
+    await this.#try(
+      database,
+      async () => ({ is: 'opened', stream: await openStream(this.#access, options, database) }),
+      (reason) => ({ is: 'unopened', reason }),
+    )
   }
 
   async #read({ database, epoch, from }: Extract<LogRequest, { is: 'read' }>): Promise<void> {

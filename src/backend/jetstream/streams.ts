@@ -6,9 +6,7 @@ import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
 import { type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 
-/**
- * Database names that can be part of stream names and subjects. All others are encoded and begin with an underscore.
- */
+/** Database names that fit into stream names and subjects. Others are encoded and begin with an underscore. */
 const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
 /** Maximum length of an encoded name. NATS uses it as a directory name, which may have 255 bytes. */
 const encodedMax = 160

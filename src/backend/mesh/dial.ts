@@ -5,7 +5,7 @@ import { WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
 import { dayOf, peerDial } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
-import { closeCodes, isAnswer, PeerError } from '../wire/peer-error.js'
+import { isAnswer, PeerError, tooSlow } from '../wire/peer-error.js'
 import { agree, announce, type Protocols, protocolHeader } from '../wire/protocol.js'
 import { type Handshake, HandshakeSession, type Hello } from './handshake.js'
 import { type PeerOptions, socketOptions } from './limits.js'
@@ -30,8 +30,6 @@ export interface Failure {
 }
 
 const codeOf = (error: Error): string => ('code' in error ? String(error.code) : error.message)
-
-const tooSlow = new PeerError(closeCodes.tooSlow, 'too slow')
 
 /** Names the node in the logs of proxies. Names may contain any text, so encode them for the header. */
 export const userAgentOf = (name: string): string => `carillon (${encodeURIComponent(name)})`

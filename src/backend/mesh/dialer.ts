@@ -16,53 +16,6 @@ export const resolveHost: Resolve = async (host) => {
 /** True if the host of this address is a name, which may stand for several nodes. */
 export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
 
-interface NameResolverOptions {
-  readonly everyMs: number
-  readonly resolve: Resolve
-  /** Called after each lookup. An unknown name has no IP addresses. */
-  found(address: string, ips: readonly string[]): void
-}
-
-/** Looks up the names in `--join` at regular intervals. One name may stand for all nodes of a cluster. */
-class NameResolver {
-  readonly #options: NameResolverOptions
-  readonly #unresolved = new Set<string>()
-  #timer: NodeJS.Timeout | undefined
-
-  constructor(options: NameResolverOptions) {
-    this.#options = options
-  }
-
-  /** True until each name has been looked up once. */
-  get isUndecided(): boolean {
-    return this.#unresolved.size > 0
-  }
-
-  /** Starts the lookups. Returns the addresses that need none. */
-  begin(addresses: readonly string[]): readonly string[] {
-    const names = addresses.filter(isNamed)
-    for (const name of names) this.#unresolved.add(name)
-    if (names.length > 0) this.#timer ??= setInterval(() => this.#lookUpAll(names), this.#options.everyMs)
-    this.#lookUpAll(names)
-    return addresses.filter((address) => !names.includes(address))
-  }
-
-  close(): void {
-    clearInterval(this.#timer)
-  }
-
-  #lookUpAll(names: readonly string[]): void {
-    for (const name of names) void this.#lookUp(name)
-  }
-
-  async #lookUp(address: string): Promise<void> {
-    const { resolve, found } = this.#options
-    const ips = await resolve(parseAddress(address)?.host ?? '').catch(() => [])
-    this.#unresolved.delete(address)
-    found(address, ips)
-  }
-}
-
 /** Result of one attempt to reach an address. */
 export type Outcome =
   /** The peer answers there. It is linked now or was before. */
@@ -118,16 +71,14 @@ export class Dialer {
   #hasFoundSelf = false
   /** The refusals that were last reported. */
   #reported = JSON.stringify([[], false])
-
-  readonly #names: NameResolver
+  /** Names in `--join` that were not looked up yet. */
+  readonly #unresolved = new Set<string>()
+  #resolveTimer: NodeJS.Timeout | undefined
   /** Loopback addresses at which this node found itself. */
   readonly #selfAddresses = new Set<string>()
 
   constructor(dependencies: DialerDependencies) {
     this.#dependencies = dependencies
-    const { options, resolve } = dependencies
-    const found = (address: string, ips: readonly string[]): void => this.#resolved(address, ips)
-    this.#names = new NameResolver({ everyMs: options.resolveMs, resolve, found })
   }
 
   get all(): readonly { readonly address: string; readonly peer: NodeId | undefined; readonly attempts: number }[] {
@@ -141,13 +92,23 @@ export class Dialer {
     )
   }
 
+  /** Names are looked up at regular intervals, because one name may stand for all nodes of a cluster. */
   seeds(addresses: readonly string[]): void {
-    for (const address of this.#names.begin(addresses)) this.#add(address, true)
+    const names = addresses.filter(isNamed)
+    const lookUpAll = (): void => {
+      for (const name of names) void this.#lookUp(name)
+    }
+    for (const name of names) this.#unresolved.add(name)
+    if (names.length > 0) this.#resolveTimer ??= setInterval(lookUpAll, this.#dependencies.options.resolveMs)
+    lookUpAll()
+    for (const address of addresses) if (!isNamed(address)) this.#add(address, true)
     this.#report()
   }
 
   /** Dials every IP address of a name. Addresses that the name lost are dropped, unless a node was found there. */
-  #resolved(address: string, ips: readonly string[]): void {
+  async #lookUp(address: string): Promise<void> {
+    const ips = await this.#dependencies.resolve(parseAddress(address)?.host ?? '').catch((): string[] => [])
+    this.#unresolved.delete(address)
     for (const target of this.#targets.values())
       if (target.address === address && target.ip && !ips.includes(target.ip) && !target.peer) this.#remove(target)
     for (const ip of ips) if (!this.#selfAddresses.has(keyOf(address, ip))) this.#add(address, true, ip)
@@ -182,9 +143,7 @@ export class Dialer {
   }
 
   unlinked(peer: NodeId): void {
-    for (const target of this.#targetsOf(peer)) {
-      if (!target.dialling) this.#retry(target)
-    }
+    for (const target of this.#targetsOf(peer)) if (!target.dialling) this.#retry(target)
   }
 
   /** Dials a second link to a peer whose link is silent or outdated. */
@@ -200,7 +159,7 @@ export class Dialer {
 
   close(): void {
     this.#closed = true
-    this.#names.close()
+    clearInterval(this.#resolveTimer)
     for (const target of this.#targets.values()) this.#cancel(target)
     this.#targets.clear()
   }
@@ -239,7 +198,7 @@ export class Dialer {
       return reason ? [{ address, reason }] : []
     })
     // Only addresses from `--join` decide whether a cluster exists. Others were learnt from its nodes.
-    const isUndecided = this.#names.isUndecided || seeds.some(({ isTried }) => !isTried)
+    const isUndecided = this.#unresolved.size > 0 || seeds.some(({ isTried }) => !isTried)
     const report = JSON.stringify([refusals, isUndecided])
     if (report === this.#reported) return
     this.#reported = report

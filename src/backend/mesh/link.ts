@@ -74,7 +74,9 @@ export class Link {
     this.#options = options
     this.#on = on
     this.#socket.on('message', (data, isBinary) => this.#receive(frameOf(data, isBinary)))
-    this.#socket.on('pong', () => this.#resetSilence())
+    this.#socket.on('pong', () => {
+      this.#silentChecks = 0
+    })
     this.#socket.on('close', (code) => this.#on.closed(this, code))
   }
 
@@ -162,12 +164,8 @@ export class Link {
     else if (this.#silentChecks >= pingAfter && this.open) this.#socket.ping()
   }
 
-  #resetSilence(): void {
-    this.#silentChecks = 0
-  }
-
   #receive(frame: Uint8Array | PeerError): void {
-    this.#resetSilence()
+    this.#silentChecks = 0
     if (this.#ignoresMessages) return
     const message = frame instanceof PeerError ? frame : decode(frame)
     if (message instanceof PeerError) this.#on.broken(this, message)

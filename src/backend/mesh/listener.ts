@@ -7,7 +7,7 @@ import { type WebSocket, WebSocketServer } from 'ws'
 import { listenToo } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import { endsOf, peerPort } from '../../runtime/tls.js'
-import { closeCodes, PeerError } from '../wire/peer-error.js'
+import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
 import { announce, type Protocols, protocolHeader } from '../wire/protocol.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
@@ -46,8 +46,6 @@ interface BeforeTls extends Pick<Handshaking, 'raw' | 'from' | 'sinceMs'> {
 interface ParseError extends NodeJS.ErrnoException {
   readonly rawPacket?: Buffer
 }
-
-const tooSlow = new PeerError(closeCodes.tooSlow, 'too slow')
 
 /** The first byte of a TLS connection. */
 const tlsHandshake = 22
@@ -210,9 +208,7 @@ export class PeerListener {
     })
   }
 
-  /**
-   * Answers bytes that are not HTTP, and headers that are too large. Node leaves this to the listener of `clientError`.
-   */
+  /** Answers bytes that are not HTTP, and headers that are too large. Node.js leaves this to `clientError`. */
   #answerError(raw: Socket, { code, rawPacket }: ParseError): void {
     if (!raw.writable) {
       raw.destroy()

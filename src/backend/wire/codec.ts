@@ -2,27 +2,20 @@ import { Packr, Unpackr } from 'msgpackr'
 import {
   type Batch,
   type ClockTimes,
-  type Committed,
   type CommittedRun,
   type DeadEnd,
   type Direct,
   type FetchRequest,
   type FetchResponse,
   type Floor,
-  type Follow,
-  type Following,
   type Forward,
-  type Forwarded,
   isOfObserver,
   type KnownMember,
   type MemberState,
   type Message,
   type ObserverState,
-  type Presence,
   type Pulse,
   type SourceClocks,
-  type Unfollow,
-  type Unfollowed,
   type ViewId,
 } from '../../core/peer-messages.js'
 import type { Outcome } from '../../core/protocol.js'
@@ -48,18 +41,23 @@ import { badFrame, PeerError } from './peer-error.js'
 import { messageList, name, packCopies, packRecords, parseCopies, parseRecords } from './records.js'
 import { scan } from './scan.js'
 
-/** Limits of the lists in messages between observers and their sources. */
-const membersMax = 4096
+// A message is a MessagePack list: a tag, then the fields in the order of the tables below. Only this folder checks the
+// form of messages. The core checks what depends on the state of the cluster.
+
+/** Limits of the lists in a message. */
+const nodesMax = 4096
+const floorsMax = 65_536
 const runsMax = 65_536
 const messagesMax = 65_536
 const idBytes = 6144
 
-export type Body<M> = Omit<M, 'type'>
+type Body<M> = Omit<M, 'type'>
 
 const pulse = struct<Pulse>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
 const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }), originsMax)
-const member = struct<KnownMember>({ id: nodeId, name: text(512), address: text(512), url: text(2048) })
+const knownMember = { id: nodeId, name: text(512), address: text(512), url: text(2048) }
+const member = struct<KnownMember>(knownMember)
 
 const observer = struct<ObserverState>({
   id: nodeId,
@@ -104,56 +102,7 @@ const outcome: Field<Outcome> = {
   },
 }
 
-const observerShapes = {
-  follow: [13, struct<Body<Follow>>({ number: count, have: logEnds })],
-  unfollow: [14, struct<Body<Unfollow>>({})],
-  following: [
-    15,
-    where(
-      struct<Body<Following>>({
-        number: count,
-        pulse,
-        committed: logEnds,
-        lost: list(count, originsMax),
-        time: count,
-        forgotten: logEnds,
-        horizon: count,
-        deadEnds,
-        clocks,
-        members: list(member, membersMax),
-      }),
-      'as many items in each list',
-      ({ committed, lost }) => committed.length === lost.length,
-    ),
-  ],
-  committed: [16, struct<Body<Committed>>({ pulse, before: logEnds, runs: list(run, runsMax) })],
-  unfollowed: [17, struct<Body<Unfollowed>>({ ready: flag })],
-  forward: [
-    18,
-    struct<Body<Forward>>({
-      observer: nodeId,
-      number: count,
-      ageMs: wholeMs,
-      ack,
-      minCopies: count,
-      messages: messageList(messagesMax),
-      more: flag,
-    }),
-  ],
-  forwarded: [19, struct<Body<Forwarded>>({ observer: nodeId, number: count, outcome })],
-  presence: [20, struct<Body<Presence>>({ observers: list(observer, membersMax) })],
-} as const
-
-/**
- * Limits of the lists in a message.
- * Messages are MessagePack lists: a tag, then the fields in the order of the tables below.
- * Only this file checks the form of peers' messages. The core checks what depends on the state of the cluster.
- */
-const idsMax = 4096
-const statesMax = 4096
-const floorsMax = 65_536
-
-const ids = list(nodeId, idsMax)
+const ids = list(nodeId, nodesMax)
 const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const floors = list(struct<Floor>({ database: name, channel: name, seq: count }), floorsMax)
@@ -161,10 +110,7 @@ const floors = list(struct<Floor>({ database: name, channel: name, seq: count })
 const clockTimes = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 
 const memberState = struct<MemberState>({
-  id: nodeId,
-  name: text(512),
-  address: text(512),
-  url: text(2048),
+  ...knownMember,
   counter: count,
   ready: flag,
   leaving: flag,
@@ -186,7 +132,7 @@ const batch: Field<Body<Batch>> = {
     const first = count.parse(number)
     return {
       view: viewId.parse(view),
-      row: list(count, idsMax).parse(row),
+      row: list(count, nodesMax).parse(row),
       first,
       records: parseRecords(records, first),
     }
@@ -227,7 +173,7 @@ type Of<Type extends Message['type']> = Body<Extract<Message, { type: Type }>>
 const shape = <Type extends Message['type']>(fields: Fields<Of<Type>>): Field<Of<Type>> => struct(fields)
 
 const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
-  heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, statesMax) })],
+  heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, nodesMax) })],
   batch: [2, batch],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
   nack: [4, shape<'nack'>({ id: viewId, ballot: count })],
@@ -259,7 +205,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         holders: list(nodeId, originsMax),
         decided: list(count, originsMax),
         deciders: list(nodeId, originsMax),
-        views: list(viewId, idsMax),
+        views: list(viewId, nodesMax),
         time: count,
         ready: flag,
         forget: logEnds,
@@ -278,7 +224,43 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
   copies: [10, copies],
   leave: [11, shape<'leave'>({})],
   relay: [12, shape<'relay'>({ from: nodeId, to: nodeId, message: direct })],
-  ...observerShapes,
+  follow: [13, shape<'follow'>({ number: count, have: logEnds })],
+  unfollow: [14, shape<'unfollow'>({})],
+  following: [
+    15,
+    where(
+      shape<'following'>({
+        number: count,
+        pulse,
+        committed: logEnds,
+        lost: list(count, originsMax),
+        time: count,
+        forgotten: logEnds,
+        horizon: count,
+        deadEnds,
+        clocks,
+        members: list(member, nodesMax),
+      }),
+      'as many items in each list',
+      ({ committed, lost }) => committed.length === lost.length,
+    ),
+  ],
+  committed: [16, shape<'committed'>({ pulse, before: logEnds, runs: list(run, runsMax) })],
+  unfollowed: [17, shape<'unfollowed'>({ ready: flag })],
+  forward: [
+    18,
+    shape<'forward'>({
+      observer: nodeId,
+      number: count,
+      ageMs: wholeMs,
+      ack,
+      minCopies: count,
+      messages: messageList(messagesMax),
+      more: flag,
+    }),
+  ],
+  forwarded: [19, shape<'forwarded'>({ observer: nodeId, number: count, outcome })],
+  presence: [20, shape<'presence'>({ observers: list(observer, nodesMax) })],
 }
 
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as Message['type']]))
@@ -301,9 +283,7 @@ const parse = (raw: unknown): Message => {
 const packr = new Packr({ useRecords: false })
 const unpackr = new Unpackr({ useRecords: false })
 
-/**
- * Decodes plain values only: numbers, text, bytes, flags, nil and lists of them. Throws `PeerError` for anything else.
- */
+/** Decodes only numbers, text, bytes, flags, nil and lists of them. Throws `PeerError` for anything else. */
 export const unpack = (bytes: Uint8Array): unknown => {
   const wrong = scan(bytes)
   if (wrong) throw badFrame(wrong)

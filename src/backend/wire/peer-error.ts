@@ -65,4 +65,6 @@ export class PeerError extends Error {
   }
 }
 
+export const tooSlow = new PeerError(closeCodes.tooSlow, 'too slow')
+
 export const badFrame = (reason: string): PeerError => new PeerError(closeCodes.badFrame, reason)

@@ -88,9 +88,7 @@ class Scan {
     }
   }
 
-  /**
-   * Reads a big-endian number of `width` bytes. Returns infinity at the end of the data, which all callers refuse.
-   */
+  /** Reads a big-endian number of `width` bytes. Returns infinity at the end of the data, which all callers refuse. */
   #length(width: number): number {
     let length = 0
     for (let i = 0; i < width; i++) length = length * 256 + (this.#bytes[this.#at++] ?? Number.POSITIVE_INFINITY)

@@ -128,7 +128,7 @@ export class AnswerBuilder {
     }
   }
 
-  /** Moves the subscriber behind the messages found. If nothing else is left to read, it is then at the end of the order. */
+  /** Moves the subscriber past these messages. If nothing else is left, it is then at the end of the order. */
   make(
     channels: readonly Channel[],
     reading: ReadPosition,
@@ -186,8 +186,8 @@ const startIn = (channel: Channel, { time }: ReadPosition, enter: boolean): numb
   enter && isLarge(channel) ? channel.ring.since(time) : 0
 
 /**
- * Returns the first unread messages of the channels in their order: up to `wanted`, and as many as fit into the bytes, but
- * at least one. `reading.hasMore` is then true if others may be left.
+ * Returns the first unread messages of the channels in their order: up to `wanted`, and as many as fit into the bytes,
+ * but at least one. `reading.hasMore` is then true if others may be left.
  */
 const unread = (
   channels: readonly Channel[],
@@ -299,8 +299,8 @@ const siftDown = (heap: Head[], from: number): void => {
 }
 
 /**
- * Yields the unread messages of several channels in their order. A subscriber may have a thousand channels with a thousand
- * messages each, and takes only the first ones.
+ * Yields the unread messages of several channels in their order. A subscriber may have a thousand channels with a
+ * thousand messages each, and takes only the first ones.
  */
 function* merged(heads: Head[], reading: ReadPosition): Generator<Entry> {
   for (let at = heads.length >> 1; at >= 0; at--) siftDown(heads, at)

@@ -140,10 +140,7 @@ export class Channel implements ChannelRef {
     } else this.floors.set(origin, { seq, atMs: nowMs })
   }
 
-  /**
-   * Moves old floors to the origin, where they count for all channels. That may report too many gaps, but never too
-   * few.
-   */
+  /** Moves old floors to the origin, where they count for all channels. That may add gaps, but hides none. */
   fold(atMs: number): void {
     for (const [origin, floor] of this.floors) {
       if (floor.atMs > atMs) continue
@@ -159,7 +156,7 @@ export class Channel implements ChannelRef {
   }
 }
 
-/** A place in a list of subscribers with nearly the same timeout. A waiting poll is one itself, which saves an object. */
+/** A node in a list of polls with nearly the same timeout. A subscription is its own node, to save an object. */
 export class TimeoutNode {
   next: TimeoutNode = this
   last: TimeoutNode = this
@@ -250,7 +247,7 @@ export interface Audience {
   readonly subscriptions: readonly Subscription[]
 }
 
-/** Up to this many changed channels are listed for a subscriber. Longer lists would take memory for each subscription. */
+/** Up to this many changed channels are listed for a subscriber. Longer lists would take too much memory. */
 export const listedMax = 16
 
 /** Subscribers of the same changed channels. */

@@ -196,7 +196,7 @@ export class Channels extends ChannelMap {
     return channel
   }
 
-  /** Opens the channels of a subscriber. Removes released ones first, because those that it opens have no subscriber yet. */
+  /** Opens the channels of a subscriber. Released ones are removed first, while the new ones cannot be among them. */
   openAll({ database, channels }: Pick<Poll, 'database' | 'channels'>): Channel[] {
     this.#removeReleased(2 * channels.length)
     return channels.map((name) => this.open(database, name))
@@ -217,7 +217,7 @@ export class Channels extends ChannelMap {
     this.#released.push(channel)
   }
 
-  /** Removes channels faster than new ones can arrive: two for each one that a subscriber opens, and some in each sweep. */
+  /** Removes channels faster than new ones arrive: two for each one that is opened, and some in each sweep. */
   #removeReleased(count: number): void {
     for (let i = 0; i < count; i++) {
       const channel = this.#released.pop()
@@ -261,10 +261,6 @@ export class Channels extends ChannelMap {
     if (channel.dirty || channel.subscribers.length === 0) return
     channel.dirty = true
     this.#dirty.push(channel)
-  }
-
-  keyed(database: string, key: string, nowMs: number): Entry | undefined {
-    return this.keys.get(database, key, nowMs)
   }
 
   /** Adds a committed message. If it repeats a key, returns the first message with that key instead. */

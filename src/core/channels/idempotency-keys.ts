@@ -19,8 +19,8 @@ const nameOf = ({ database, extra }: Entry): string => `${database}\0${extra.key
  *
  * 1. The node that accepts a publish asks whether a message still holds its key (`get`). If not, the record says up to
  *    where this node had seen the order (`seen`).
- * 2. When the record is committed, every node decides by the two records alone (`claim`): it repeats a message with its key
- *    that comes after `seen`. Otherwise it is a new message.
+ * 2. When the record is committed, every node decides by the two records alone (`claim`): it repeats a message with its
+ *    key that comes after `seen`. Otherwise it is a new message.
  */
 export class IdempotencyKeys {
   /** By database and key, the latest message in canonical order; the one that was committed first comes first. */

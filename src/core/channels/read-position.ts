@@ -14,8 +14,8 @@ interface UnknownOrigin {
 }
 
 /**
- * The position of a subscriber: a number for each known origin, by slot, and the numbers of origins that this node does not
- * know. The latter stay in the cursor, or messages would be delivered twice (R7).
+ * The position of a subscriber: a number for each known origin, by slot, and the numbers of origins that this node does
+ * not know. The latter stay in the cursor, or messages would be delivered twice (R7).
  */
 export class ReadPosition {
   /** Origins of the cursor that this node does not know. */
@@ -55,7 +55,7 @@ export class ReadPosition {
       } else reading.#meet(id, seq, 'marks' in cursor ? (cursor.marks[i] ?? 0) : 0, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
-    // If the next cursor has no space for all origins, it leaves out those that the subscriber has heard of. So report them.
+    // A cursor without space for all origins leaves out those whose gap was reported. So report them now.
     const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
     for (const origin of reading.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false

@@ -9,8 +9,8 @@ import type { ReadPosition } from './read-position.js'
 import { PostponedSubscriptions, WaitingList } from './waiting-list.js'
 
 /**
- * The result of the last poll. Many clients send the same poll one after the other. Until something changes, they all get
- * the same result: an answer, or they wait on these channels.
+ * The result of the last poll. Many clients send the same poll one after the other. Until something changes, they all
+ * get the same result: an answer, or they wait on these channels.
  */
 interface LastPoll {
   readonly poll: Poll

@@ -5,9 +5,9 @@ import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../protocol.js'
 
 /**
- * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are added. A
- * subscriber includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates: in a cluster,
- * a message may need a position of its own.
+ * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are
+ * added. A subscriber includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates:
+ * in a cluster, a message may need a position of its own.
  */
 export const costs = {
   channel: 900,
@@ -20,8 +20,8 @@ export const costs = {
 } as const
 
 /**
- * The part of `memoryBytes` for kept messages. Beyond it, the oldest are evicted. It is fixed, so messages never take the
- * room of subscribers, and subscribers never push out messages.
+ * The part of `memoryBytes` for kept messages. Beyond it, the oldest are evicted. It is fixed, so messages never take
+ * the room of subscribers, and subscribers never push out messages.
  */
 const messageShare = 0.25
 
@@ -37,8 +37,8 @@ const bytesOf = ({ subscriber, ahead }: Counted): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
 /**
- * A limit that several tenants share. Each may use a part of what the others leave. So there is always some room for the
- * next tenant, and a tenant alone has nearly all of the limit.
+ * A limit that several tenants share. Each may use a part of what the others leave. So there is always some room for
+ * the next tenant, and a tenant alone has nearly all of the limit.
  */
 export class SharedLimit {
   used = 0

@@ -144,8 +144,8 @@ export class WaitingList extends Timeouts {
 }
 
 /**
- * Work that one step does for subscribers with answers of their own, in units of about 0.1 µs. Other requests are served
- * before the next step.
+ * Work that one step does for subscribers with answers of their own, in units of about 0.1 µs. Other requests are
+ * served before the next step.
  */
 const workMax = 50_000
 const messageWork = 40
@@ -155,8 +155,9 @@ const leaveWork = 4
 const freeChannels = 16
 
 /**
- * Subscribers that the next steps will answer, because thousands of them may need different answers to one publish. Each is
- * at the position up to which it has been offered all messages. The values are the channels that may have changed since.
+ * Subscribers that the next steps will answer, because thousands of them may need different answers to one publish.
+ * Each is at the position up to which it has been offered all messages. The values are the channels that may have
+ * changed since.
  */
 export class PostponedSubscriptions extends Map<Subscription, readonly Channel[]> {
   work = 0

@@ -71,8 +71,8 @@ export class Database {
   }
 
   /**
-   * JetStream acknowledges a message when the majority of its servers have it. Until the stream is open, their number is
-   * unknown, and so no reason to refuse.
+   * JetStream acknowledges a message when the majority of its servers have it. Until the stream is open, their number
+   * is unknown, and so no reason to refuse.
    */
   get #copies(): number {
     const { stream } = this.follow

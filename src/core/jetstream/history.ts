@@ -27,8 +27,8 @@ export const unreadable = (reason: string): Refusal => ({
 })
 
 /**
- * Reads old messages from the stream, for subscribers that want more than this node keeps. It fetches page after page until it
- * finds messages, or reaches those that this node keeps.
+ * Reads old messages from the stream, for subscribers that want more than this node keeps. It fetches page after page
+ * until it finds messages, or reaches those that this node keeps.
  */
 export class History {
   fetches = 0
@@ -147,8 +147,8 @@ export class History {
 const backMax = 1000
 
 /**
- * Collects the answer for one subscriber from pages of old messages. Keys count as in the order: a message is a repetition if
- * its key was used after the last message that its sender had read.
+ * Collects the answer for one subscriber from pages of old messages. Keys count as in the order: a message is a
+ * repetition if its key was used after the last message that its sender had read.
  */
 class HistoryReader {
   readonly found: DeliveredMessage[] = []

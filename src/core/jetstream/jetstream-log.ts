@@ -1,7 +1,16 @@
 import type { MessageStore } from '../channels/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
-import type { MemberStatus, Now, Poll, Publish, Resubscribe, Subscriber } from '../protocol.js'
+import {
+  byName,
+  type MemberStatus,
+  type Now,
+  ownStatus,
+  type Poll,
+  type Publish,
+  type Resubscribe,
+  type Subscriber,
+} from '../protocol.js'
 import { Database } from './database.js'
 import type { LogEvent, LogRequest, Presence } from './port.js'
 
@@ -76,12 +85,11 @@ export class JetStreamLog implements ReplicatedLog {
 
   poll(poll: Poll): void {
     const database = this.#open(poll.database)
-    if (!database) {
-      this.#refuse(poll)
-      return
+    if (!database) this.#refuse(poll)
+    else {
+      this.#asked.set(poll.subscriber, database)
+      database.poll(poll)
     }
-    this.#asked.set(poll.subscriber, database)
-    database.poll(poll)
   }
 
   #refuse(request: Poll | Publish): void {
@@ -240,7 +248,7 @@ interface Other {
   heardMs: number
 }
 
-/** The other nodes on the same log. They are shown in the status, and clients spread over them. The order does not need them. */
+/** The other nodes on the same log. Only the status needs them, so that clients can spread over them. */
 class Presences {
   readonly #others = new Map<string, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
@@ -273,15 +281,14 @@ class Presences {
   }
 
   statuses(nowMs: number): MemberStatus[] {
-    const rest = { address: '', lag: 0, unheard: [] }
+    const rest = { ...ownStatus, address: '' }
     const { leaving: _, ...own } = this.log.presence
-    const mine: MemberStatus = { ...own, ...rest, self: true, state: 'alive', inView: true, heardMs: 0 }
     const others = [...this.#others.values()].map(({ presence, heardMs }): MemberStatus => {
       const { leaving, ...announced } = presence
       const isAlive = !leaving && nowMs - heardMs < this.log.context.options.suspectMs
       const state = leaving ? 'down' : isAlive ? 'alive' : 'suspect'
       return { ...announced, ...rest, self: false, state, inView: isAlive, heardMs: Math.round(nowMs - heardMs) }
     })
-    return [mine, ...others].sort((a, b) => (a.name < b.name ? -1 : 1))
+    return [{ ...own, ...rest }, ...others].sort(byName)
   }
 }

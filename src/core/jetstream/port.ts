@@ -17,7 +17,7 @@ export interface Batch {
 /** A message of the stream. */
 export interface StreamMessage {
   readonly seq: number
-  /** Counts the messages of a reading: 1, 2, 3 and so on. A missing number was lost on the way. A missing `seq` was deleted. */
+  /** Counts the messages of a reading from 1. A missing number was lost on the way. A missing `seq` was deleted. */
   readonly delivery: number
   /** When it was stored, by the clock of the servers, in milliseconds. */
   readonly storedMs: number
@@ -57,7 +57,7 @@ export type LogRequest =
   | { readonly is: 'list' }
   /** Finds the stream of the database, or creates it. `opened`, `unopened` */
   | { readonly is: 'open'; readonly database: string }
-  /** Delivers all messages from a number or time on, and new ones as they are stored. `reading`, `arrived`…, `broken` */
+  /** Delivers all messages from a number or time on, including new ones. `reading`, `arrived`…, `broken` */
   | {
       readonly is: 'read'
       readonly database: string

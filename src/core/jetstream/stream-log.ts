@@ -7,7 +7,10 @@ import { type Entry, emptyCell, entryOf, OriginLog } from '../log/record-store.j
 import type { Now, Poll } from '../protocol.js'
 import type { StreamMessage } from './port.js'
 
-/** The log of a stream. Most places are never used, so it keeps a sorted list of records and searches it by halving. */
+/**
+ * The log of a stream. Most places are never used, so it keeps a sorted list of records and searches it by bisection.
+ * Methods that only view changes use are not overridden.
+ */
 class StreamOrigin extends OriginLog {
   #seqs: number[] = []
   #cells: number[] = []
@@ -54,27 +57,12 @@ class StreamOrigin extends OriginLog {
     this.#oldest = 0
   }
 
-  /** Nothing to do: records arrive in order. */
-  override keep(): void {}
-
   override oldest(): Entry | undefined {
     for (; this.#oldest < this.#cells.length; this.#oldest++) {
       const entry = this.#entry(this.#oldest)
       if (entry?.kept) return entry
     }
     return undefined
-  }
-
-  override upTo(time: number): number {
-    if (this.time <= time) return this.received
-    let index = this.#find(time + 1) - 1
-    while (index >= 0 && this.#cells[index] === emptyCell) index--
-    return this.#seqs[index] ?? 0
-  }
-
-  /** The time of a record is its place. */
-  override timeAt(seq: number): number {
-    return Math.min(seq, this.time)
   }
 
   override next(seq: number, lookahead: number): Entry | undefined {
@@ -129,8 +117,8 @@ export interface CommittedMessage {
  * The order of one database: a stream, and its newest messages, which this node keeps.
  *
  * 1. The number and the time of a record are its place in the stream. They are equal on all nodes.
- * 2. The log alone decides which keys are repeated (`IdempotencyKeys`), so all nodes decide alike. The node that stored a
- *    record knew all messages up to `seen`.
+ * 2. The log alone decides which keys are repeated (`IdempotencyKeys`), so all nodes decide alike. The node that stored
+ *    a record knew all messages up to `seen`.
  * 3. The stream may still have older messages: see `History`.
  */
 export class StreamLog {
@@ -196,8 +184,8 @@ export class StreamLog {
   }
 
   /**
-   * Returns where this poll starts, if only the stream may have its messages. `first` is the first message of the stream.
-   * A cursor of a Tryton client that names nothing known here is ignored.
+   * Returns where this poll starts, if only the stream may have its messages. `first` is the first message of the
+   * stream. A cursor of a Tryton client that names nothing known here is ignored.
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
     const start = this.store.subscribers.builder.startOf(poll)

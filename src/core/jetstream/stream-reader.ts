@@ -22,8 +22,8 @@ interface StreamListener extends DatabaseContext {
 }
 
 /**
- * Reads a stream message by message. If a reading breaks off, a new one starts after the last message. A missing message
- * is either read again, if it was lost on the way, or reported as a gap, if the stream has deleted it.
+ * Reads a stream message by message. If a reading breaks off, a new one starts after the last message. A missing
+ * message is either read again, if it was lost on the way, or reported as a gap, if the stream has deleted it.
  */
 export class StreamReader {
   state: StreamStatus['state'] = 'opening'

@@ -12,8 +12,8 @@ export interface Cursor extends Position {
 }
 
 /**
- * The number of `~` before an origin. 1: the subscriber has heard that no node knows it. 2: the origin shares no history with
- * the nodes that the cursor was used at. If it stays unknown, the subscriber must hear of a gap.
+ * The number of `~` before an origin. 1: the subscriber has heard that no node knows it. 2: the origin shares no
+ * history with the nodes that the cursor was used at. If it stays unknown, the subscriber must hear of a gap.
  */
 export type OriginMark = 0 | 1 | 2
 

@@ -22,9 +22,7 @@ export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
  */
 const streamMark = 'z'
 
-/**
- * Returns the id of a stream: its mark, 7 characters of its creation time, and 6 of a digest of its other properties.
- */
+/** Returns the id of a stream: its mark, 7 characters of its creation time, and 6 of a digest. */
 export const makeStreamId = (createdMs: number, digest: number): NodeId =>
   (streamMark + digits(createdMs, 7) + digits(digest, 6)) as NodeId
 

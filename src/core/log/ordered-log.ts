@@ -14,9 +14,7 @@ export class OrderedLog {
   committed: number[] = []
   lastTime = 0
   lastOrigin: NodeId | '' = ''
-  /**
-   * The latest time of any forgotten origin. An older cursor may have missed messages that cannot be named any more.
-   */
+  /** The latest time of any forgotten origin. An older cursor may have missed some of its messages. */
   horizon = 0
   readonly slabs = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()

@@ -341,8 +341,8 @@ export class Entry {
 }
 
 /**
- * Stores a record in a free cell. Its origin must then keep it (`append`) and release it (`drop`). `channelRef`: its channel, if
- * that exists already.
+ * Stores a record in a free cell. Its origin must then keep it (`append`) and release it (`drop`). `channelRef`: its
+ * channel, if that exists already.
  */
 export const entryOf = (
   origin: OriginLog,
@@ -489,9 +489,7 @@ export class OriginLog {
     return seq < this.#base ? 0 : seq
   }
 
-  /**
-   * Returns the time of a record. If it is gone, the result is at least its time and less than that of the next one.
-   */
+  /** Returns the time of a record. If it is gone, the result lies between its time and that of the next one. */
   timeAt(seq: number): number {
     if (seq >= this.received) return this.time
     const entry = this.at(seq)
@@ -513,9 +511,7 @@ export class OriginLog {
 /** V8 copies shorter parts of a text. A longer part keeps the whole text in memory. */
 const pieceLength = 13
 
-/**
- * Returns a copy that does not keep the original text in memory. The text must not contain half of a surrogate pair.
- */
+/** Returns a copy that does not keep the original text in memory. The text must have no lone surrogate. */
 export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
 
 const detachBytes = (text: string): string =>

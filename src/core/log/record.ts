@@ -59,10 +59,7 @@ export interface Record extends OwnedMessage, Terms {
   readonly time: number
 }
 
-/**
- * A position in the order: for each origin the number up to which all records are before it. Ids are in ascending
- * order.
- */
+/** A position in the order: for each origin, the number of its last record before it. Ids are ascending. */
 export interface Position {
   /** Lamport time of the latest record at or before the position. */
   readonly time: number

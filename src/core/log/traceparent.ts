@@ -1,8 +1,6 @@
 import { detachString } from './record-store.js'
 
-/**
- * Version, trace, parent and flags (W3C Trace Context). Trace and parent are not all zeros, and version ff is invalid.
- */
+/** Version, trace, parent and flags (W3C Trace Context). Version ff and ids of only zeros are invalid. */
 const form = /^(?!ff)([0-9a-f]{2})-((?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
 const sampled = 1
 

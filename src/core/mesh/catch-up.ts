@@ -37,10 +37,7 @@ export const decisionsOf = (sync: Sync, view: ViewId): Decision[] => {
 /** A request is repeated if it brings nothing for this long. */
 const patienceMs = 300
 
-/**
- * Fetches the records that this node lacks: before a view change from nodes of other views, and during it up to the
- * target.
- */
+/** Fetches missing records: before a view change from nodes of other views, and during it up to the target. */
 export class CatchUp {
   /** Floors of records that are in the log and not yet committed. Nodes that copy from this one need them. */
   readonly held: HeldFloors[] = []
@@ -125,7 +122,7 @@ export class CatchUp {
     if (copies.origin !== self) staging.add(copies, tombstones.held(copies.origin), now.ms, from)
     if (from === this.#asked) this.#askedMs = copies.last ? Number.NEGATIVE_INFINITY : now.ms
     if (copies.last) this.#answered(from)
-    if (!copies.last) this.#targetMs = now.ms
+    else this.#targetMs = now.ms
     return copies.last
   }
 

@@ -116,7 +116,7 @@ export abstract class ClusterLog {
     this.store.subscribers.refreshCursors(subscribers)
   }
 
-  /** Observers look for another source. Publishes under way are finished, and no poll waits for anything but messages. */
+  /** Observers look for another source. Publishes under way are finished, and polls wait only for messages. */
   drain(): void {
     this.followers.restart()
   }

@@ -284,10 +284,7 @@ export class FailureDetector {
     return other && !this.#isQuiet(other, nowMs) ? other : undefined
   }
 
-  /**
-   * A message came from this peer, over its own link or through a neighbour. The peer answers on the route that it
-   * hears.
-   */
+  /** A message came from this peer, directly or through a neighbour. The peer answers on the route that it hears. */
   noteRoute(id: NodeId, direct: boolean, nowMs: number): void {
     const peer = this.#peers.get(id)
     if (!peer) return
@@ -317,8 +314,8 @@ export class FailureDetector {
   }
 
   /**
-   * True if a node outside of this view may still run. It may return with old records, and its clients may continue here.
-   * A silent node may be cut off, until `goneMs` have passed.
+   * True if a node outside of this view may still run. It may return with old records, and its clients may continue
+   * here. A silent node may be cut off, until `goneMs` have passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
     for (const { state, superseded, refused, id, aliveMs } of this.#peers.values())

@@ -114,8 +114,8 @@ export class Clocks {
   }
 
   /**
-   * This node is the first to become ready: the cluster's clock starts at the median of all wall clocks. It starts later
-   * if this node has messages of a cluster that had a later time, and has ended.
+   * This node is the first to become ready: the cluster's clock starts at the median of all wall clocks. It starts
+   * later if this node has messages of a cluster that had a later time, and has ended.
    */
   start(): void {
     const { lamport, now } = this.#mesh

@@ -11,6 +11,7 @@ import {
   type Forward,
   isOfObserver,
   type KnownMember,
+  knownMember,
   type MemberMessage,
   type MemberState,
   type Pulse,
@@ -19,7 +20,7 @@ import {
   sameView,
   viewText,
 } from '../peer-messages.js'
-import type { MemberStatus, Now, Publish } from '../protocol.js'
+import { byName, type MemberStatus, type Now, ownStatus, type Publish } from '../protocol.js'
 import { Publishing } from '../publishing.js'
 import { ForwardedPublisher } from '../results.js'
 import { CatchUp, type Decision } from './catch-up.js'
@@ -106,7 +107,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   get viewMembers(): readonly KnownMember[] {
     return this.viewChange.view.members.flatMap((id) => {
       const state = id === this.self ? this.options : this.members.get(id)?.state
-      return state ? [{ id, name: state.name, address: state.address, url: state.url }] : []
+      return state ? [knownMember(id, state)] : []
     })
   }
 
@@ -123,14 +124,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   get nextMs(): number {
-    const { gossip, replication, publishing, followers } = this
-    return Math.min(
-      this.#nextCheckMs,
-      gossip.nextMs,
-      replication.replicator.nextMs,
-      publishing.nextMs,
-      followers.nextMs,
-    )
+    const { gossip, publishing, followers } = this
+    const { replicator } = this.replication
+    return Math.min(this.#nextCheckMs, gossip.nextMs, replicator.nextMs, publishing.nextMs, followers.nextMs)
   }
 
   /** Starts a step. Lost time must be noticed before any peer is judged by its silence. */
@@ -160,7 +156,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     switch (input.type) {
       case 'received':
         if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
-        else dispatch(this, input.from, input.message)
+        else this.#dispatch(input.from, input.message)
         this.followers.flush(ms)
         break
       case 'linked':
@@ -187,6 +183,96 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       default:
         input satisfies never
     }
+  }
+
+  /**
+   * Passes a message from the link of `from` to the part that handles it. Relayed messages go one hop: this node passes
+   * on only those of the link's own peer.
+   */
+  #dispatch(from: NodeId, message: MemberMessage): void {
+    const { members, now, results, self } = this
+    members.heardFrom(from, now.ms)
+    if (message.type !== 'relay') {
+      if (message.type !== 'heartbeat') members.noteRoute(from, true, now.ms)
+      this.#take(from, message)
+    } else if (message.to === self) {
+      members.noteRoute(message.from, false, now.ms)
+      this.#take(message.from, message.message)
+    } else if (message.from === from && members.get(message.to)?.linked)
+      results.emit({ type: 'send', to: [message.to], message })
+  }
+
+  #take(from: NodeId, message: Direct): void {
+    const { viewChange, catchUp } = this
+    switch (message.type) {
+      case 'heartbeat':
+        this.gossip.receive(from, message)
+        viewChange.check()
+        break
+      case 'batch':
+        this.#takeBatch(from, message)
+        break
+      case 'propose':
+        viewChange.onPropose(from, message.id, message.members)
+        break
+      case 'nack':
+        viewChange.onNack(from, message.id, message.ballot)
+        break
+      case 'state':
+        viewChange.onState(from, message)
+        break
+      case 'sync':
+        viewChange.onSync(from, message)
+        break
+      case 'synced':
+        viewChange.onSynced(from, message.id)
+        break
+      case 'install':
+        viewChange.onInstall(from, message.id)
+        break
+      case 'want':
+        for (const copies of serve(this, message.wants, viewChange.frozen, catchUp.held)) this.send([from], copies)
+        break
+      case 'copies':
+        this.#takeCopies(from, message)
+        break
+      case 'leave':
+        this.#takeLeave(from)
+        break
+      default:
+        message satisfies never
+    }
+  }
+
+  #takeBatch(from: NodeId, batch: Batch): void {
+    const { viewChange, replication } = this
+    // A member speaks in the view that this node still waits for. That proves that all members hold the target.
+    if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
+    if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
+    replication.receive(from, batch)
+  }
+
+  #takeCopies(from: NodeId, copies: FetchResponse): void {
+    const { catchUp, viewChange, lamport, members, now, results } = this
+    const peerClockMs = members.get(from)?.state.clocks.clusterMs
+    if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
+      results.hangup(from, 'copies out of order')
+      return
+    }
+    const last = catchUp.take(from, copies)
+    if (viewChange.frozen) viewChange.fetched()
+    else if (last) {
+      if (!this.isCaughtUp && viewChange.view.members.length === 1) adoptFetched(this)
+      catchUp.ahead()
+    }
+  }
+
+  #takeLeave(from: NodeId): void {
+    const { members, gossip, viewChange, now } = this
+    const peer = members.get(from)
+    peer?.update({ ...peer.state, leaving: true, counter: Number.MAX_SAFE_INTEGER }, now.ms)
+    gossip.touch()
+    viewChange.check()
   }
 
   tick(): void {
@@ -234,7 +320,6 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   leave(): void {
     this.publishing.expire(Number.POSITIVE_INFINITY)
-    this.viewChange.isOut = true
     this.#sayGoodbye()
   }
 
@@ -243,6 +328,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #sayGoodbye(): void {
+    this.viewChange.isOut = true
     this.results.emit({ type: 'send', to: this.members.links, message: { type: 'leave' } })
   }
 
@@ -253,14 +339,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     install(this, sync, decisions)
     this.clocks.installed()
     this.isCaughtUp ||= sync.ready
-    const members = view.members.map((id) => this.nameOf(id))
+    const members = view.members.map((id) => this.#nameOf(id))
     this.results.report('view_installed', { view: viewText(view.id), members })
     this.publishing.release()
     this.replication.commit()
     this.gossip.touch()
   }
 
-  nameOf(id: NodeId): string {
+  #nameOf(id: NodeId): string {
     return id === this.self ? this.options.name : (this.members.get(id)?.state.name ?? id)
   }
 
@@ -272,13 +358,63 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     const stays = this.isCaughtUp === other.ready ? this.self > other.id : this.isCaughtUp
     if (stays || this.viewChange.isOut) return
     this.draining = true
-    this.viewChange.isOut = true
     this.#sayGoodbye()
     this.results.report('duplicate_node_name', { name: other.name, address: other.address })
   }
 
   status(now: Now): LogState {
-    return statusOf(this, now.ms)
+    const { draining, viewChange, publishing, otherObservers: observers } = this
+    const { refusals } = this.readiness.dialled
+    const { aheadSeconds } = this.clocks
+    const { id, members } = viewChange.view
+    return {
+      state: draining ? 'draining' : !this.serves ? 'joining' : viewChange.frozen ? 'frozen' : 'ready',
+      view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
+      members: this.#memberStatuses(now.ms),
+      ...(refusals.length > 0 && { refusals }),
+      ...(aheadSeconds !== undefined && { clockAheadSeconds: aheadSeconds }),
+      log: { kind: 'mesh' },
+      ...(observers.length > 0 && { observers }),
+      counters: { views: viewChange.installs },
+      gauges: {
+        subscribers: this.store.subscribers.waiting,
+        publishing: publishing.size,
+        unacknowledged_bytes: this.own.uncommittedBytes,
+        queued_bytes: publishing.queue.bytes,
+        staged_bytes: this.staging.bytes,
+        observers: observers.length,
+      },
+    }
+  }
+
+  /** Returns all known nodes, sorted by name. */
+  #memberStatuses(nowMs: number): MemberStatus[] {
+    const { self, members, viewChange, replication, serves: ready, waiting: subscribers } = this
+    const alive = [self, ...members.living(nowMs).map((peer) => peer.id)]
+    const unheardBy = (id: NodeId, hears: ReadonlySet<NodeId>): NodeId[] =>
+      alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : []
+    const others = [...members.all()].filter(({ superseded }) => !superseded)
+    const statuses = others.map(
+      (peer): MemberStatus => ({
+        ...knownMember(peer.id, peer.state),
+        self: false,
+        state: this.#stateOf(peer, nowMs),
+        ready: peer.state.ready,
+        inView: viewChange.view.members.includes(peer.id),
+        lag: replication.replicator.lag(peer.id),
+        subscribers: peer.state.subscribers,
+        heardMs: Math.round(nowMs - peer.aliveMs),
+        unheard: unheardBy(peer.id, peer.hears),
+      }),
+    )
+    const unheard = unheardBy(self, new Set(members.heard(nowMs)))
+    const own = { ...knownMember(self, this.options), ...ownStatus, ready, subscribers, unheard }
+    return [own, ...statuses].sort(byName)
+  }
+
+  #stateOf(peer: Member, nowMs: number): MemberStatus['state'] {
+    if (this.members.isAlive(peer, nowMs)) return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'apart'
+    return peer.state.leaving || peer.refused ? 'down' : 'suspect'
   }
 
   /** Only tests call this. I2 and I4 are checked where they could break, and reported as `invariant_broken`. */
@@ -290,158 +426,4 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     if (order > 0 && !frozen) broken.push('I6: promised a view, and not frozen')
     return broken
   }
-}
-
-/**
- * Passes a message from the link of `from` to the part that handles it. Relayed messages go one hop: this node passes on
- * only those of the link's own peer.
- */
-const dispatch = (mesh: MeshLog, from: NodeId, message: MemberMessage): void => {
-  const { members, now, results, self } = mesh
-  members.heardFrom(from, now.ms)
-  if (message.type !== 'relay') {
-    if (message.type !== 'heartbeat') members.noteRoute(from, true, now.ms)
-    take(mesh, from, message)
-  } else if (message.to === self) {
-    members.noteRoute(message.from, false, now.ms)
-    take(mesh, message.from, message.message)
-  } else if (message.from === from && members.get(message.to)?.linked)
-    results.emit({ type: 'send', to: [message.to], message })
-}
-
-const take = (mesh: MeshLog, from: NodeId, message: Direct): void => {
-  const { viewChange, catchUp } = mesh
-  switch (message.type) {
-    case 'heartbeat':
-      mesh.gossip.receive(from, message)
-      viewChange.check()
-      break
-    case 'batch':
-      takeBatch(mesh, from, message)
-      break
-    case 'propose':
-      viewChange.onPropose(from, message.id, message.members)
-      break
-    case 'nack':
-      viewChange.onNack(from, message.id, message.ballot)
-      break
-    case 'state':
-      viewChange.onState(from, message)
-      break
-    case 'sync':
-      viewChange.onSync(from, message)
-      break
-    case 'synced':
-      viewChange.onSynced(from, message.id)
-      break
-    case 'install':
-      viewChange.onInstall(from, message.id)
-      break
-    case 'want':
-      for (const copies of serve(mesh, message.wants, viewChange.frozen, catchUp.held)) mesh.send([from], copies)
-      break
-    case 'copies':
-      takeCopies(mesh, from, message)
-      break
-    case 'leave':
-      takeLeave(mesh, from)
-      break
-    default:
-      message satisfies never
-  }
-}
-
-const takeBatch = (mesh: MeshLog, from: NodeId, batch: Batch): void => {
-  const { viewChange, replication } = mesh
-  // A member speaks in the view that this node still waits for. That proves that all members hold the target.
-  if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
-  if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
-  replication.receive(from, batch)
-}
-
-const takeCopies = (mesh: MeshLog, from: NodeId, copies: FetchResponse): void => {
-  const { catchUp, viewChange, lamport, members, now, results } = mesh
-  const peerClockMs = members.get(from)?.state.clocks.clusterMs
-  if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
-    results.hangup(from, 'copies out of order')
-    return
-  }
-  const last = catchUp.take(from, copies)
-  if (viewChange.frozen) viewChange.fetched()
-  else if (last) {
-    if (!mesh.isCaughtUp && viewChange.view.members.length === 1) adoptFetched(mesh)
-    catchUp.ahead()
-  }
-}
-
-const takeLeave = ({ members, gossip, viewChange, now }: MeshLog, from: NodeId): void => {
-  const peer = members.get(from)
-  peer?.update({ ...peer.state, leaving: true, counter: Number.MAX_SAFE_INTEGER }, now.ms)
-  gossip.touch()
-  viewChange.check()
-}
-
-const statusOf = (mesh: MeshLog, nowMs: number): LogState => {
-  const { draining, viewChange, publishing, readiness, clocks, otherObservers: observers, store } = mesh
-  const { refusals } = readiness.dialled
-  const { aheadSeconds } = clocks
-  const { id, members } = viewChange.view
-  return {
-    state: draining ? 'draining' : !mesh.serves ? 'joining' : viewChange.frozen ? 'frozen' : 'ready',
-    view: { id: viewText(id), members: members.map((member) => mesh.nameOf(member)) },
-    members: memberStatuses(mesh, nowMs),
-    ...(refusals.length > 0 && { refusals }),
-    ...(aheadSeconds !== undefined && { clockAheadSeconds: aheadSeconds }),
-    log: { kind: 'mesh' },
-    ...(observers.length > 0 && { observers }),
-    counters: { views: viewChange.installs },
-    gauges: {
-      subscribers: store.subscribers.waiting,
-      publishing: publishing.size,
-      unacknowledged_bytes: mesh.own.uncommittedBytes,
-      queued_bytes: publishing.queue.bytes,
-      staged_bytes: mesh.staging.bytes,
-      observers: observers.length,
-    },
-  }
-}
-
-/** Returns all known nodes, sorted by name. */
-const memberStatuses = (mesh: MeshLog, nowMs: number): MemberStatus[] => {
-  const { self: id, members, options, waiting: subscribers } = mesh
-  const { name, address, url } = options
-  const heard = new Set(members.heard(nowMs))
-  const alive = [id, ...members.living(nowMs).map((peer) => peer.id)]
-  const unheard = alive.filter((other) => other !== id && !heard.has(other))
-  const ready = mesh.refusal === undefined
-  const mine = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard } as const
-  const others = [...members.all()].filter(({ superseded }) => !superseded)
-  const statuses = others.map((peer) => memberStatus(mesh, peer, nowMs, alive))
-  return [{ id, name, address, url, ready, subscribers, ...mine }, ...statuses].sort((a, b) =>
-    a.name < b.name ? -1 : 1,
-  )
-}
-
-const memberStatus = (mesh: MeshLog, peer: Member, nowMs: number, alive: readonly NodeId[]): MemberStatus => {
-  const { id, state, aliveMs, hears } = peer
-  const { name, address, url, ready, subscribers } = state
-  return {
-    id,
-    name,
-    address,
-    url,
-    self: false,
-    state: stateOf(mesh, peer, nowMs),
-    ready,
-    inView: mesh.viewChange.view.members.includes(id),
-    lag: mesh.replication.replicator.lag(id),
-    subscribers,
-    heardMs: Math.round(nowMs - aliveMs),
-    unheard: alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : [],
-  }
-}
-
-const stateOf = ({ members, viewChange }: MeshLog, peer: Member, nowMs: number): MemberStatus['state'] => {
-  if (members.isAlive(peer, nowMs)) return sameView(peer.state.view, viewChange.view.id) ? 'alive' : 'apart'
-  return peer.state.leaving || peer.refused ? 'down' : 'suspect'
 }

@@ -152,7 +152,7 @@ export class OwnLog implements PublishLog {
     this.pending.settle(publish, publish.outcome(this.#mesh.viewChange.view.members.length))
   }
 
-  /** The order has passed this record. Records up to it that were not committed here were committed and evicted elsewhere. */
+  /** The order has passed this record. Earlier ones that are still pending were committed and evicted elsewhere. */
   passed(seq: number): void {
     const { pending } = this
     for (let { first } = pending; first && first.lastSeq <= seq; first = pending.first)

@@ -157,10 +157,7 @@ export class Replicator {
     this.#owesRow = true
   }
 
-  /**
-   * The route to this member has changed. It gets all unconfirmed records again, and once the full time to confirm
-   * them.
-   */
+  /** The route to this member has changed. It gets unconfirmed records again, and once the full time to confirm. */
   rerouted(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
     if (!member) return

@@ -9,8 +9,8 @@ import type { FetchRequest, FetchResponse, Floor, LogEnd } from '../peer-message
 import type { Now } from '../protocol.js'
 
 /**
- * Records in one response, and floors in one frame. The sender serves its clients in between, so a response takes it only
- * some milliseconds.
+ * Records in one response, and floors in one frame. The sender serves its clients in between, so a response takes it
+ * only some milliseconds.
  */
 const itemsMax = 500
 
@@ -87,17 +87,8 @@ const frameOf = (
     records.push(entry.copy(limits.nowMs))
   }
   const floors = own.filter((floor) => floor.seq <= to)
-  return {
-    type: 'copies',
-    origin: origin.id,
-    after,
-    to,
-    time: origin.timeAt(to),
-    records,
-    floors,
-    lost: limits.lost,
-    last: false,
-  }
+  const time = origin.timeAt(to)
+  return { type: 'copies', origin: origin.id, after, to, time, records, floors, lost: limits.lost, last: false }
 }
 
 /** What other nodes evicted. It applies when a view begins and commits the records around it. */
@@ -156,10 +147,7 @@ export class Staging {
     staged.atMs = nowMs
   }
 
-  /**
-   * Moves the staged records up to `target` into the log. Returns their floors, which apply when the records are
-   * committed.
-   */
+  /** Moves the staged records up to `target` into the log. Returns their floors, which apply at the commit. */
   commit(orderedLog: OrderedLog, target: readonly LogEnd[], nowMs: number): HeldFloors[] {
     const held: HeldFloors[] = []
     for (const [id, seq] of target) {

@@ -41,7 +41,7 @@ export class Tombstones {
     readonly options: CoreOptions,
   ) {}
 
-  /** Compares the number of a cursor with what is forgotten: the subscriber had all of it, missed some, or knows more. */
+  /** Compares a cursor with what is forgotten: the subscriber had all of it, missed some, or knows more. */
   originStatus(id: NodeId, seq: number): 'known' | 'missed' | 'beyond' {
     const forgotten = this.#forgotten.get(id) ?? 0
     return seq > forgotten ? 'beyond' : seq < forgotten ? 'missed' : 'known'
@@ -64,9 +64,9 @@ export class Tombstones {
   }
 
   /**
-   * Returns the origins that this node can forget in a view with the `proposed` members, and the times of their last records. All
-   * nodes must forget an origin together: the cursors of a node that has forgotten it look incomplete to a node that has
-   * not.
+   * Returns the origins that this node can forget in a view with the `proposed` members, and the times of their last
+   * records. All nodes must forget an origin together: the cursors of a node that has forgotten it look incomplete to a
+   * node that has not.
    */
   expired(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
     const atMs = nowMs - lives * this.options.retentionMs
@@ -123,8 +123,8 @@ export class Tombstones {
   }
 
   /**
-   * True if a subscriber at these numbers has read all of this dead origin: it knows a later record of a member that had
-   * committed all of it.
+   * True if a subscriber at these numbers has read all of this dead origin: it knows a later record of a member that
+   * had committed all of it.
    */
   isOver(id: NodeId, reached: (member: NodeId) => number): boolean {
     const end = this.#ends.get(id)
@@ -136,7 +136,7 @@ export class Tombstones {
     return [...this.#ends].map(([id, { seq, after }]) => ({ id, seq, after: [...after] }))
   }
 
-  /** Takes over what another node says of the origins that it knows. An end is ignored if this node has later records. */
+  /** Takes over the ends that another node knows. An end is ignored if this node has later records. */
   learnEnds(known: readonly LogEnd[], ends: readonly DeadEnd[]): void {
     for (const [id] of known) this.#ends.delete(id)
     for (const { id, seq, after } of ends)

@@ -92,13 +92,8 @@ export class ViewChange {
     this.#differsSinceMs ??= this.#nowMs
     const settle = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : settleMs
     const patience = (differs ? settle : dividedMs) + want.indexOf(mesh.self) * rankMs * (1 + this.#attempts)
-    if (
-      this.#nowMs - this.#differsSinceMs < patience ||
-      this.#nowMs - this.#installedMs < holdMs ||
-      this.#nowMs < this.#retryMs
-    )
-      return
-    this.#propose(want)
+    const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
+    if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
   }
 
   /** At most once in a retention time, because other members may still need the same logs. */
@@ -116,11 +111,8 @@ export class ViewChange {
     if (mine && this.#nowMs < this.#retryMs) return
     const want = this.#targetView.now(this.view, () => new Map(reachOf(mesh)), this.#nowMs, mesh.isCaughtUp)
     const patience = mine ? 0 : 2 * mesh.options.proposeMs + want.indexOf(mesh.self) * rankMs
-    if (this.#nowMs - this.#promisedMs < patience) {
-      this.fetched()
-      return
-    }
-    this.#propose(want)
+    if (this.#nowMs - this.#promisedMs < patience) this.fetched()
+    else this.#propose(want)
   }
 
   #propose(members: readonly NodeId[]): void {
@@ -161,10 +153,8 @@ export class ViewChange {
       return
     }
     const order = compareViews(id, this.promised)
-    if (order < 0 || (order === 0 && !this.frozen)) {
-      if (order < 0) this.#mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
-      return
-    }
+    if (order < 0) this.#mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
+    if (order < 0 || (order === 0 && !this.frozen)) return
     if (order > 0) this.#promise(id, members)
     if (!this.#sync) this.#mesh.send([from], viewState(this.#mesh, id, members))
   }

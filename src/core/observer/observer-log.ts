@@ -10,13 +10,14 @@ import {
   type Forward,
   isOfObserver,
   type KnownMember,
+  knownMember,
   type Message,
   type ObserverMessage,
   type ObserverState,
   type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
-import type { DialRefusal, MemberStatus, Now, Publish } from '../protocol.js'
+import { byName, type DialRefusal, type Now, ownStatus, type Publish } from '../protocol.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 
@@ -174,8 +175,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Begins a step. If the machine was suspended, or the process stopped, for longer than messages are kept, the members may
-   * have forgotten what this node still has. Then it serves no clients before its next complete answer.
+   * Begins a step. If the machine was suspended, or the process stopped, for longer than messages are kept, the members
+   * may have forgotten what this node still has. Then it serves no clients before its next complete answer.
    */
   override begin(now: Now): void {
     const lostMs = Math.max(now.ms - this.now.ms, now.wall - this.now.wall)
@@ -344,40 +345,32 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   status(now: Now): LogState {
-    return statusOf(this, now.ms)
-  }
-}
-
-const statusOf = (observer: ObserverLog, nowMs: number): LogState => {
-  const { self: id, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = observer
-  const { name, address, url } = options
-  const subscribers = observer.waiting
-  const plain = { state: 'alive', lag: 0, heardMs: 0, unheard: [] } as const
-  const own: MemberStatus = { id, name, address, url, self: true, ready, inView: false, subscribers, ...plain }
-  const behindMs = Math.round(observer.behindMs(nowMs))
-  const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
-  const others = viewMembers.map((member): MemberStatus => {
-    return { ...member, self: false, ready: true, inView: true, ...plain, state, heardMs: behindMs }
-  })
-  return {
-    state: observer.draining ? 'draining' : ready ? 'ready' : 'joining',
-    view: { id: '', members: viewMembers.map((member) => member.name) },
-    members: [own, ...others].sort((a, b) => (a.name < b.name ? -1 : 1)),
-    observer: {
-      source: viewMembers.find((member) => member.id === source.id)?.name ?? source.id ?? '',
-      isCaughtUp: source.isComplete,
-      ...(Number.isFinite(behindMs) && { behindMs }),
-    },
-    observers: observer.observers,
-    ...(refusals.length > 0 && { refusals }),
-    log: { kind: 'mesh' },
-    counters: {},
-    gauges: {
-      subscribers: store.subscribers.waiting,
-      publishing: forwards.waiting,
-      unacknowledged_bytes: forwards.bytes,
-      staged_bytes: log.stagedBytes,
-      observers: observer.otherObservers.length,
-    },
+    const { self, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = this
+    const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, subscribers: this.waiting }
+    const behindMs = Math.round(this.behindMs(now.ms))
+    const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
+    const member = { ...ownStatus, self: false, ready: true, state, heardMs: behindMs } as const
+    const others = viewMembers.map((known) => ({ ...known, ...member }))
+    return {
+      state: this.draining ? 'draining' : ready ? 'ready' : 'joining',
+      view: { id: '', members: viewMembers.map(({ name }) => name) },
+      members: [own, ...others].sort(byName),
+      observer: {
+        source: viewMembers.find(({ id }) => id === source.id)?.name ?? source.id ?? '',
+        isCaughtUp: source.isComplete,
+        ...(Number.isFinite(behindMs) && { behindMs }),
+      },
+      observers: this.observers,
+      ...(refusals.length > 0 && { refusals }),
+      log: { kind: 'mesh' },
+      counters: {},
+      gauges: {
+        subscribers: store.subscribers.waiting,
+        publishing: forwards.waiting,
+        unacknowledged_bytes: forwards.bytes,
+        staged_bytes: log.stagedBytes,
+        observers: this.otherObservers.length,
+      },
+    }
   }
 }
