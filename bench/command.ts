@@ -6,13 +6,11 @@ import { ProgressLine } from '../src/cli/progress.js'
 import { print, say } from '../src/cli/terminal.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { pageOf } from './html.js'
-import { about, machine } from './machine.js'
-import { planFor, type Wishes, type Workload, workloads } from './plan.js'
-import { costBySecond, doubts, medians, progress, table, titleOf } from './report.js'
-import { type Moment, type Result, run } from './run.js'
-import type { Target } from './usage.js'
+import { type BenchOptions, planFor, type Workload, workloads } from './plan.js'
+import { about, costBySecond, doubts, machine, medians, progress, table, titleOf } from './report.js'
+import { type Moment, type Result, run, type Target } from './run.js'
 
-export interface BenchFlags extends Omit<Wishes, 'workload'> {
+interface BenchFlags extends Omit<BenchOptions, 'workload'> {
   /** Cluster sizes to measure, one after the other. */
   readonly nodes: readonly number[]
   /** Observers to start beside the members. */

@@ -1,6 +1,5 @@
 import { frame, plot } from '../src/admin/page/plot.js'
-import { about, type Machine } from './machine.js'
-import { cellsOf, doubts, head, titleOf } from './report.js'
+import { about, cellsOf, doubts, head, type Machine, titleOf } from './report.js'
 import type { Moment, Result } from './run.js'
 
 const escaped = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)

@@ -2,7 +2,7 @@ import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 
 /** Receives the status and body of a response. The status is 0 if the connection failed. */
-export type Done = (status: number, body: string) => void
+type Done = (status: number, body: string) => void
 
 export const dial = ({ hostname, port, protocol }: URL, localAddress?: string): Socket => {
   const tls = protocol === 'https:'

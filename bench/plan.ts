@@ -7,9 +7,9 @@ export const transports = ['poll', 'bus', 'sse', 'ws'] as const
  * `poll` is long polling with many messages per response, `bus` that of Tryton clients with one. `sse` and `ws` are
  * streams.
  */
-export type Transport = (typeof transports)[number]
+type Transport = (typeof transports)[number]
 
-export interface Wishes {
+export interface BenchOptions {
   readonly workload: Workload
   readonly subscribers?: number | undefined
   readonly channels?: number | undefined
@@ -119,9 +119,9 @@ const publishedBy = (i: number, publishers: number, channels: number): readonly 
 const publishersFor = (workload: Workload, rate: number): number =>
   Math.max(usual[workload].publishers, Math.min(publishersMax, Math.ceil(rate / perPublisher)))
 
-const amountsOf = (wishes: Wishes): Amounts => {
-  const { workload, size, rate } = wishes
-  const subscribers = wishes.subscribers ?? usual[workload].subscribers
+const amountsOf = (options: BenchOptions): Amounts => {
+  const { workload, size, rate } = options
+  const subscribers = options.subscribers ?? usual[workload].subscribers
   // One channel for each subscriber.
   const channels = workload === 'channels' ? Math.max(1, subscribers) : usual[workload].channels
   return {
@@ -129,16 +129,16 @@ const amountsOf = (wishes: Wishes): Amounts => {
     size,
     rate,
     subscribers,
-    channels: wishes.channels ?? channels,
+    channels: options.channels ?? channels,
     // New messages would evict those that `catch-up` reads.
-    publishers: workload === 'catch-up' ? 0 : (wishes.publishers ?? publishersFor(workload, rate)),
+    publishers: workload === 'catch-up' ? 0 : (options.publishers ?? publishersFor(workload, rate)),
   }
 }
 
 /** Distributes the work over nodes and workers. If possible, a channel's subscribers and publisher share a worker. */
-export const planFor = (wishes: Wishes, { urls, observers = 0, workers, database, prefix }: Places): Plan => {
-  const { transport, through, duration, warmup } = wishes
-  const amounts = amountsOf(wishes)
+export const planFor = (options: BenchOptions, { urls, observers = 0, workers, database, prefix }: Places): Plan => {
+  const { transport, through, duration, warmup } = options
+  const amounts = amountsOf(options)
   const { workload, subscribers, channels, publishers, size, rate } = amounts
   const members = urls.slice(0, urls.length - observers)
   const readFrom = observers > 0 ? urls.slice(-observers) : urls

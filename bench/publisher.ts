@@ -1,9 +1,8 @@
 import { HttpClient } from './http-client.js'
-import { clock, write } from './message.js'
+import { clock, keyOf, write } from './message.js'
 import type { Job, Publication } from './plan.js'
-import { keyOf } from './sequence-check.js'
 
-const againMs = 100
+const retryMs = 100
 
 interface PublisherOptions {
   readonly job: Job
@@ -114,7 +113,7 @@ export class Publisher {
       if (status !== 200) onError()
       if (status !== 200 && this.#running) {
         // The failed request may have succeeded. The message then arrives twice and is counted as repeated.
-        setTimeout(() => this.#send(body, at), againMs)
+        setTimeout(() => this.#send(body, at), retryMs)
         return
       }
       this.#busy = false

@@ -1,9 +1,44 @@
+import { execFileSync } from 'node:child_process'
+import { cpus, totalmem } from 'node:os'
 import { bar } from '../src/cli/progress.js'
 import { tableOf, whole } from '../src/cli/table.js'
 import { median, type Times } from './histogram.js'
-import type { Moment, Result } from './run.js'
-import { sum } from './usage.js'
-import { tellEveryMs } from './worker-messages.js'
+import { type Moment, type Result, sum } from './run.js'
+import { reportMs } from './workers.js'
+
+/** The machine and software of a measurement. */
+export interface Machine {
+  readonly cpu: string
+  readonly cores: number
+  readonly memoryGiB: number
+  readonly node: string
+  readonly commit: string
+  readonly date: string
+}
+
+const commitHere = (): string => {
+  try {
+    const output = execFileSync('git', ['describe', '--always', '--dirty'], {
+      cwd: import.meta.dirname,
+      stdio: ['ignore', 'pipe', 'ignore'],
+    })
+    return output.toString().trim()
+  } catch {
+    return 'unknown'
+  }
+}
+
+export const machine = (): Machine => ({
+  cpu: cpus()[0]?.model.trim() ?? 'unknown',
+  cores: cpus().length,
+  memoryGiB: Math.round(totalmem() / 2 ** 30),
+  node: process.version,
+  commit: commitHere(),
+  date: new Date().toISOString().slice(0, 16),
+})
+
+export const about = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
+  `${cores} × ${cpu}, ${memoryGiB} GiB, Node ${node}, commit ${commit}, ${date}`
 
 const digits = (value: number | undefined, places: number): string =>
   value === undefined ? '-' : value.toFixed(places)
@@ -90,7 +125,7 @@ export const medians = (results: readonly Result[]): readonly string[] =>
   )
 
 /** Timers fire slightly late, so the middle of the interval counts. */
-const secondOf = ({ seconds }: Moment): number => Math.floor(seconds - tellEveryMs / 2000)
+const secondOf = ({ seconds }: Moment): number => Math.floor(seconds - reportMs / 2000)
 
 /** Returns the CPU time for a message in each second. V8 compiles the code of a new node during the first ones. */
 export const costBySecond = ({ workload, nodes, moments }: Result): string => {
@@ -105,7 +140,7 @@ export const costBySecond = ({ workload, nodes, moments }: Result): string => {
 
 /** True if the rate was not reached. Counts of one interval may be missing at both ends. */
 const isShort = ({ published, rate, seconds }: Result): boolean =>
-  published < rate * (rateShare - tellEveryMs / 1000 / seconds)
+  published < rate * (rateShare - reportMs / 1000 / seconds)
 
 const doubtsOf = (result: Result): readonly string[] => {
   const { workerBusy, rate, published } = result

@@ -1,10 +1,9 @@
 import { WebSocket } from 'ws'
 import { dial, HttpClient } from './http-client.js'
-import { type Mark, read } from './message.js'
+import { type Mark, read, SequenceCheck } from './message.js'
 import type { Job, Subscription } from './plan.js'
-import { SequenceCheck } from './sequence-check.js'
 
-const againMs = 100
+const retryMs = 100
 const waitSeconds = 20
 
 /** Reads its channels from one node. After an error it continues at its last cursor. */
@@ -128,7 +127,7 @@ class PollSubscriber extends Subscriber {
       if (status === 200) take(JSON.parse(text))
       else {
         this.check.faults.errors++
-        setTimeout(() => this.#ask(path, terms, take), againMs)
+        setTimeout(() => this.#ask(path, terms, take), retryMs)
       }
     })
   }
@@ -141,7 +140,7 @@ class PollSubscriber extends Subscriber {
 }
 
 /** The used parts of an event or frame. */
-interface Told {
+interface StreamEvent {
   readonly type?: string
   readonly cursor?: string
   readonly gap?: boolean
@@ -149,12 +148,18 @@ interface Told {
 }
 
 /** Opens a stream and returns a function that closes it. */
-type Open = (url: string, path: string, query: string, told: (told: Told) => void, closed: () => void) => () => void
+type Open = (
+  url: string,
+  path: string,
+  query: string,
+  onEvent: (event: StreamEvent) => void,
+  closed: () => void,
+) => () => void
 
 const dataField = 'data: '
 
 /** Parses only the event streams of Carillon, in which each event is one line. */
-const openEvents: Open = (url, path, query, told, closed) => {
+const openEvents: Open = (url, path, query, onEvent, closed) => {
   const server = new URL(url)
   const socket = dial(server)
   let rest = ''
@@ -162,7 +167,7 @@ const openEvents: Open = (url, path, query, told, closed) => {
   socket.on('data', (text: string) => {
     const lines = (rest + text).split('\n')
     rest = lines.pop() ?? ''
-    for (const line of lines) if (line.startsWith(dataField)) told(JSON.parse(line.slice(dataField.length)))
+    for (const line of lines) if (line.startsWith(dataField)) onEvent(JSON.parse(line.slice(dataField.length)))
   })
   socket.on('error', () => {})
   socket.on('close', closed)
@@ -170,10 +175,10 @@ const openEvents: Open = (url, path, query, told, closed) => {
   return () => socket.destroy()
 }
 
-const openSocket: Open = (url, path, query, told, closed) => {
+const openSocket: Open = (url, path, query, onEvent, closed) => {
   const options = { perMessageDeflate: false, skipUTF8Validation: true }
   const socket = new WebSocket(`${url.replace(/^http/, 'ws')}${path}/socket?${query}`, 'carillon.v1', options)
-  socket.on('message', (data) => told(JSON.parse(String(data))))
+  socket.on('message', (data) => onEvent(JSON.parse(String(data))))
   socket.on('error', () => {})
   socket.on('close', closed)
   return () => socket.terminate()
@@ -213,12 +218,12 @@ class StreamSubscriber extends Subscriber {
     const closed = (): void => {
       if (this.isClosed) return
       this.check.faults.errors++
-      setTimeout(() => this.#open(), againMs)
+      setTimeout(() => this.#open(), retryMs)
     }
-    this.#close = open(this.#url, `/${database}/bus`, query, (told) => this.#told(told), closed)
+    this.#close = open(this.#url, `/${database}/bus`, query, (event) => this.#received(event), closed)
   }
 
-  #told({ type, cursor, gap, message }: Told): void {
+  #received({ type, cursor, gap, message }: StreamEvent): void {
     if (message) {
       this.cursor = message.message_id
       this.take(message)

@@ -1,20 +1,44 @@
 // A process that generates load. `Workers` starts and controls it.
-import { fill } from './fill.js'
+
 import { histogram, pack, record } from './histogram.js'
-import { clock, type Mark } from './message.js'
+import { HttpClient } from './http-client.js'
+import { addFaults, clock, type Mark, noFaults, write } from './message.js'
 import type { Job } from './plan.js'
 import { Publisher } from './publisher.js'
-import { addFaults, noFaults } from './sequence-check.js'
 import { createSubscriber, type Subscriber } from './subscriber.js'
-import { type Order, type Told, tellEveryMs } from './worker-messages.js'
+import { type Instruction, type Reply, reportMs } from './workers.js'
+
+const batch = 100
+
+/** Publishes this many messages to each channel, so that they are kept before a measurement. */
+const fill = async (
+  { database, prefix, size }: Pick<Job, 'database' | 'prefix' | 'size'>,
+  url: string,
+  channels: readonly number[],
+  count: number,
+): Promise<void> => {
+  const client = new HttpClient(url)
+  for (const channel of channels)
+    for (let n = 1; n <= count; n += batch) {
+      const messages = Array.from({ length: Math.min(batch, count - n + 1) }, (_, i) => {
+        const message = write({ publisher: 0, channel, n: n + i, at: clock() }, size)
+        return `{"channel":"${prefix}${channel}","message":${message}}`
+      })
+      const status = await new Promise((resolve) => {
+        client.post(`/${database}/bus/publish`, `{"messages":[${messages.join(',')}]}`, resolve)
+      })
+      if (status !== 200) throw new Error(`a message before the measurement was refused with status ${status}`)
+    }
+  client.close()
+}
 
 /** Connections opened at the same time. An overflowing backlog would delay each by a second. */
 const openingMax = 100
 const finishMs = 10_000
-const lookMs = 50
+const checkMs = 50
 
-const tell = (told: Told): void => {
-  process.send?.(told)
+const send = (reply: Reply): void => {
+  process.send?.(reply)
 }
 
 const noCounts = () => ({ published: 0, delivered: 0, delivery: histogram(), publish: histogram() })
@@ -56,7 +80,7 @@ class Worker {
   run(): void {
     for (const subscriber of this.#subscribers) subscriber.run()
     for (const publisher of this.#publishers) publisher.run()
-    setInterval(() => this.#tell(), tellEveryMs)
+    setInterval(() => this.#report(), reportMs)
   }
 
   async stop(): Promise<readonly (readonly [string, number])[]> {
@@ -70,12 +94,12 @@ class Worker {
     const isTimed = this.job.retained === 0
     let missing = this.#missing(last)
     while (isTimed && missing > 0 && clock() < until) {
-      await new Promise((resolve) => setTimeout(resolve, lookMs))
+      await new Promise((resolve) => setTimeout(resolve, checkMs))
       missing = this.#missing(last)
     }
     if (isTimed) this.#faults.lost += missing
     for (const { check } of this.#subscribers) addFaults(this.#faults, check.faults)
-    tell({ type: 'finished', faults: this.#faults })
+    send({ type: 'finished', faults: this.#faults })
     for (const each of [...this.#subscribers, ...this.#publishers]) each.close()
   }
 
@@ -107,28 +131,28 @@ class Worker {
     return missing
   }
 
-  #tell(): void {
+  #report(): void {
     const usage = performance.eventLoopUtilization()
     const busy = performance.eventLoopUtilization(usage, this.#usage).utilization
     this.#usage = usage
     const { delivery, publish, ...counts } = this.#counts
     this.#counts = noCounts()
-    tell({ type: 'counts', counts: { ...counts, delivery: pack(delivery), publish: pack(publish), busy } })
+    send({ type: 'counts', counts: { ...counts, delivery: pack(delivery), publish: pack(publish), busy } })
   }
 }
 
 let worker: Worker | undefined
 
-const obey = async (order: Order): Promise<void> => {
-  if (order.type === 'prepare') {
-    worker = new Worker(order.job)
+const carryOut = async (instruction: Instruction): Promise<void> => {
+  if (instruction.type === 'prepare') {
+    worker = new Worker(instruction.job)
     await worker.prepare()
-    tell({ type: 'prepared' })
-  } else if (order.type === 'run') worker?.run()
-  else if (order.type === 'stop') tell({ type: 'stopped', last: (await worker?.stop()) ?? [] })
-  else await worker?.finish(order.last)
+    send({ type: 'prepared' })
+  } else if (instruction.type === 'run') worker?.run()
+  else if (instruction.type === 'stop') send({ type: 'stopped', last: (await worker?.stop()) ?? [] })
+  else await worker?.finish(instruction.last)
 }
 
-process.on('message', (order: Order) => void obey(order))
+process.on('message', (instruction: Instruction) => void carryOut(instruction))
 process.once('disconnect', () => process.exit())
 process.send?.('ready')

@@ -1,8 +1,37 @@
 import { fileURLToPath } from 'node:url'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
+import { addFaults, type Faults, noFaults } from './message.js'
 import type { Job } from './plan.js'
-import { addFaults, type Faults, noFaults } from './sequence-check.js'
-import type { Counts, Order, Told } from './worker-messages.js'
+
+/** Messages from the command to a worker. */
+export type Instruction =
+  | { readonly type: 'prepare'; readonly job: Job }
+  | { readonly type: 'run' }
+  /** Stop publishing. */
+  | { readonly type: 'stop' }
+  /** Wait for the last messages, given by publisher and channel, then report the errors. */
+  | { readonly type: 'finish'; readonly last: readonly (readonly [key: string, last: number])[] }
+
+/** Counts since the last report. */
+export interface Counts {
+  readonly published: number
+  readonly delivered: number
+  /** Encoded histograms of the time from planned sending to delivery and to the acknowledgement. */
+  readonly delivery: string
+  readonly publish: string
+  /** Load of the worker's event loop, from 0 to 1. */
+  readonly busy: number
+}
+
+/** Messages from a worker to the command. */
+export type Reply =
+  | { readonly type: 'prepared' }
+  | { readonly type: 'counts'; readonly counts: Counts }
+  | { readonly type: 'stopped'; readonly last: readonly (readonly [key: string, last: number])[] }
+  | { readonly type: 'finished'; readonly faults: Faults }
+
+/** Interval between the reports of a worker. */
+export const reportMs = 250
 
 /** The program of a worker: the source or the build, like this file. */
 const program = fileURLToPath(new URL('./worker.js', import.meta.url))
@@ -11,7 +40,7 @@ const program = fileURLToPath(new URL('./worker.js', import.meta.url))
 export class Workers {
   readonly #processes: readonly SupervisedProcess[]
   readonly #onCounts: (counts: Counts) => void
-  #waiting: ((told: Told) => void) | undefined
+  #waiting: ((reply: Reply) => void) | undefined
   #fail: (error: Error) => void = () => {}
   /** Rejects if a worker ends by itself. */
   readonly #failed = new Promise<never>((_, reject) => {
@@ -25,7 +54,7 @@ export class Workers {
     this.#processes = jobs.map(
       () =>
         new SupervisedProcess(plan, {
-          onMessage: (told) => this.#told(told as Told),
+          onMessage: (reply) => this.#received(reply as Reply),
           onCrash: (how) => this.#fail(new Error(`a process that generates load ended ${how}`)),
         }),
     )
@@ -37,16 +66,16 @@ export class Workers {
   }
 
   run(): void {
-    for (const worker of this.#processes) worker.send({ type: 'run' } satisfies Order)
+    for (const worker of this.#processes) worker.send({ type: 'run' } satisfies Instruction)
   }
 
   /** Stops the load and returns the errors of all workers. */
   async finish(): Promise<Faults> {
     const stopped = await this.#all('stopped', () => ({ type: 'stop' }))
-    const last = stopped.flatMap((told) => told.last)
+    const last = stopped.flatMap((reply) => reply.last)
     const finished = await this.#all('finished', () => ({ type: 'finish', last }))
     const faults = noFaults()
-    for (const told of finished) addFaults(faults, told.faults)
+    for (const reply of finished) addFaults(faults, reply.faults)
     return faults
   }
 
@@ -54,25 +83,25 @@ export class Workers {
     for (const worker of this.#processes) void worker.kill()
   }
 
-  #told(told: Told): void {
-    if (told.type === 'counts') this.#onCounts(told.counts)
-    else this.#waiting?.(told)
+  #received(reply: Reply): void {
+    if (reply.type === 'counts') this.#onCounts(reply.counts)
+    else this.#waiting?.(reply)
   }
 
   /** Sends a command to each worker and collects the responses. */
-  #all<Type extends Told['type']>(
+  #all<Type extends Reply['type']>(
     type: Type,
-    order: (worker: number) => Order,
-  ): Promise<readonly Extract<Told, { type: Type }>[]> {
-    type Answer = Extract<Told, { type: Type }>
-    const isAnswer = (told: Told): told is Answer => told.type === type
+    instruction: (worker: number) => Instruction,
+  ): Promise<readonly Extract<Reply, { type: Type }>[]> {
+    type Answer = Extract<Reply, { type: Type }>
+    const isAnswer = (reply: Reply): reply is Answer => reply.type === type
     const all = new Promise<readonly Answer[]>((resolve) => {
       const answers: Answer[] = []
-      this.#waiting = (told) => {
-        if (isAnswer(told)) answers.push(told)
+      this.#waiting = (reply) => {
+        if (isAnswer(reply)) answers.push(reply)
         if (answers.length === this.#processes.length) resolve(answers)
       }
-      for (const [i, worker] of this.#processes.entries()) worker.send(order(i))
+      for (const [i, worker] of this.#processes.entries()) worker.send(instruction(i))
     })
     return Promise.race([all, this.#failed])
   }

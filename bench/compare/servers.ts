@@ -12,8 +12,8 @@ import { secondsFrom } from '../../src/cli/flags.js'
 import { host, startCluster } from '../../src/cli/local-nodes.js'
 import { tableOf } from '../../src/cli/table.js'
 import { freePort } from '../../src/runtime/listening.js'
-import { about, machine } from '../machine.js'
-import { cpuMsOf } from '../usage.js'
+import { about, machine } from '../report.js'
+import { cpuMsOf } from '../run.js'
 
 interface Running {
   /** The port for clients. */

@@ -1,7 +1,184 @@
-import { FaultProxy, wayOf } from './fault-proxy.js'
+import { connect, createServer, type Server, type Socket } from 'node:net'
+import { userAgentOf } from '../backend/mesh/dial.js'
+import { sleep } from './context.js'
+
+const host = '127.0.0.1'
+/** Maximum bytes of a request head without the name of the node, and of data held in one direction. */
+const headMax = 4096
+const queueMax = 4 * 2 ** 20
+const openTries = 50
+const openAgainMs = 100
+
+/** Faults of the links between nodes, by way. */
+interface LinkFaults {
+  /** Ways on which data is held back. It is delivered after the fault, as TCP would do. */
+  readonly held: ReadonlySet<string>
+  /** Delays in milliseconds. */
+  readonly delays: ReadonlyMap<string, number>
+}
+
+/** Names one direction of a link. */
+const wayOf = (from: string, to: string): string => `${from} > ${to}`
+
+/** One direction of a connection. */
+class Pipe {
+  readonly #from: Socket
+  readonly #to: Socket
+  readonly #way: string
+  readonly #faults: LinkFaults
+  readonly #queue: { readonly bytes: Buffer; readonly dueMs: number }[] = []
+  #size = 0
+  #isEnded = false
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(from: Socket, to: Socket, way: string, faults: LinkFaults) {
+    this.#from = from
+    this.#to = to
+    this.#way = way
+    this.#faults = faults
+    from.on('data', (bytes: Buffer) => {
+      this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(way) ?? 0) })
+      this.#size += bytes.length
+      if (this.#size > queueMax) from.pause()
+      this.flush()
+    })
+    from.on('close', () => {
+      this.#isEnded = true
+      this.flush()
+    })
+  }
+
+  /** Sends the data that is due. The connection closes after its data. */
+  flush(): void {
+    clearTimeout(this.#timer)
+    if (this.#faults.held.has(this.#way)) return
+    const now = performance.now()
+    for (let next = this.#queue[0]; next && next.dueMs <= now; next = this.#queue[0]) {
+      this.#queue.shift()
+      this.#size -= next.bytes.length
+      this.#to.write(next.bytes)
+    }
+    if (this.#from.isPaused() && this.#size <= queueMax) this.#from.resume()
+    const [next] = this.#queue
+    if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
+    else if (this.#isEnded) this.#to.destroySoon()
+  }
+}
+
+interface ProxiedConnection {
+  readonly sockets: readonly Socket[]
+  readonly from: string
+  readonly pipes: readonly Pipe[]
+}
+
+/**
+ * A proxy in front of the peer port of one node. It identifies dialling nodes by their User-Agent, and can
+ * disconnect, delay or refuse them.
+ */
+class FaultProxy {
+  readonly #to: string
+  readonly #nodes: readonly string[]
+  readonly #faults: LinkFaults
+  readonly #connections = new Set<ProxiedConnection>()
+  #server: Server | undefined
+  #target = 0
+  #refused: ReadonlySet<string> = new Set()
+  port = 0
+
+  constructor(to: string, nodes: readonly string[], faults: LinkFaults) {
+    this.#to = to
+    this.#nodes = nodes
+    this.#faults = faults
+  }
+
+  /** Opens the port. The first call picks a free one; later calls use it again and retry while it is taken. */
+  async open(): Promise<void> {
+    for (let left = openTries; ; left--) {
+      try {
+        this.port = await this.#listen()
+        return
+      } catch (error) {
+        if (left === 0) throw error
+        await sleep(openAgainMs)
+      }
+    }
+  }
+
+  setTarget(port: number): void {
+    this.#target = port
+  }
+
+  /** Closes the port and all connections. Further connections are refused, as after the death of a node. */
+  close(): void {
+    this.#server?.close()
+    for (const connection of this.#connections) this.#cut(connection)
+  }
+
+  /** Disconnects these nodes and refuses them. */
+  refuse(from: ReadonlySet<string>): void {
+    this.#refused = from
+    for (const connection of this.#connections) if (from.has(connection.from)) this.#cut(connection)
+  }
+
+  /** Sends held data after the faults have changed. */
+  flush(): void {
+    for (const { pipes } of this.#connections) for (const pipe of pipes) pipe.flush()
+  }
+
+  #listen(): Promise<number> {
+    const server = createServer((incoming) => this.#identify(incoming))
+    this.#server = server
+    return new Promise((resolve, reject) => {
+      server.once('error', reject)
+      server.listen(this.port, host, () => {
+        const address = server.address()
+        resolve(typeof address === 'object' && address ? address.port : 0)
+      })
+    })
+  }
+
+  #cut({ sockets }: ProxiedConnection): void {
+    for (const socket of sockets) socket.resetAndDestroy()
+  }
+
+  #identify(incoming: Socket): void {
+    let head = ''
+    incoming.on('error', () => {})
+    const onData = (bytes: Buffer): void => {
+      head += bytes.toString('latin1')
+      if (!head.includes('\r\n\r\n') && head.length < headMax) return
+      incoming.off('data', onData)
+      incoming.pause()
+      const from = this.#nodes.find((name) => head.includes(`User-Agent: ${userAgentOf(name)}\r\n`)) ?? ''
+      if (this.#refused.has(from)) incoming.resetAndDestroy()
+      else this.#connect(incoming, from, Buffer.from(head, 'latin1'))
+    }
+    incoming.on('data', onData)
+  }
+
+  #connect(incoming: Socket, from: string, head: Buffer): void {
+    const outgoing = connect({ port: this.#target, host, noDelay: true })
+    incoming.setNoDelay(true)
+    const [to, faults] = [this.#to, this.#faults]
+    const pipes = [
+      new Pipe(incoming, outgoing, wayOf(from, to), faults),
+      new Pipe(outgoing, incoming, wayOf(to, from), faults),
+    ]
+    const connection = { sockets: [incoming, outgoing], from, pipes }
+    this.#connections.add(connection)
+    const forget = (): void => {
+      if (incoming.destroyed && outgoing.destroyed) this.#connections.delete(connection)
+    }
+    outgoing.on('error', () => {})
+    incoming.on('close', forget)
+    outgoing.on('close', forget)
+    incoming.unshift(head)
+    incoming.resume()
+  }
+}
 
 /** `refuse` resets connections. `hold` stops all data, `one way` data in one direction. `delay` slows data down. */
-export const cutKinds = ['refuse', 'hold', 'one way', 'delay'] as const
+const cutKinds = ['refuse', 'hold', 'one way', 'delay'] as const
 export type CutKind = (typeof cutKinds)[number]
 
 export interface Cut {

@@ -1,5 +1,5 @@
 /** Hashes text to 32 bits. Three such values seed a generator. */
-const spread = (text: string, salt: number): number => {
+const hash = (text: string, salt: number): number => {
   let hash = 0x9e3779b9 ^ salt
   for (let i = 0; i < text.length; i++) {
     hash = Math.imul(hash ^ text.charCodeAt(i), 0x85ebca6b)
@@ -23,9 +23,9 @@ export class Prng {
 
   constructor(seed: string) {
     this.#seed = seed
-    this.#a = spread(seed, 1)
-    this.#b = spread(seed, 2)
-    this.#c = spread(seed, 3)
+    this.#a = hash(seed, 1)
+    this.#b = hash(seed, 2)
+    this.#c = hash(seed, 3)
     for (let i = 0; i < 8; i++) this.next()
   }
 

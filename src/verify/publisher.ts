@@ -1,6 +1,79 @@
-import { byHttp, bySocket, type Outcome } from './attempt.js'
-import { type RunContext, sleep, sumOf, type Target } from './context.js'
+import { RefusedError } from '../client/errors.js'
+import { RetryableError } from '../client/retryable-error.js'
+import { subprotocol } from '../client/socket.js'
+import { messageOf } from '../runtime/error-message.js'
+import type { Result } from './checker/history.js'
+import { attemptMs, type RunContext, sleep, sumOf, type Target } from './context.js'
 import type { Prng } from './prng.js'
+
+/** Result of one attempt to publish. `isFinal` means that a retry would be refused, too. */
+type Outcome = Pick<Result, 'outcome' | 'id' | 'copies' | 'duplicate' | 'why'> & { readonly isFinal?: true }
+
+interface Published {
+  readonly message_id: string
+  readonly copies: number
+  readonly duplicate?: true
+}
+
+const acknowledged = ({ message_id: id, copies, duplicate }: Published): Outcome => ({
+  outcome: 'acknowledged',
+  id,
+  copies,
+  ...(duplicate ? { duplicate } : {}),
+})
+
+/** Publishes with one HTTP request to one node. */
+const byHttp = async (context: RunContext, { url }: Target, body: string): Promise<Outcome> => {
+  const request = { method: 'POST', path: `${context.path}/publish`, body } as const
+  try {
+    const { text } = await context.http.send(url, request, attemptMs, new AbortController().signal)
+    return acknowledged(JSON.parse(text))
+  } catch (error) {
+    const why = messageOf(error)
+    if (error instanceof RefusedError) return { outcome: 'refused', why, isFinal: true }
+    if (error instanceof RetryableError && !error.inDoubt) return { outcome: 'refused', why }
+    return { outcome: 'unknown', why }
+  }
+}
+
+interface SocketReply extends Partial<Published> {
+  readonly type: string
+  readonly outcome?: string
+  readonly error?: { readonly code: string; readonly message: string }
+}
+
+const outcomeOf = (reply: SocketReply): Outcome => {
+  const { message_id: id, copies = 0, duplicate, error, outcome } = reply
+  if (reply.type === 'published' && id !== undefined)
+    return acknowledged({ message_id: id, copies, ...(duplicate ? { duplicate } : {}) })
+  return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
+}
+
+/** Publishes with one frame on a new WebSocket. */
+const bySocket = async (context: RunContext, { url }: Target, body: string): Promise<Outcome> => {
+  const headers = await context.http.headers()
+  const socket = context.ports.openSocket(`${url.replace(/^http/, 'ws')}${context.path}/socket`, subprotocol, headers)
+  let isSent = false
+  const outcome = await new Promise<Outcome>((resolve) => {
+    const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
+    const timer = setTimeout(() => lost('no answer in time'), attemptMs)
+    socket.onopen = () => {
+      isSent = true
+      socket.send(`{"type":"publish","id":1,${body.slice(1)}`)
+    }
+    socket.onmessage = ({ data }: { data: unknown }) => {
+      const reply: SocketReply = JSON.parse(String(data))
+      if (reply.type === 'published' || reply.type === 'error') resolve(outcomeOf(reply))
+    }
+    socket.onerror = ({ message }: { message?: string }) => lost(message ?? 'no socket')
+    socket.onclose = ({ code }: { code: number }) => {
+      clearTimeout(timer)
+      lost(`closed with ${code}`)
+    }
+  })
+  socket.close(1000)
+  return outcome
+}
 
 interface PublisherOptions {
   readonly name: string
@@ -75,9 +148,9 @@ export class Publisher {
     const end = performance.now() + giveUpMs
     this.#tries = 0
     for (;;) {
-      const { outcome, isUnfit } = await this.#try(message, channel, text, mode)
+      const { outcome, isFinal } = await this.#try(message, channel, text, mode)
       if (outcome === 'acknowledged') break
-      if (!mode.retry || isUnfit || this.#halted || performance.now() > end) return false
+      if (!mode.retry || isFinal || this.#halted || performance.now() > end) return false
       await sleep(this.#options.random.between(retryMs.least, retryMs.most))
     }
     if (mode.repeat) await this.#try(message, channel, text, mode)
@@ -107,8 +180,8 @@ export class Publisher {
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
     const body = `{"channel":${JSON.stringify(channel)},"key":${JSON.stringify(key)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)
-    const { isUnfit: _, ...told } = outcome
-    context.recorder.add({ type: 'told', message, try: place, ...told })
+    const { isFinal: _, ...result } = outcome
+    context.recorder.add({ type: 'result', message, try: place, ...result })
     return outcome
   }
 }

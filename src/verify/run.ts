@@ -1,16 +1,17 @@
+import { RefusedError } from '../client/errors.js'
 import { Http } from '../client/http.js'
 import { nodePorts } from '../client/node-ports.js'
 import { pause } from '../client/ports.js'
+import type { Status } from '../core/protocol.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
+import { messageOf } from '../runtime/error-message.js'
 import type { ProcessEvents } from '../runtime/supervised-process.js'
 import { judge, type Verdict } from './checker/verdict.js'
-import { type RunContext, type Target, UnavailableError } from './context.js'
+import { attemptMs, Recorder, type RunContext, type Target, UnavailableError } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
-import { Faults } from './faults.js'
+import { type FaultKind, Faults } from './faults.js'
 import { Load } from './load.js'
-import type { FaultKind } from './plan.js'
 import { Prng } from './prng.js'
-import { Recorder } from './recorder.js'
 import { ViewMonitor } from './view-monitor.js'
 
 /** Options of a run. Times are in milliseconds. */
@@ -218,3 +219,41 @@ class Verification {
  * Throws `UnavailableError`, or an error of the history file.
  */
 export const verify = (options: VerifyOptions): Promise<Verdict> => new Verification(options).run()
+
+const never = new AbortController().signal
+
+/** Returns the name of the node, or its host if the status is not accessible. */
+const nameOf = async (http: Http, url: string): Promise<string> => {
+  try {
+    const { text } = await http.send(url, { method: 'GET', path: '/cluster' }, attemptMs, never)
+    // A token of a client shows only where the nodes are.
+    const { name }: Partial<Status> = JSON.parse(text)
+    return name ?? new URL(url).host
+  } catch (error) {
+    if (error instanceof RefusedError) return new URL(url).host
+    throw error
+  }
+}
+
+/**
+ * Finds the names of the nodes and checks that publishing and subscribing are allowed.
+ * Throws `UnavailableError`, or the `RefusedError` of the first node that does not allow it.
+ */
+export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly Target[]> => {
+  const http = new Http(nodePorts, token)
+  const path = `/${encodeURIComponent(database)}/bus`
+  const channel = `verify-${nodePorts.makeKey().slice(0, 12)}`
+  const ask = (url: string, route: string, body: object): Promise<unknown> =>
+    http.send(url, { method: 'POST', path: `${path}/${route}`, body: JSON.stringify(body) }, 4 * attemptMs, never)
+  const target = async (url: string): Promise<Target> => {
+    try {
+      await ask(url, 'poll', { channels: [channel], cursor: 'now', timeout: 0 })
+      await ask(url, 'publish', { channel, message: { n: 'probe' } })
+      return { url, name: await nameOf(http, url) }
+    } catch (error) {
+      if (error instanceof RefusedError) throw error
+      throw new UnavailableError(messageOf(error), { cause: error })
+    }
+  }
+  return Promise.all(urls.map(target))
+}

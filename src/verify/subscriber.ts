@@ -7,7 +7,7 @@ import { messageOf } from '../runtime/error-message.js'
 import { attemptMs, lastOf, type RunContext, sleep, sumOf, type Target } from './context.js'
 import type { Prng } from './prng.js'
 
-export const transports: { readonly [name in TransportName]: Transport } = { poll, sse, ws: socket }
+const transports: { readonly [name in TransportName]: Transport } = { poll, sse, ws: socket }
 
 interface SubscriberOptions {
   readonly name: string
@@ -139,7 +139,12 @@ export class Subscriber {
     const text = publishedText(event)
     const isAltered = context.texts.get(message) !== text
     context.recorder.add({
-      ...{ type: 'deliver', ...at, message, id, channel, sum: sumOf(text) },
+      type: 'deliver',
+      ...at,
+      message,
+      id,
+      channel,
+      sum: sumOf(text),
       ...(late ? { late } : {}),
       ...(isAltered ? { text: event.text ?? '' } : {}),
     })

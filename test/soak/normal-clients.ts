@@ -1,7 +1,6 @@
-import { clock } from '../../bench/message.js'
+import { addFaults, clock, type Faults, noFaults } from '../../bench/message.js'
 import type { Job, Publication, Subscription } from '../../bench/plan.js'
 import { Publisher } from '../../bench/publisher.js'
-import { addFaults, type Faults, noFaults } from '../../bench/sequence-check.js'
 import { createSubscriber, type Subscriber } from '../../bench/subscriber.js'
 
 export interface Latencies {

@@ -1,7 +1,7 @@
 import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import type { Faults } from '../../bench/sequence-check.js'
+import type { Faults } from '../../bench/message.js'
 import type { LimitOverrides } from '../../src/config/limits.js'
 import type { Status } from '../../src/core/protocol.js'
 import { freePort, host } from '../support/free-port.js'

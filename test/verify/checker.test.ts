@@ -102,7 +102,7 @@ test('lost with all that had it is not promised', (t) => {
   t.end()
 })
 
-test('losses after all nodes died together count only for readers that were past them', (t) => {
+test('losses after all nodes died together count only for subscribers that were past them', (t) => {
   const wiped = (story: Story): Story => {
     for (const node of nodes) story.fault('kill', node, 'begin')
     for (const node of nodes) story.fault('kill', node, 'end')
@@ -137,7 +137,7 @@ test('out of order: two saw two orders', (t) => {
   t.end()
 })
 
-test('out of order: three readers with a circular order', (t) => {
+test('out of order: three subscribers with a circular order', (t) => {
   const story = new Story().whole()
   for (const name of ['r', 's', 'u']) story.subscriber(name, 'a')
   for (const name of ['k', 'm', 'n']) story.publish(name, { publisher: name, outcome: 'unknown' })

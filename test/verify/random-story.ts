@@ -87,7 +87,7 @@ export const corruptions: {
     return (
       one &&
       lines.map((line) =>
-        line.type === 'told' && line.message === one.message ? { ...line, outcome: 'refused' as const } : line,
+        line.type === 'result' && line.message === one.message ? { ...line, outcome: 'refused' as const } : line,
       )
     )
   },

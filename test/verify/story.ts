@@ -1,4 +1,4 @@
-import type { Deliver, Fault, HistoryRecord, Told } from '../../src/verify/checker/history.js'
+import type { Deliver, Fault, HistoryRecord, Result } from '../../src/verify/checker/history.js'
 import { judge, type Verdict } from '../../src/verify/checker/verdict.js'
 import type { Kind } from '../../src/verify/checker/violation.js'
 
@@ -9,7 +9,7 @@ interface Publishing {
   readonly channel?: string
   readonly publisher?: string
   readonly node?: Node
-  readonly outcome?: Told['outcome']
+  readonly outcome?: Result['outcome']
   readonly id?: string
   readonly copies?: number
   readonly duplicate?: true
@@ -21,7 +21,7 @@ interface Publishing {
 
 type Untimed<L> = L extends HistoryRecord ? Omit<L, 'at'> : never
 
-/** A history written by hand. Each step comes ten milliseconds after the last one, unless told to wait. */
+/** A history written by hand. Each step comes ten milliseconds after the last one, unless it is asked to wait. */
 export class Story {
   readonly lines: HistoryRecord[] = []
   at = 0
@@ -73,8 +73,8 @@ export class Story {
     } as const
     this.add({ type: 'publish', ...sent, ...(minCopies ? { minCopies } : {}) }).wait(takesMs)
     const { id = `id of ${message}`, copies = 3, duplicate } = given
-    const told = outcome === 'acknowledged' ? { id, copies, ...(duplicate ? { duplicate } : {}) } : { why: 'so' }
-    return this.add({ type: 'told', message, try: place, outcome, ...told })
+    const result = outcome === 'acknowledged' ? { id, copies, ...(duplicate ? { duplicate } : {}) } : { why: 'so' }
+    return this.add({ type: 'result', message, try: place, outcome, ...result })
   }
 
   give(subscriber: string, message: string, given: Partial<Deliver> = {}): this {

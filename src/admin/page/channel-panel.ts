@@ -1,17 +1,95 @@
 import { type Client, connect, RefusedError } from '../../client/browser.js'
 import type { Event, Subscription } from '../../client/public.js'
 import { el, elementById, setMessage, setText } from './dom.js'
-import type { Tone } from './format.js'
+import { bytes, type Tone, visible, whole } from './format.js'
 import type { Poller } from './poller.js'
-import { Tail } from './tail.js'
 import type { TokenBox } from './token.js'
+
+/** Maximum lines, and maximum characters of a line. */
+const linesMax = 200
+const lettersMax = 2000
+/** Interval between updates of the list. */
+const showMs = 150
+
+const two = (number: number): string => String(number).padStart(2, '0')
+
+const timeOf = (date: Date): string => [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(':')
+
+interface Line {
+  readonly text: string
+  readonly isNote: boolean
+  readonly atMs: number
+}
+
+const cut = (text: string): string =>
+  text.length <= lettersMax ? text : `${text.slice(0, lettersMax)} … (${bytes(text.length)} in total)`
+
+/** Removes the message id, which is long and of no use here. */
+const contentOf = (text: string, id: string): string =>
+  text
+    .replace(`"message_id":"${id}"`, '')
+    .replace(/^\{\s*,/, '{')
+    .replace(/,\s*\}$/, '}')
+
+const lineOf = (event: Event): Omit<Line, 'atMs'> => {
+  if (event.type === 'gap') return { text: `Messages are missing here (${event.reason}).`, isNote: true }
+  const text = visible(cut(contentOf(event.text ?? '', event.id)))
+  return { text: event.late ? `${text} (late)` : text, isNote: false }
+}
+
+/** Shows the latest messages of a channel, newest first. */
+class Tail {
+  readonly #list: HTMLElement
+  readonly #count: HTMLElement
+  #waiting: Line[] = []
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #all = 0
+
+  constructor(list: HTMLElement, count: HTMLElement) {
+    this.#list = list
+    this.#count = count
+  }
+
+  clear(): void {
+    this.#waiting = []
+    this.#all = 0
+    this.#list.replaceChildren()
+    setText(this.#count, '')
+  }
+
+  add(event: Event): void {
+    this.#all++
+    this.#waiting.push({ ...lineOf(event), atMs: Date.now() })
+    if (this.#waiting.length > linesMax) this.#waiting.shift()
+    this.#timer ??= setTimeout(() => this.#show(), showMs)
+  }
+
+  #show(): void {
+    this.#timer = undefined
+    const items = this.#waiting.map(({ text, isNote, atMs }) =>
+      el(
+        'li',
+        isNote ? { class: 'warn' } : {},
+        el('time', {}, timeOf(new Date(atMs))),
+        el('bdi', { dir: 'ltr' }, text),
+      ),
+    )
+    this.#waiting = []
+    // Keep the scroll position if the user has scrolled.
+    const { scrollTop, scrollHeight } = this.#list
+    this.#list.prepend(...items.reverse())
+    while (this.#list.children.length > linesMax) this.#list.lastElementChild?.remove()
+    if (scrollTop > 0) this.#list.scrollTop = scrollTop + this.#list.scrollHeight - scrollHeight
+    setText(this.#count, `${whole(this.#all)} so far${this.#all > linesMax ? `, the last ${linesMax} shown` : ''}`)
+  }
+}
 
 const publishMs = 8000
 
 const input = (id: string): HTMLInputElement => elementById<HTMLInputElement>(id)
 
 /** Converts the input to a message. Text other than a JSON object becomes `{"text": …}`. Throws SyntaxError. */
-export const messageOf = (text: string): string => {
+const messageOf = (text: string): string => {
   if (!text.trimStart().startsWith('{')) return JSON.stringify({ text })
   JSON.parse(text)
   return text
@@ -158,7 +236,11 @@ export class ChannelPanel {
     if (this.#client && key === this.#clientKey) return this.#client
     void this.#client?.close()
     this.#client = connect({
-      ...{ servers: this.#poller.responding, database, transport: 'sse', publishMs, lookMs: 5000 },
+      servers: this.#poller.responding,
+      database,
+      transport: 'sse',
+      publishMs,
+      lookMs: 5000,
       ...(token !== '' && { token }),
     })
     this.#clientKey = key

@@ -83,7 +83,7 @@ export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
   return `on JetStream${lag > 0 ? `, ${whole(lag)} messages behind` : ''}`
 }
 
-interface Told {
+interface NodeStanding {
   readonly name: string
   readonly standing: Standing
 }
@@ -97,7 +97,7 @@ const listOf = (names: readonly string[]): string =>
   names.length < 3 ? names.join(' and ') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`
 
 /** Describes the state of the cluster in one sentence. */
-export const sentence = (nodes: readonly Told[]): Sentence => {
+export const sentence = (nodes: readonly NodeStanding[]): Sentence => {
   const said: string[] = []
   let tone: Tone = 'good'
   for (const [standing, { is, tone: its }] of Object.entries(standings)) {
@@ -109,4 +109,31 @@ export const sentence = (nodes: readonly Told[]): Sentence => {
   }
   if (said.length > 0) return { text: `${said.join('; ')}.`, tone }
   return { text: nodes.length === 1 ? 'The node is ready.' : `All ${nodes.length} nodes are ready.`, tone: 'good' }
+}
+
+/** Messages that this page published, and the ids that each person has received, in order. */
+interface Exchange {
+  readonly sent: readonly string[]
+  readonly received: readonly (readonly string[])[]
+}
+
+const countOf = (count: number): string => `${count} ${count === 1 ? 'message' : 'messages'}`
+
+const isEqual = (a: readonly string[], b: readonly string[]): boolean =>
+  a.length === b.length && a.every((id, i) => id === b[i])
+
+/** Compares what both people received with what was published. */
+export const tallyOf = ({ sent, received }: Exchange): Sentence => {
+  if (sent.length === 0) return { text: '', tone: '' }
+  const own = new Set(sent)
+  const lists = received.map((ids) => ids.filter((id) => own.has(id)))
+  if (lists.some((ids) => new Set(ids).size < ids.length)) return { text: 'A message arrived twice.', tone: 'bad' }
+  const missing = Math.max(...lists.map((ids) => sent.length - ids.length))
+  if (missing > 0) return { text: `${countOf(sent.length)} sent, ${missing} not yet received by both.`, tone: 'warn' }
+  if (!lists.every((ids) => isEqual(ids, lists[0] ?? [])))
+    return { text: 'Ann and Ben received different orders.', tone: 'bad' }
+  return {
+    text: `${countOf(sent.length)} sent. Ann and Ben have all of them, once and in the same order.`,
+    tone: 'good',
+  }
 }

@@ -1,15 +1,7 @@
 import type { HistogramData, Status } from '../../core/protocol.js'
 
 /** Measured values: rates per second and times in milliseconds. */
-export const measures = [
-  'published',
-  'committed',
-  'delivered',
-  'publish50',
-  'publish99',
-  'delivery50',
-  'delivery99',
-] as const
+const measures = ['published', 'committed', 'delivered', 'publish50', 'publish99', 'delivery50', 'delivery99'] as const
 
 export type Measure = (typeof measures)[number]
 

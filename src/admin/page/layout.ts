@@ -8,7 +8,7 @@ const below = 42
 const above = 20
 
 /** Scales the values to the range. Equal values are placed in the middle. */
-const spread = (values: readonly number[], from: number, to: number): readonly number[] => {
+const stretch = (values: readonly number[], from: number, to: number): readonly number[] => {
   const [least, most] = [Math.min(...values), Math.max(...values)]
   if (most - least < 0.01) return values.map(() => (from + to) / 2)
   return values.map((value) => Math.round(from + ((value - least) / (most - least)) * (to - from)))
@@ -22,8 +22,8 @@ export const layout = (count: number, width: number, height: number): { spots: r
   const turn = count === 2 ? Math.PI : -Math.PI / 2
   const angles = Array.from({ length: count }, (_, i) => turn + (2 * Math.PI * i) / count)
   const side = isNarrow ? 52 : Math.max(90, width * 0.13)
-  const xs = spread(angles.map(Math.cos), side, width - side)
-  const ys = spread(angles.map(Math.sin), radius + above, height - radius - below)
+  const xs = stretch(angles.map(Math.cos), side, width - side)
+  const ys = stretch(angles.map(Math.sin), radius + above, height - radius - below)
   return { spots: angles.map((_, i) => ({ x: xs[i] ?? 0, y: ys[i] ?? 0 })), radius }
 }
 

@@ -42,9 +42,9 @@ const channels = new ChannelTable({
     const answer = await poller.request(poller.listening.url + path, listMs).catch(() => undefined)
     // Keep the current list. The next request goes to another node.
     if (!answer || answer.status >= 500) return undefined
-    const told = await answer.json()
-    if (!answer.ok) throw new Error(`${answer.status} ${told.error.code}: ${told.error.message}`)
-    return told
+    const body = await answer.json()
+    if (!answer.ok) throw new Error(`${answer.status} ${body.error.code}: ${body.error.message}`)
+    return body
   },
   choose: (database, channel) => panel.choose(database, channel),
 })
@@ -117,9 +117,9 @@ const render = (): void => {
   whereFrom()
   picture.draw(model)
   table.show(model.nodes)
-  const told = model.nodes.length > legendMax ? [] : model.nodes
+  const listed = model.nodes.length > legendMax ? [] : model.nodes
   legend.show(
-    told,
+    listed,
     ({ name }) => name,
     (item, { label, colour }) => {
       if (item.textContent === label) return
@@ -161,13 +161,13 @@ const changed = (): void => {
   })
 }
 
-const lookAtChannels = (): void => {
+const refreshChannels = (): void => {
   if (!document.hidden && !channels.isRefreshing) void channels.refresh()
-  setTimeout(lookAtChannels, channelsMs)
+  setTimeout(refreshChannels, channelsMs)
 }
 
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) poller.wake()
 })
 new ResizeObserver(() => changed()).observe(elementById('picture'))
-lookAtChannels()
+refreshChannels()

@@ -1,14 +1,14 @@
 // Draws curves as SVG shapes. It uses no DOM, because the report of `carillon bench` draws its charts with it, too.
 
 /** Rounds up to 1, 2 or 5 times a power of ten. */
-export const roundUp = (value: number): number => {
+const roundUp = (value: number): number => {
   if (value <= 0) return 1
   const power = 10 ** Math.floor(Math.log10(value))
   const step = [1, 2, 5, 10].find((each) => each * power >= value * 0.999_999) ?? 10
   return step * power
 }
 
-export interface Scale {
+interface Scale {
   /** Returns the height of a value, from 0 at the bottom to 1 at the top. */
   at(value: number): number
   readonly ticks: readonly number[]
@@ -41,7 +41,7 @@ export interface Dot {
   readonly isConnected: boolean
 }
 
-export interface Curve {
+interface Curve {
   readonly className: string
   readonly dots: readonly Dot[]
 }

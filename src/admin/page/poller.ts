@@ -14,15 +14,15 @@ interface Directory {
 }
 
 /** `follows`: the name of the member that reports it. */
-export type Observer = NonNullable<Status['observers']>[number] & { readonly follows: string | undefined }
+type Observer = NonNullable<Status['observers']>[number] & { readonly follows: string | undefined }
 
-export interface Refused {
+interface Refused {
   readonly status: number
   readonly code: string
   readonly message: string
 }
 
-export interface Report {
+interface Report {
   readonly status: Status
   /** True for the limited response. */
   readonly isPartial: boolean
@@ -81,8 +81,15 @@ const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string)
   const state = ready ? 'ready' : 'joining'
   const times = { publish: emptyHistogram, delivery: emptyHistogram }
   return {
-    ...{ id: url as Status['id'], name: host, ready, state, members: named },
-    ...{ view: { id: '', members: inView }, counters: {}, gauges: {}, times },
+    id: url as Status['id'],
+    name: host,
+    ready,
+    state,
+    members: named,
+    view: { id: '', members: inView },
+    counters: {},
+    gauges: {},
+    times,
     observers: observers.map((each) => ({ ...each, id: each.url as Status['id'], name: hostOf(each.url) })),
     log: { kind: 'mesh' },
   }
@@ -125,8 +132,8 @@ export class Poller {
 
   /** Returns the latest report of this node about itself. */
   own(name: string): Report | undefined {
-    const reports = this.sources.flatMap(({ report: look }) =>
-      look?.status.name === name && !look.isPartial ? [look] : [],
+    const reports = this.sources.flatMap(({ report }) =>
+      report?.status.name === name && !report.isPartial ? [report] : [],
     )
     const newest = reports.sort((a, b) => b.atMs - a.atMs)[0]
     return newest && this.#isFresh(newest) ? newest : undefined
@@ -260,9 +267,9 @@ export class Poller {
   }
 
   /** Updates the list of polled nodes. The one that served the page stays: others may know it by another URL. */
-  #learn({ report: look, url: own }: Source): void {
-    const members = look?.status.members ?? []
-    const others = [...members, ...this.observers].filter(({ name }) => name !== look?.status.name)
+  #learn({ report, url: own }: Source): void {
+    const members = report?.status.members ?? []
+    const others = [...members, ...this.observers].filter(({ name }) => name !== report?.status.name)
     const known = new Set([own, ...others.map(({ url }) => url)].slice(0, othersMax + 1))
     const [first] = this.#sources.keys()
     for (const url of this.#sources.keys()) if (!known.has(url) && url !== first) this.#sources.delete(url)

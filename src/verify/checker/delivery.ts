@@ -89,11 +89,11 @@ export const identities = (index: HistoryIndex): Finding => {
     violations.push({ kind: 'another id', at, messages, what })
   }
   let twice = 0
-  for (const [name, told] of ids) {
+  for (const [name, known] of ids) {
     const message = index.messages.get(name)
-    const all = new Map([...told.given, ...told.acknowledged])
+    const all = new Map([...known.given, ...known.acknowledged])
     const at = Math.max(0, ...all.values())
-    if (!isOne(index, told)) {
+    if (!isOne(index, known)) {
       if (message && index.mayHaveTwoIds(message)) twice++
       else add(at, [name], `${name} has the ids ${[...all.keys()].join(' and ')}`)
     }
@@ -118,7 +118,7 @@ const idsOf = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
     if (!known[kind].has(id)) known[kind].set(id, at)
   }
   for (const { name, acknowledged } of index.messages.values())
-    for (const { told } of acknowledged) if (told.id !== undefined) note(name, 'acknowledged', told.id, told.at)
+    for (const { result } of acknowledged) if (result.id !== undefined) note(name, 'acknowledged', result.id, result.at)
   for (const { message, id, at, late } of index.deliveries)
     if (!late && index.periods.isConnected(index.messages.get(message)?.sentAt ?? at, at))
       note(message, 'given', id, at)

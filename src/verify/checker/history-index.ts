@@ -1,9 +1,188 @@
 import { parseCursor } from '../../core/log/cursor.js'
 import { ConnectedPeriods } from './connected-periods.js'
-import type { Deliver, End, HistoryRecord, Publish, Start } from './history.js'
-import { Message } from './message.js'
-import { OrderGraph, sequenceOf } from './order-graph.js'
-import { SubscriberHistory } from './subscriber-history.js'
+import type {
+  Deliver,
+  Done,
+  End,
+  Failed,
+  Gap,
+  HistoryRecord,
+  Position,
+  Publish,
+  Read,
+  Result,
+  Start,
+  Subscribe,
+} from './history.js'
+
+export interface Attempt {
+  readonly sent: Publish
+  /** Undefined if the history ends before the result. */
+  result: Result | undefined
+}
+
+/** A message and all attempts to publish it. */
+export class Message {
+  readonly attempts: Attempt[] = []
+
+  constructor(
+    readonly name: string,
+    /** Its number among the messages of its publisher. */
+    readonly index: number,
+    readonly publisher: string,
+    readonly channel: string,
+    readonly sum: string,
+  ) {}
+
+  get sentAt(): number {
+    return this.attempts[0]?.sent.at ?? 0
+  }
+
+  /** Time of the last result, or of the last attempt without one. */
+  get settledAt(): number {
+    return Math.max(...this.attempts.map(({ sent, result }) => result?.at ?? sent.at))
+  }
+
+  get acknowledged(): readonly (Attempt & { readonly result: Result })[] {
+    return this.attempts.filter((each): each is Attempt & { result: Result } => each.result?.outcome === 'acknowledged')
+  }
+
+  /** Time of the first acknowledgement. */
+  get acknowledgedAt(): number {
+    return this.acknowledged[0]?.result.at ?? Number.POSITIVE_INFINITY
+  }
+
+  /** True if every attempt was certainly refused. */
+  get isRefused(): boolean {
+    return this.attempts.every(({ result }) => result?.outcome === 'refused')
+  }
+
+  /** Attempts that may have succeeded. */
+  get chances(): readonly Attempt[] {
+    return this.attempts.filter(({ result }) => result?.outcome !== 'refused')
+  }
+}
+
+/** Everything that one subscriber received. */
+export class SubscriberHistory {
+  readonly name: string
+  readonly channels: ReadonlySet<string>
+  readonly events: (Deliver | Gap)[] = []
+  /** Deliveries by message name. More than one is a duplicate. */
+  readonly of = new Map<string, Deliver[]>()
+  /** The subscriber must receive messages published from this time on. */
+  basedAt: number
+  /** True if it received the last message of each channel. */
+  complete = false
+  hops = 0
+
+  constructor({ subscriber, channels, from }: Subscribe, own: boolean) {
+    this.name = subscriber
+    this.channels = new Set(channels)
+    // On nodes with other users, the oldest kept message is unknown.
+    this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
+  }
+
+  get deliveries(): readonly Deliver[] {
+    return this.events.filter((event) => event.type === 'deliver')
+  }
+
+  get gaps(): readonly Gap[] {
+    return this.events.filter((event) => event.type === 'gap')
+  }
+
+  add(line: Read | Position | Deliver | Gap | Failed | Done): void {
+    if (line.type === 'read') this.hops++
+    if (line.type === 'done') this.complete = line.complete
+    if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return
+    if (this.basedAt === Number.POSITIVE_INFINITY) this.basedAt = line.at
+    if (line.type === 'position') return
+    this.events.push(line)
+    if (line.type === 'gap') return
+    const before = this.of.get(line.message)
+    if (before) before.push(line)
+    else this.of.set(line.message, [line])
+  }
+}
+
+/**
+ * Returns the first delivery of each message, in order, without late ones. All subscribers must agree on this order.
+ */
+export const sequenceOf = (chain: SubscriberHistory): readonly Deliver[] =>
+  [...chain.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
+
+interface Place {
+  readonly first: Deliver
+  readonly next: Set<string>
+  before: number
+}
+
+/**
+ * An order of all messages that agrees with every subscriber, if one exists.
+ * Otherwise, contradictions are resolved by the time of delivery, so that the other messages can still be checked.
+ */
+class OrderGraph {
+  readonly #ranks = new Map<string, number>()
+  readonly #places = new Map<string, string>()
+  /** A message that comes before itself if the orders of several subscribers are combined. */
+  readonly circle: Deliver | undefined
+
+  /**
+   * `placeOf` returns the position of a message. Messages in any order share one; undefined means several positions.
+   */
+  constructor(chains: readonly SubscriberHistory[], placeOf: (delivery: Deliver) => string | undefined) {
+    const places = new Map<string, Place>()
+    for (const chain of chains) this.#add(places, sequenceOf(chain), placeOf)
+    let ready = [...places].filter(([, { before }]) => before === 0).map(([name]) => name)
+    while (places.size > 0) {
+      if (ready.length === 0) {
+        const [name, { first }] = [...places].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
+        this.circle ??= first
+        ready = [name]
+      }
+      ready = ready.flatMap((name) => this.#take(places, name))
+    }
+  }
+
+  /** Returns the rank of a message. Undefined if it only arrived late or never. */
+  of(message: string): number | undefined {
+    const place = this.#places.get(message)
+    return place === undefined ? undefined : this.#ranks.get(place)
+  }
+
+  #add(
+    places: Map<string, Place>,
+    sequence: readonly Deliver[],
+    placeOf: (delivery: Deliver) => string | undefined,
+  ): void {
+    let last: Place | undefined
+    for (const first of sequence) {
+      const name = this.#places.get(first.message) ?? placeOf(first)
+      if (name === undefined) continue
+      this.#places.set(first.message, name)
+      const place = places.get(name) ?? { first, next: new Set<string>(), before: 0 }
+      places.set(name, place)
+      if (last && last !== place && !last.next.has(name)) {
+        last.next.add(name)
+        place.before++
+      }
+      last = place
+    }
+  }
+
+  /** Removes a position and returns those that are next. */
+  #take(places: Map<string, Place>, name: string): readonly string[] {
+    const place = places.get(name)
+    if (!place) return []
+    this.#ranks.set(name, this.#ranks.size)
+    places.delete(name)
+    return [...place.next].filter((next) => {
+      const other = places.get(next)
+      if (other) other.before--
+      return other?.before === 0
+    })
+  }
+}
 
 /** Maximum origins in a cursor, which names every start of every node. */
 const originsMax = 1000
@@ -69,10 +248,10 @@ export class HistoryIndex {
   }
 
   #add(line: HistoryRecord, counts: Map<string, number>): void {
-    if (line.type === 'publish') this.#message(line, counts).attempts.push({ sent: line, told: undefined })
-    else if (line.type === 'told') {
+    if (line.type === 'publish') this.#message(line, counts).attempts.push({ sent: line, result: undefined })
+    else if (line.type === 'result') {
       const attempt = this.messages.get(line.message)?.attempts.find(({ sent }) => sent.try === line.try)
-      if (attempt) attempt.told ??= line
+      if (attempt) attempt.result ??= line
     } else if (line.type === 'subscribe')
       this.subscribers.set(line.subscriber, new SubscriberHistory(line, this.start.own))
     else if ('subscriber' in line) this.subscribers.get(line.subscriber)?.add(line)

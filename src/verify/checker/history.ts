@@ -5,7 +5,7 @@
 export type HistoryRecord =
   | Start
   | Publish
-  | Told
+  | Result
   | Subscribe
   | Read
   | Position
@@ -49,8 +49,8 @@ export interface Publish extends Timed {
 }
 
 /** Result of an attempt. `refused` means that it certainly changed nothing. */
-export interface Told extends Timed {
-  readonly type: 'told'
+export interface Result extends Timed {
+  readonly type: 'result'
   readonly message: string
   readonly try: number
   readonly outcome: 'acknowledged' | 'refused' | 'unknown'
@@ -149,8 +149,19 @@ export interface End extends Timed {
 }
 
 const types: ReadonlySet<string> = new Set<HistoryRecord['type']>([
-  ...(['start', 'publish', 'told', 'subscribe', 'read', 'position', 'deliver'] as const),
-  ...(['gap', 'failed', 'fault', 'view', 'done', 'end'] as const),
+  'start',
+  'publish',
+  'result',
+  'subscribe',
+  'read',
+  'position',
+  'deliver',
+  'gap',
+  'failed',
+  'fault',
+  'view',
+  'done',
+  'end',
 ])
 
 const isLine = (value: unknown): value is HistoryRecord =>

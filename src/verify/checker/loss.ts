@@ -1,8 +1,5 @@
 import type { Deliver, Gap } from './history.js'
-import type { HistoryIndex } from './history-index.js'
-import type { Message } from './message.js'
-import { sequenceOf } from './order-graph.js'
-import type { SubscriberHistory } from './subscriber-history.js'
+import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
 import { type Finding, secondsOf, type Violation } from './violation.js'
 
 /** Nodes keep the messages of at least this many dead processes. Cursors have no room for all. */
@@ -59,7 +56,7 @@ class Progress {
    * The next message does not mark the end of the gap: another channel may keep older messages. After a split,
    * positions prove little, either.
    */
-  isTold(message: Message): boolean {
+  hasGapFor(message: Message): boolean {
     const { periods } = this.#index
     return this.#gaps.some(
       ({ at, far }) =>
@@ -108,9 +105,9 @@ export const diedWithAll = (index: HistoryIndex, message: Message): boolean => {
   const { acknowledged } = message
   return (
     acknowledged.length > 0 &&
-    acknowledged.every(({ sent, told }) => {
-      const dead = index.periods.dead(sent.at, index.periods.connectedAfter(told.at))
-      return dead.has(sent.node) && dead.size >= (told.copies ?? 1)
+    acknowledged.every(({ sent, result }) => {
+      const dead = index.periods.dead(sent.at, index.periods.connectedAfter(result.at))
+      return dead.has(sent.node) && dead.size >= (result.copies ?? 1)
     })
   )
 }
@@ -123,13 +120,13 @@ const whatOf = (message: Message, progress: Progress, shown: readonly Deliver[])
   const { name } = progress.chain
   const [first] = shown
   const others = first ? `, which ${first.subscriber} got from ${first.node} at ${secondsOf(first.at)}` : ''
-  const [told] = message.acknowledged
-  const acknowledged = told
-    ? `, acknowledged by ${told.sent.node} at ${secondsOf(told.told.at)} (${told.told.copies} copies)`
+  const [attempt] = message.acknowledged
+  const acknowledged = attempt
+    ? `, acknowledged by ${attempt.sent.node} at ${secondsOf(attempt.result.at)} (${attempt.result.copies} copies)`
     : ''
   return {
     kind: first ? 'unsignalled gap' : 'lost',
-    at: first?.at ?? told?.told.at ?? message.sentAt,
+    at: first?.at ?? attempt?.result.at ?? message.sentAt,
     what: `${name} never received ${message.name}${acknowledged}${others}, and was not told of a gap`,
     messages: [message.name],
     subscriber: name,
@@ -143,7 +140,7 @@ export const losses = (index: HistoryIndex): Finding => {
   const violations: Violation[] = []
   let checked = 0
   let died = 0
-  let told = 0
+  let reported = 0
   let evicted = 0
   const shownOf = showings(index)
   for (const message of index.messages.values()) {
@@ -154,10 +151,10 @@ export const losses = (index: HistoryIndex): Finding => {
     checked += covering.length
     const missing = covering.filter(({ chain }) => !chain.of.has(message.name))
     const left = missing.filter((progress) => !progress.isWiped(message))
-    const untold = left.filter((progress) => !progress.isTold(message))
-    const silent = untold.filter((progress) => !progress.beganTooLate(message))
-    told += left.length - untold.length
-    evicted += untold.length - silent.length
+    const unreported = left.filter((progress) => !progress.hasGapFor(message))
+    const silent = unreported.filter((progress) => !progress.beganTooLate(message))
+    reported += left.length - unreported.length
+    evicted += unreported.length - silent.length
     if (left.length < missing.length) died++
     if (silent.length === 0) continue
     const isExcused = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithShowers(index, shown)
@@ -169,7 +166,7 @@ export const losses = (index: HistoryIndex): Finding => {
     violations,
     excused: {
       'lost with all nodes that held it': died,
-      'missing, but a gap was reported': told,
+      'missing, but a gap was reported': reported,
       'evicted by restarts before the first read': evicted,
     },
   }

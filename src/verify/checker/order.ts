@@ -1,8 +1,5 @@
 import type { Deliver } from './history.js'
-import type { HistoryIndex } from './history-index.js'
-import type { Message } from './message.js'
-import { sequenceOf } from './order-graph.js'
-import type { SubscriberHistory } from './subscriber-history.js'
+import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
 import type { Finding, Violation } from './violation.js'
 
 interface Sequence {

@@ -1,6 +1,5 @@
-import type { HistoryIndex } from './history-index.js'
+import type { Attempt, HistoryIndex, Message } from './history-index.js'
 import { diedWithAll } from './loss.js'
-import type { Attempt, Message } from './message.js'
 import type { Finding, Violation } from './violation.js'
 
 /** Returns when each message was first known to be accepted: by an acknowledgement or a delivery. */
@@ -17,19 +16,19 @@ const knownAt = (index: HistoryIndex): ReadonlyMap<string, number> => {
 const wrongIn = (
   index: HistoryIndex,
   message: Message,
-  { sent, told }: Attempt,
+  { sent, result }: Attempt,
   takenAt: number,
 ): string | undefined => {
-  if (told?.outcome !== 'acknowledged') return undefined
-  const { copies = 1, duplicate, id } = told
+  if (result?.outcome !== 'acknowledged') return undefined
+  const { copies = 1, duplicate, id } = result
   if (copies < (sent.minCopies ?? 1)) return `with ${copies} copies, though ${sent.minCopies} were requested`
   if (id === undefined) return 'without an id'
-  const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < told.at)
+  const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && others.length === 0) return 'as a duplicate, though its key was new'
   if (duplicate || takenAt > sent.at) return undefined
   // The other side of a split does not know the message, nor does anyone if all its nodes were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
-  if (isWiped || !index.periods.isConnected(message.sentAt, told.at) || diedWithAll(index, message)) return undefined
+  if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
   return 'as new, though its key was used before'
 }
 
@@ -55,18 +54,18 @@ export const outcomes = (index: HistoryIndex): Finding => {
 }
 
 /** No node crashes, and every subscriber reaches the end. */
-export const ends = ({ subscribers: chains, periods: peace, end }: HistoryIndex): Finding => {
-  const crashes = peace.faults.flatMap(({ begin }): readonly Violation[] =>
+export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
+  const crashes = periods.faults.flatMap(({ begin }): readonly Violation[] =>
     begin.fault === 'crash'
       ? [{ kind: 'node failed', at: begin.at, messages: [], what: `${begin.node} crashed ${begin.how ?? ''}` }]
       : [],
   )
-  const stuck = [...chains.values()]
+  const stuck = [...subscribers.values()]
     .filter(({ complete }) => !complete)
     .map(({ name }) => `${name} did not receive the last messages, published after all nodes were in one view`)
   const all = end?.stuck === undefined ? stuck : [end.stuck]
   const isJudged = end?.complete === true
-  const checked = chains.size + 1
+  const checked = subscribers.size + 1
   if (!isJudged) return { checked, violations: crashes }
   return {
     checked,

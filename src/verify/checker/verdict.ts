@@ -1,20 +1,78 @@
+import type { Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
-import { storyOf } from './evidence.js'
-import type { HistoryRecord } from './history.js'
-import { HistoryIndex } from './history-index.js'
+import type { FaultName, HistoryRecord } from './history.js'
+import { HistoryIndex, type Message } from './history-index.js'
 import { losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
 import { ends, outcomes } from './outcomes.js'
-import { stalls, type Wait } from './stalls.js'
-import { type Finding, type Kind, kinds, type Violation } from './violation.js'
+import { evidenceOf, type Finding, type Kind, kinds, type Violation } from './violation.js'
+
+/** Times from the first attempt to publish until delivery, in milliseconds. */
+interface Wait {
+  /** The fault during which the times were measured, or `quiet`. */
+  readonly during: FaultName | 'quiet'
+  /** Number of faults, or of messages without a fault. */
+  readonly count: number
+  /** Median of the longest time for each fault, or of all times. */
+  readonly median: number
+  readonly most: number
+}
+
+const longest = (values: readonly number[]): number => values.reduce((a, b) => Math.max(a, b), 0)
+
+const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
+
+/** Returns the longest time of each message to subscribers that waited for it. */
+const waitsOf = (index: HistoryIndex): readonly { readonly message: Message; readonly ms: number }[] => {
+  const waits = new Map<Message, number>()
+  for (const subscriber of index.subscribers.values())
+    for (const [name, [delivery]] of subscriber.of) {
+      const message = index.messages.get(name)
+      // A subscriber that reads old messages was not waiting.
+      if (!message || !delivery || subscriber.basedAt > message.sentAt || !Number.isFinite(subscriber.basedAt)) continue
+      waits.set(message, Math.max(waits.get(message) ?? 0, delivery.at - message.sentAt))
+    }
+  return [...waits].map(([message, ms]) => ({ message, ms }))
+}
+
+/** Measures delays without judging them. They include the timeouts of this run's own clients. */
+const stalls = (index: HistoryIndex): readonly Wait[] => {
+  const waits = waitsOf(index)
+  const spans = index.periods.faults.map((fault) => ({
+    name: fault.begin.fault,
+    from: fault.from,
+    to: Math.min(index.periods.connectedAfter(fault.to), index.end?.at ?? Number.POSITIVE_INFINITY),
+  }))
+  const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: { message: Message; ms: number }): boolean =>
+    sentAt <= to && sentAt + ms >= from
+  const quiet = waits.filter((wait) => !spans.some((span) => isIn(span, wait))).map(({ ms }) => ms)
+  const row = (during: Wait['during'], values: readonly number[]): Wait => ({
+    during,
+    count: values.length,
+    median: median(values),
+    most: longest(values),
+  })
+  const names = [...new Set(spans.map(({ name }) => name))]
+  return [
+    row('quiet', quiet),
+    ...names.map((name) =>
+      row(
+        name,
+        spans
+          .filter((span) => span.name === name)
+          .map((span) => longest(waits.filter((wait) => isIn(span, wait)).map(({ ms }) => ms))),
+      ),
+    ),
+  ]
+}
 
 /** A violation with the events around it. */
-export interface Example {
+interface Example {
   readonly what: string
   readonly evidence: readonly string[]
 }
 
-export interface Row {
+interface Row {
   readonly kind: Kind
   /** Number of violations. */
   readonly found: number
@@ -39,35 +97,42 @@ export interface Verdict {
 const examplesMax = 3
 
 const rules: readonly ((index: HistoryIndex) => Finding)[] = [
-  ...[losses, doubles, oneOrder, publishersOrder],
-  ...[phantoms, alterations, identities, outcomes, ends],
+  losses,
+  doubles,
+  oneOrder,
+  publishersOrder,
+  phantoms,
+  alterations,
+  identities,
+  outcomes,
+  ends,
 ]
 
 const rowOf = (index: HistoryIndex, kind: Kind, violations: readonly Violation[]): Row => {
   const own = violations.filter((each) => each.kind === kind).toSorted((a, b) => a.at - b.at)
   const examples = own.slice(0, examplesMax).map((violation) => ({
     what: violation.what,
-    evidence: storyOf(index, violation),
+    evidence: evidenceOf(index, violation),
   }))
   return { kind, found: own.length, examples }
 }
 
 const sum = (values: Iterable<number>): number => [...values].reduce((a, b) => a + b, 0)
 
-const countsOf = ({ messages, subscribers: chains, deliveries }: HistoryIndex): Verdict['counts'] => {
+const countsOf = ({ messages, subscribers, deliveries }: HistoryIndex): Verdict['counts'] => {
   const all = [...messages.values()]
   return {
     messages: all.length,
     acknowledged: all.filter(({ acknowledged }) => acknowledged.length > 0).length,
     refused: all.filter(({ isRefused }) => isRefused).length,
     tries: sum(all.map(({ attempts }) => attempts.length)),
-    unknown: sum(all.map(({ attempts }) => attempts.filter(({ told }) => told?.outcome === 'unknown').length)),
-    duplicates: sum(all.map(({ acknowledged }) => acknowledged.filter(({ told }) => told.duplicate).length)),
-    subscribers: chains.size,
+    unknown: sum(all.map(({ attempts }) => attempts.filter(({ result }) => result?.outcome === 'unknown').length)),
+    duplicates: sum(all.map(({ acknowledged }) => acknowledged.filter(({ result }) => result.duplicate).length)),
+    subscribers: subscribers.size,
     deliveries: deliveries.length,
     late: deliveries.filter(({ late }) => late).length,
-    gaps: sum([...chains.values()].map(({ gaps }) => gaps.length)),
-    hops: sum([...chains.values()].map(({ hops }) => hops)),
+    gaps: sum([...subscribers.values()].map(({ gaps }) => gaps.length)),
+    hops: sum([...subscribers.values()].map(({ hops }) => hops)),
   }
 }
 

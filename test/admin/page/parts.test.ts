@@ -9,13 +9,13 @@ import {
   short,
   shortened,
   standingOf,
+  tallyOf,
   visible,
 } from '../../../src/admin/page/format.js'
 import { History, isConnected, quantile } from '../../../src/admin/page/history.js'
 import { between, layout } from '../../../src/admin/page/layout.js'
-import { labelsOf } from '../../../src/admin/page/names.js'
+import { labelsOf } from '../../../src/admin/page/model.js'
 import { linear, logarithmic } from '../../../src/admin/page/plot.js'
-import { tallyOf } from '../../../src/admin/page/tally.js'
 import { Histogram } from '../../../src/core/results.js'
 
 const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['data']> => {

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { type FaultKind, faultKinds, type PlannedFault, planFaults } from '../../src/verify/plan.js'
+import { type FaultKind, faultKinds, type PlannedFault, planFaults } from '../../src/verify/faults.js'
 import { Prng } from '../../src/verify/prng.js'
 
 const plans = (count: number, kinds: readonly FaultKind[] = faultKinds): PlannedFault<string>[][] => {
