@@ -1,12 +1,20 @@
 import { writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
-import { Failure } from '../src/cli/failure.js'
+import { type Command, Option } from 'commander'
+import {
+  bytesFrom,
+  commandOf,
+  databaseOption,
+  numberFrom,
+  numbersFrom,
+  parseServers,
+  secondsFrom,
+} from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
-import { ProgressLine } from '../src/cli/progress.js'
-import { print, say } from '../src/cli/terminal.js'
+import { Failure, ProgressLine, print, say } from '../src/cli/terminal.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { pageOf } from './html.js'
-import { type BenchOptions, planFor, type Workload, workloads } from './plan.js'
+import { type BenchOptions, planFor, transports, type Workload, workloads } from './plan.js'
 import { about, costBySecond, doubts, machine, medians, progress, table, titleOf } from './report.js'
 import { type Moment, type Result, run, type Target } from './run.js'
 
@@ -98,7 +106,7 @@ const show = async (results: readonly Result[], flags: BenchFlags): Promise<void
  * Measures throughput and latency with load from other processes. Fails if messages were lost, duplicated or
  * reordered.
  */
-export const bench = async (given: readonly string[], flags: BenchFlags): Promise<void> => {
+const bench = async (given: readonly string[], flags: BenchFlags): Promise<void> => {
   const names = wanted(given)
   let nodes: LocalCluster | undefined
   const { signal } = aborting(() => nodes)
@@ -117,3 +125,56 @@ export const bench = async (given: readonly string[], flags: BenchFlags): Promis
   if (results.some(({ faults }) => faults.lost + faults.doubled + faults.disordered > 0))
     throw new Failure(1, 'messages were lost, doubled or out of order')
 }
+
+export const command = (): Command =>
+  commandOf('bench', [
+    'carillon bench',
+    'carillon bench all --nodes 3 --html report.html',
+    'carillon bench publish --nodes 1,3,5,7 --through 1 --rate 5000',
+    'carillon bench publish --rate 5000 --size 200 --duration 30 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
+  ])
+    .description(
+      `Measure throughput and latency of a new cluster or of given servers. Workloads: ${workloads.join(', ')}; all.`,
+    )
+    .addOption(databaseOption)
+    .argument('[workload...]', 'default: fan-out')
+    .addOption(
+      new Option('--nodes <number,…>', 'nodes to start; several numbers measure one cluster after the other')
+        .default([1], '1')
+        .argParser(numbersFrom(1, 15)),
+    )
+    .addOption(
+      new Option('--observers <number>', 'observers to start; subscribers read from them')
+        .default(0)
+        .argParser(numberFrom(0, 15, true))
+        .conflicts('server'),
+    )
+    .option('--server <url,…>', 'URLs of running nodes to measure instead', parseServers)
+    .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
+    .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
+    .option('--publishers <number>', 'number of publishers', numberFrom(0, 10_000, true))
+    .option('--through <number>', 'publish through only this many nodes', numberFrom(1, 1000, true))
+    .option(
+      '--rate <number>',
+      'target messages per second; 0 publishes as fast as messages are acknowledged',
+      numberFrom(0, 1e6, false),
+      0,
+    )
+    .option('--size <bytes>', 'size of a message', bytesFrom(80, 1e6), 200)
+    .option('--duration <seconds>', 'length of each run', secondsFrom(0.5, 86_400), 10)
+    .option(
+      '--warmup <seconds>',
+      'load before each run that is not measured; 0 shows how new nodes begin',
+      secondsFrom(0, 3600),
+      2,
+    )
+    .option('--repeat <number>', 'runs of each workload; the report shows the median', numberFrom(1, 100, true), 1)
+    .addOption(
+      new Option('--transport <name>', 'long polls, event streams or WebSocket')
+        .choices([...transports])
+        .default('poll'),
+    )
+    .option('--workers <number>', 'processes that generate the load', numberFrom(1, 64, true))
+    .option('--json', 'print all results as JSON', false)
+    .option('--html <file>', 'write a page with charts')
+    .action(bench)

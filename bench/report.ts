@@ -1,7 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { cpus, totalmem } from 'node:os'
-import { bar } from '../src/cli/progress.js'
-import { tableOf, whole } from '../src/cli/table.js'
+import { bar, tableOf, whole } from '../src/cli/terminal.js'
 import { median, type Times } from './histogram.js'
 import { type Moment, type Result, sum } from './run.js'
 import { reportMs } from './workers.js'

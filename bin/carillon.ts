@@ -1,14 +1,4 @@
 #!/usr/bin/env node
-import { program, verdictOn } from '../src/cli/program.js'
-import { endWithoutReader, say } from '../src/cli/terminal.js'
+import { commands, main } from '../src/cli/program.js'
 
-endWithoutReader()
-try {
-  await program().parseAsync()
-} catch (error) {
-  const { exitCode, words } = verdictOn(error)
-  if (words !== '') say(words)
-  process.exitCode = exitCode
-  // An open channel to the parent process would keep this process alive.
-  if (process.connected) process.disconnect()
-}
+await main({ ...commands, bench: () => import('../bench/command.js') })

@@ -1,6 +1,6 @@
 // Counts the work and the traffic of simulated clusters. Unlike times, the counts are the same on every machine.
 import { Session } from 'node:inspector/promises'
-import { tableOf, whole } from '../../src/cli/table.js'
+import { tableOf, whole } from '../../src/cli/terminal.js'
 import type { CoreOptions } from '../../src/core/options.js'
 
 // V8 counts only in functions that it compiles later, so the measured code is imported after the start.

@@ -1,5 +1,5 @@
 // Measures the constants in `src/core/channels/usage.ts`.
-import { tableOf } from '../../src/cli/table.js'
+import { tableOf } from '../../src/cli/terminal.js'
 import { costs } from '../../src/core/channels/usage.js'
 import { Engine } from '../../src/core/engine.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'

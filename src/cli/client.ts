@@ -7,7 +7,7 @@ import {
   UnknownOutcomeError,
   UnreachableError,
 } from '../client/index.js'
-import { Failure } from './failure.js'
+import { Failure } from './terminal.js'
 
 /** Returns the token from the environment, because every user can read the arguments of a process. */
 export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
@@ -23,9 +23,6 @@ export const clientFor = (options: ConnectOptions): Client => {
   const token = tokenOfUser()
   return connect({ ...options, ...(token === undefined ? {} : { token }) })
 }
-
-/** Creates a client that uses only this node. */
-export const clientOf = (url: string): Client => clientFor({ servers: [url], discover: false })
 
 /** Awaits a request of the client. Its errors end the command; `where` returns details for the message. */
 export const outcomeOf = async <T>(

@@ -1,14 +1,15 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { OptionName, Options } from '../config/options.js'
+import type { Command } from 'commander'
+import { type OptionName, type Options, optionNames } from '../config/options.js'
 import { clusterOptions, givenOptions, variableOf } from '../config/sources.js'
 import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
-import { localServers } from './flags.js'
+import { addNodeFlags, commandOf, configOption, localServers, numberFrom } from './flags.js'
 import { host, type Layout, placesFor, plansFor, runNodes, viewOf } from './local-nodes.js'
-import { goOnWithoutReader, print, say } from './terminal.js'
+import { ignoreClosedOutput, print, say } from './terminal.js'
 
-export interface ClusterFlags extends Layout {
+interface ClusterFlags extends Layout {
   readonly config?: string
   readonly [name: string]: unknown
 }
@@ -99,8 +100,8 @@ const useKey = async ({ token = '', tokenFile = '' }: Partial<Options>): Promise
   if (key) process.env[variableOf('token')] = key
 }
 
-export const cluster = async (flags: ClusterFlags): Promise<void> => {
-  goOnWithoutReader()
+const cluster = async (flags: ClusterFlags): Promise<void> => {
+  ignoreClosedOutput()
   const given = givenOptions(flags, process.env)
   const shared = withKey({
     logLevel: 'warn',
@@ -125,3 +126,16 @@ export const cluster = async (flags: ClusterFlags): Promise<void> => {
     await nodes.stop()
   }
 }
+
+const parsePort = numberFrom(0, 65_535, true)
+
+export const command = (): Command =>
+  addNodeFlags(
+    commandOf('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
+      .description('Run several nodes on this machine, to try or develop. Restarts nodes that crash. Ctrl-C ends all.')
+      .option('--nodes <number>', 'number of nodes', numberFrom(1, 15, true), 3)
+      .option('--port <number>', 'client port of the first node; 0 takes free ports', parsePort, 7400)
+      .option('--peer-port <number>', 'peer port of the first node; 0 takes free ports', parsePort, 7500)
+      .addOption(configOption),
+    optionNames.filter((name) => !clusterOptions.includes(name)),
+  ).action(cluster)

@@ -1,9 +1,9 @@
-import type { Command } from 'commander'
-import { Failure } from './failure.js'
+import { Argument, type Command } from 'commander'
+import { commandOf } from './flags.js'
 import { print } from './terminal.js'
 
-export const shells = ['bash', 'zsh', 'fish'] as const
-export type Shell = (typeof shells)[number]
+const shells = ['bash', 'zsh', 'fish'] as const
+type Shell = (typeof shells)[number]
 
 interface Words {
   readonly name: string
@@ -56,7 +56,12 @@ const scripts: { readonly [Name in Shell]: (commands: readonly Words[]) => strin
 }
 
 /** Prints the completion script for a shell. */
-export const completion = async (shell: Shell, root: Command | null): Promise<void> => {
-  if (!root) throw new Failure(1, 'completion works only as a command of carillon')
+const completion = async (shell: Shell, root: Command): Promise<void> => {
   await print(scripts[shell](wordsOf(root)))
 }
+
+export const command = (): Command =>
+  commandOf('completion', ['source <(carillon completion bash)', 'carillon completion fish | source'])
+    .description('Print a script that completes commands and options in your shell.')
+    .addArgument(new Argument('<shell>').choices(shells))
+    .action((shell, _, self: Command) => completion(shell, self.parent ?? self))

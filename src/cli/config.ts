@@ -1,4 +1,5 @@
 import { statSync } from 'node:fs'
+import { Argument, type Command } from 'commander'
 import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import {
@@ -15,10 +16,9 @@ import { trytondOf } from '../protocols/tryton/authenticator.js'
 import { isLoopback, parseAddress } from '../runtime/address.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../runtime/tls.js'
-import { Failure } from './failure.js'
-import { placeholderOf, shownValue } from './flags.js'
-import { inWords } from './start.js'
-import { print, say } from './terminal.js'
+import { addNodeFlags, commandOf, configOption, placeholderOf, shownValue } from './flags.js'
+import { asFailure } from './start.js'
+import { Failure, print, say } from './terminal.js'
 
 const lineOf = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
 
@@ -45,7 +45,7 @@ export const defaultConfig = (): string =>
     })
     .join('\n')
 
-export type Sources = ReadonlyMap<OptionName, string>
+type Sources = ReadonlyMap<OptionName, string>
 
 /** Returns the effective options with their sources, without secrets. */
 export const effectiveConfig = (options: Options, sources: Sources): string =>
@@ -220,12 +220,12 @@ const checkedOptions = async (flags: GivenFlags): Promise<Options> => {
     await readSecrets(options)
     return options
   } catch (error) {
-    const failure = inWords(error)
+    const failure = asFailure(error)
     throw failure instanceof Failure ? new Failure(2, failure.message) : failure
   }
 }
 
-export interface ConfigFlags extends GivenFlags {
+interface ConfigFlags extends GivenFlags {
   readonly markdown?: boolean
   readonly production?: boolean
 }
@@ -237,7 +237,7 @@ const checkForProduction = async (options: Options): Promise<void> => {
   throw new Failure(1, `for production, ${missing.length} ${missing.length === 1 ? 'thing is' : 'things are'} missing`)
 }
 
-export const config = async (what: string, flags: ConfigFlags): Promise<void> => {
+const config = async (what: string, flags: ConfigFlags): Promise<void> => {
   if (what === 'default') {
     await print((flags.markdown ? optionTable() : defaultConfig()).trimEnd())
     return
@@ -251,3 +251,19 @@ export const config = async (what: string, flags: ConfigFlags): Promise<void> =>
   if (flags.production) await checkForProduction(options)
   say('carillon: this configuration is fine')
 }
+
+export const command = (): Command =>
+  addNodeFlags(
+    commandOf('config', [
+      'carillon config default > carillon.toml',
+      'carillon config check --config carillon.toml --production',
+      'CARILLON_LOG_LEVEL=warn carillon config show --config carillon.toml --retention-count 5000',
+    ]).addOption(configOption),
+  )
+    .description(
+      'Check or show the options that a node would use, from file, variables and flags; or print all defaults.',
+    )
+    .addArgument(new Argument('<what>').choices(['check', 'show', 'default']))
+    .option('--markdown', 'print the defaults as a table', false)
+    .option('--production', 'check: also list what is missing for production', false)
+    .action(config)

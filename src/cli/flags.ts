@@ -2,7 +2,6 @@ import { Command, InvalidArgumentError, Option } from 'commander'
 import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
 import { kebab } from '../config/sources.js'
 import { brokenRule, bytesOf, kinds, numberOf, parseOption, secondsOf, splitList } from '../config/validate.js'
-import { type FaultKind, faultKinds } from '../verify/faults.js'
 
 const sizeOf = (bytes: number): string => {
   if (bytes % 2 ** 30 === 0 && bytes > 0) return `${bytes / 2 ** 30}GiB`
@@ -83,7 +82,7 @@ export interface ServerFlags {
 export const parseServers = (text: string): readonly string[] =>
   splitList(text).map((item) => {
     const url = /^https?:\/\//.test(item) ? item : `http://${item}`
-    if (!URL.canParse(url)) throw new InvalidArgumentError(`"${item}" is no URL such as http://127.0.0.1:7400.`)
+    if (!URL.canParse(url)) throw new InvalidArgumentError(`"${item}" is not a URL such as http://127.0.0.1:7400.`)
     return url.replace(/\/+$/, '')
   })
 
@@ -112,14 +111,6 @@ export const bytesFrom =
     if (value >= min && value <= max && Number.isInteger(value)) return value
     throw new InvalidArgumentError(`It must be a whole number from ${min} to ${max} bytes, such as 200 or 4KiB.`)
   }
-
-/** Parses `all` or a comma-separated list of faults. */
-export const faultsFrom = (text: string): readonly FaultKind[] => {
-  const names = new Set(text === 'all' ? faultKinds : splitList(text))
-  const faults = faultKinds.filter((kind) => names.has(kind))
-  if (faults.length === names.size && faults.length > 0) return faults
-  throw new InvalidArgumentError(`There are ${faultKinds.join(', ')}, and all.`)
-}
 
 /** Parses a comma-separated list of whole numbers. */
 export const numbersFrom =

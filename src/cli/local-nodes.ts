@@ -9,8 +9,7 @@ import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { freePort } from '../runtime/listening.js'
 import { execArgvOfNode } from '../runtime/supervised-process.js'
 import { authorization } from './client.js'
-import { Failure } from './failure.js'
-import { say } from './terminal.js'
+import { Failure, say } from './terminal.js'
 
 export const host = '127.0.0.1'
 

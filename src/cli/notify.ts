@@ -1,10 +1,10 @@
 import { randomUUID } from 'node:crypto'
+import type { Command } from 'commander'
 import { clientFor, outcomeOf } from './client.js'
-import { Failure } from './failure.js'
-import type { ServerFlags } from './flags.js'
-import { print } from './terminal.js'
+import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
+import { Failure, print } from './terminal.js'
 
-export interface NotifyFlags extends ServerFlags {
+interface NotifyFlags extends ServerFlags {
   readonly body?: string
   readonly priority: number
   readonly user?: string
@@ -21,9 +21,9 @@ const isSent = (json: unknown): boolean => typeof (json as Sent | undefined | nu
  * Shows a notification to a user or in one client.
  * Clients until version 7.4 show messages on `user:ID`. Since 7.8 they show those on `notification:ID`.
  */
-export const notify = async (title: string, flags: NotifyFlags): Promise<void> => {
+const notify = async (title: string, flags: NotifyFlags): Promise<void> => {
   const { body, priority, user, client: to, timeout, database, server: servers } = flags
-  if ((user === undefined) === (to === undefined)) throw new Failure(2, 'say for whom: either --user ID or --client ID')
+  if ((user === undefined) === (to === undefined)) throw new Failure(2, 'give either --user ID or --client ID')
   const client = clientFor({ servers, database, discover: false })
   const terms = { timeoutMs: timeout * 1000 }
   const request = {
@@ -40,3 +40,16 @@ export const notify = async (title: string, flags: NotifyFlags): Promise<void> =
   }
   await print((json as Sent).message_id)
 }
+
+export const command = (): Command =>
+  clientCommandOf('notify', [
+    `carillon notify 'Backup done' --user 1 --database tryton`,
+    `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --database tryton`,
+  ])
+    .description('Show a notification in the Tryton clients of a user, or in one client. Prints its id.')
+    .argument('<title>')
+    .option('--body <text>', 'text below the title')
+    .option('--priority <number>', '0 to 3', numberFrom(0, 3, true), 1)
+    .option('--user <id>', 'id of the user in Tryton; clients of version 7.6 show only what is for --client')
+    .option('--client <id>', 'id of one client')
+    .action(notify)

@@ -1,12 +1,12 @@
 import type { TextDecoder } from 'node:util'
+import { type Command, Option } from 'commander'
 import { type CarillonError, type Published, UnreachableError } from '../client/index.js'
 import { decoderFor } from '../runtime/text-file.js'
 import { clientFor, keyIn, outcomeOf } from './client.js'
-import { Failure } from './failure.js'
-import type { ServerFlags } from './flags.js'
-import { goOnWithoutReader, print, printSoon, say } from './terminal.js'
+import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
+import { Failure, ignoreClosedOutput, print, printSoon, say } from './terminal.js'
 
-export interface PublishFlags extends ServerFlags {
+interface PublishFlags extends ServerFlags {
   readonly key?: string
   readonly ack: 'all' | 'local'
   readonly minCopies: number
@@ -91,8 +91,8 @@ const messageOf = (given: string): string => {
 }
 
 /** `words` is one message. If empty, messages come from standard input. Without quotes, a shell splits a message. */
-export const publish = async (channel: string, words: readonly string[], flags: PublishFlags): Promise<void> => {
-  goOnWithoutReader()
+const publish = async (channel: string, words: readonly string[], flags: PublishFlags): Promise<void> => {
+  ignoreClosedOutput()
   const [given] = words
   if (words.length > 1) throw new Failure(2, `the message has ${words.length} arguments. ${quotesHint}`)
   const { server: servers, database, key, timeout, ack, minCopies } = flags
@@ -115,3 +115,23 @@ export const publish = async (channel: string, words: readonly string[], flags: 
     await client.close()
   }
 }
+
+export const command = (): Command =>
+  clientCommandOf('publish', [
+    `carillon publish hello '{"text":"hi"}'`,
+    'carillon publish hello hi',
+    'carillon publish events < events.ndjson',
+    `carillon publish orders '{"order":17}' --key order-17 --min-copies 2`,
+  ])
+    .description('Publish one message, or one JSON object per line of standard input. Prints the ids.')
+    .alias('pub')
+    .argument('<channel>')
+    .argument('[message...]', 'a JSON object; other text becomes {"text": …}')
+    .option('--key <text>', 'idempotency key: repeated publishes deliver the message once')
+    .addOption(
+      new Option('--ack <when>', 'all: when every member holds the message; local: at once')
+        .choices(['all', 'local'])
+        .default('all'),
+    )
+    .option('--min-copies <number>', 'refuse the message if fewer nodes can hold it', numberFrom(1, 256, true), 1)
+    .action(publish)

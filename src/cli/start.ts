@@ -1,3 +1,4 @@
+import { type Command, Option } from 'commander'
 import { readSecrets } from '../config/secrets.js'
 import { type GivenFlags, givenOptions, type Overrides, unreadableFile, withOverrides } from '../config/sources.js'
 import { resolveOptions } from '../config/validate.js'
@@ -7,10 +8,10 @@ import { optionsVariable } from '../node/workers/messages.js'
 import { followMember } from '../node/workers/worker.js'
 import type { Workers } from '../node/workers/workers.js'
 import { messageOf } from '../runtime/error-message.js'
-import { Failure } from './failure.js'
-import { goOnWithoutReader, say } from './terminal.js'
+import { addNodeFlags, commandOf, configOption } from './flags.js'
+import { Failure, ignoreClosedOutput, say } from './terminal.js'
 
-export type StartFlags = GivenFlags & {
+type StartFlags = GivenFlags & {
   /** Ends with its parent process. */
   readonly tethered?: boolean
   /** Passes on to the parent process which node a user wants to stop. */
@@ -20,19 +21,19 @@ export type StartFlags = GivenFlags & {
 }
 
 const portWords: { readonly [code: string]: string } = {
-  EADDRINUSE: 'is in use: end what listens there, or choose another address',
-  EADDRNOTAVAIL: 'is no address of this machine',
-  EACCES: 'is not for this user: choose a port above 1023',
+  EADDRINUSE: 'is in use: stop the program that listens there, or choose another address',
+  EADDRNOTAVAIL: 'is not an address of this machine',
+  EACCES: 'needs more privileges: choose a port above 1023',
 }
 
 /** Converts errors that users can correct to a plain message. Other errors keep their stack. */
-export const inWords = (error: unknown): unknown => {
+export const asFailure = (error: unknown): unknown => {
   if (error instanceof BusError) return new Failure(2, error.message, { cause: error })
   const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
     error instanceof Error ? error : {}
   const words = portWords[code ?? '']
   if (syscall === 'listen' && words) return new Failure(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
-  if (syscall === 'open' && path && code) return inWords(unreadableFile(path, code))
+  if (syscall === 'open' && path && code) return asFailure(unreadableFile(path, code))
   return error
 }
 
@@ -69,7 +70,7 @@ const create = async (flags: StartFlags, make: Make): Promise<Running> => {
     const workers = await Workers.start(given, count)
     return { node: workers.node, workers, overrides: { configured, used: { listen: workers.listen } } }
   } catch (error) {
-    throw inWords(error)
+    throw asFailure(error)
   }
 }
 
@@ -92,14 +93,14 @@ const reload = async ({ node, workers, overrides }: Running, flags: StartFlags):
     node.renew(overrides ? withOverrides(options, overrides) : options, await readSecrets(options))
     workers?.reload(options)
   } catch (error) {
-    const why = inWords(error)
+    const why = asFailure(error)
     node.report({ event: 'reload_failed', detail: { why: messageOf(why) } })
   }
 }
 
 /** Runs a node until a signal. Tests pass their own `make`. */
 export const start = async (flags: StartFlags, make: Make = createNode): Promise<void> => {
-  goOnWithoutReader()
+  ignoreClosedOutput()
   const tethered = flags.tethered === true
   // The parent has ended while this process was starting.
   if (tethered && process.send && !process.connected) process.exit(1)
@@ -126,3 +127,18 @@ export const start = async (flags: StartFlags, make: Make = createNode): Promise
   await node.close()
   process.exit(exitCode)
 }
+
+export const command = (): Command =>
+  addNodeFlags(
+    commandOf('start', [
+      'carillon start',
+      'carillon start --peer-listen 10.0.0.1:7500 --join 10.0.0.2:7500,10.0.0.3:7500 --secret-file /etc/carillon/secret',
+      'carillon start --config /etc/carillon.toml',
+      'CARILLON_LOG_LEVEL=warn carillon start --listen 127.0.0.1:8400 --peer-listen 127.0.0.1:8500',
+    ]).addOption(configOption),
+  )
+    .description('Run one node. Every option may also be a variable: CARILLON_RETENTION_COUNT for --retention-count.')
+    .addOption(new Option('--tethered').hideHelp())
+    .addOption(new Option('--trial').hideHelp())
+    .addOption(new Option('--worker-of <address>').hideHelp())
+    .action((flags) => start(flags))

@@ -1,10 +1,11 @@
+import { type Command, Option } from 'commander'
 import { onOneLine } from '../client/core/event.js'
 import type { Gap, Message, Status, Subscription, TransportName } from '../client/index.js'
 import { clientFor, outcomeOf } from './client.js'
-import type { ServerFlags } from './flags.js'
+import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
 import { onInterrupt, printSoon, say } from './terminal.js'
 
-export interface SubscribeFlags extends ServerFlags {
+interface SubscribeFlags extends ServerFlags {
   readonly from: string
   readonly count: number
   readonly transport: TransportName
@@ -12,16 +13,16 @@ export interface SubscribeFlags extends ServerFlags {
 }
 
 /** Interval between checks of the node. It detects nodes that stop responding without closing connections. */
-const lookMs = 3000
+const checkMs = 3000
 const pageMax = 500
 
 const gapWords: { readonly [reason: string]: string } = {
-  evicted: 'what was published before was no longer kept',
-  unknown_origin: 'it was read from nodes that this cluster no longer knows',
+  evicted: 'they were no longer retained',
+  unknown_origin: 'the cursor comes from nodes that this cluster no longer knows',
 }
 
 /** Reports missing messages, even with --quiet. */
-const tellGap = ({ reason, oldest }: Gap): void => {
+const reportGap = ({ reason, oldest }: Gap): void => {
   const kept = oldest === undefined ? '' : `; the oldest kept is ${oldest}`
   say(`carillon: gap: messages are missing here: ${gapWords[reason] ?? reason}${kept}`)
 }
@@ -33,7 +34,7 @@ const lineOf = ({ channel, text = '', late, traceparent }: Message): string => {
 }
 
 /** Reports the server in use, and problems that last longer than one switch. */
-const teller = (channels: readonly string[]): ((status: Status) => void) => {
+const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {
   let at = ''
   let waits = 0
   return (status) => {
@@ -43,7 +44,7 @@ const teller = (channels: readonly string[]): ((status: Status) => void) => {
     }
     const { server } = status
     if (at === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
-    else if (at !== server || waits > 1) say(`carillon: going on at ${server}`)
+    else if (at !== server || waits > 1) say(`carillon: continuing at ${server}`)
     at = server
     waits = 0
   }
@@ -52,7 +53,7 @@ const teller = (channels: readonly string[]): ((status: Status) => void) => {
 const follow = async (subscription: Subscription, count: number): Promise<void> => {
   let printed = 0
   for await (const event of subscription) {
-    if (event.type === 'gap') tellGap(event)
+    if (event.type === 'gap') reportGap(event)
     else {
       await printSoon(lineOf(event))
       if (++printed === count) return
@@ -60,16 +61,16 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
   }
 }
 
-export const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
+const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
   const { server: servers, database, transport, from, count, quiet, timeout } = flags
   const channels = [...new Set(given)]
   const pageCount = count === 0 ? pageMax : Math.min(pageMax, count)
-  const client = clientFor({ servers, database, transport, lookMs, pageCount })
-  const talk = quiet ? {} : { onStatus: teller(channels) }
-  const options = { from, text: true, backlog: pageCount, connectMs: timeout * 1000, ...talk }
+  const client = clientFor({ servers, database, transport, lookMs: checkMs, pageCount })
+  const reporting = quiet ? {} : { onStatus: statusReporter(channels) }
+  const options = { from, text: true, backlog: pageCount, connectMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe(channels, options)
   const release = onInterrupt(() => {
-    if (!quiet) say(`carillon: go on with --from ${subscription.cursor}`)
+    if (!quiet) say(`carillon: continue with --from ${subscription.cursor}`)
   })
   try {
     await outcomeOf(follow(subscription, count))
@@ -78,3 +79,24 @@ export const subscribe = async (given: readonly string[], flags: SubscribeFlags)
     await client.close()
   }
 }
+
+export const command = (): Command =>
+  clientCommandOf('subscribe', [
+    'carillon subscribe hello',
+    'carillon subscribe orders invoices --from earliest --count 10',
+    'carillon subscribe events --server http://10.0.0.1:7400,http://10.0.0.2:7400 | jq .message',
+  ])
+    .description(
+      'Print one JSON line per message. Continues at another node when one fails, and reports missing messages.',
+    )
+    .alias('sub')
+    .argument('<channel...>')
+    .option('--from <position>', 'now, earliest or a cursor', 'now')
+    .option('--count <number>', 'end after this many messages; 0 never ends', numberFrom(0, 1e9, true), 0)
+    .addOption(
+      new Option('--transport <name>', 'long polls, server-sent events or WebSocket')
+        .choices(['poll', 'sse', 'ws'])
+        .default('poll'),
+    )
+    .option('--quiet', 'report only gaps and failures', false)
+    .action(subscribe)

@@ -1,3 +1,18 @@
+/** 1 failed, 2 wrong usage, 3 not reachable or not ready, 130 interrupted. */
+type ExitCode = 1 | 2 | 3 | 130
+
+/** Ends the command with this exit status and one line on standard error. An empty message prints nothing. */
+export class Failure extends Error {
+  override readonly name = 'Failure'
+  constructor(
+    readonly exitCode: ExitCode,
+    message: string,
+    options?: ErrorOptions,
+  ) {
+    super(message, options)
+  }
+}
+
 /** Prints a message for people on standard error. */
 export const say = (text: string): void => {
   process.stderr.write(`${text}\n`)
@@ -20,13 +35,13 @@ export const printSoon = (text: string): Promise<void> | undefined => {
 const ignore = (): void => {}
 
 /** Ends the command without a message when nothing reads its data any more, as with `| head -1`. */
-export const endWithoutReader = (): void => {
+export const exitOnClosedOutput = (): void => {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => process.exit(error.code === 'EPIPE' ? 0 : 1))
   process.stderr.on('error', ignore)
 }
 
 /** For servers and for commands that change something: they finish their work even if nothing reads their output. */
-export const goOnWithoutReader = (): void => {
+export const ignoreClosedOutput = (): void => {
   process.stdout.removeAllListeners('error').on('error', ignore)
 }
 
@@ -44,4 +59,57 @@ export const onInterrupt = (lastWords: () => void): (() => void) => {
 export const bold = (text: string): string => {
   const { NO_COLOR, TERM } = process.env
   return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[1m${text}\u001b[22m` : text
+}
+
+export type Cells = readonly (string | number)[]
+
+/** Aligns rows in columns. Numbers are aligned to the right. */
+export const tableOf = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
+  const texts = rows.map((row) => row.map(String))
+  const widths = head.map((title, i) => Math.max(title.length, ...texts.map((row) => (row[i] ?? '').length)))
+  const numeric = head.map((_, i) => texts.every((row) => /^[\d.,-]*$/.test(row[i] ?? '')))
+  const line = (cells: readonly string[]): string =>
+    cells
+      .map((cell, i) => (numeric[i] ? cell.padStart(widths[i] ?? 0) : cell.padEnd(widths[i] ?? 0)))
+      .join('  ')
+      .trimEnd()
+  return [head, ...texts].map(line)
+}
+
+/** Formats a whole number with thousands separators. */
+export const whole = (value: number): string => Math.round(value).toLocaleString('en-US')
+
+const width = 24
+const everyPlainMs = 5000
+
+/** Draws a progress bar for a share from 0 to 1. */
+export const bar = (share: number): string => {
+  const full = Math.round(Math.min(1, share) * width)
+  return '#'.repeat(full) + '.'.repeat(width - full)
+}
+
+/** Shows progress on standard error. On a terminal, one line is updated. */
+export class ProgressLine {
+  readonly #live = process.stderr.isTTY === true
+  #saidMs = performance.now()
+
+  /** Shows the text on a terminal only. */
+  show(text: string): void {
+    if (this.#live) process.stderr.write(`\r\u001b[K${text}`)
+  }
+
+  /** Shows the text. Without a terminal, it prints a line at most every five seconds. */
+  update(text: string): void {
+    if (this.#live) this.show(text)
+    else if (performance.now() >= this.#saidMs + everyPlainMs) {
+      this.#saidMs = performance.now()
+      say(text)
+    }
+  }
+
+  /** Removes the progress line and prints the last text, if any. */
+  end(text = ''): void {
+    if (this.#live) process.stderr.write('\r\u001b[K')
+    if (text !== '') say(text)
+  }
 }

@@ -1,10 +1,11 @@
 import { createPrivateKey, type KeyObject } from 'node:crypto'
+import type { Command } from 'commander'
 import { SignJWT } from 'jose'
 import { readText } from '../runtime/text-file.js'
-import { Failure } from './failure.js'
-import { print, say } from './terminal.js'
+import { commandOf, secondsFrom } from './flags.js'
+import { Failure, print, say } from './terminal.js'
 
-export interface TokenFlags {
+interface TokenFlags {
   readonly secretFile?: string
   readonly keyFile?: string
   readonly keyId?: string
@@ -57,7 +58,7 @@ const signerFor = ({ secretFile, keyFile }: TokenFlags): Promise<Signer> => {
 }
 
 /** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
-export const token = async (flags: TokenFlags): Promise<void> => {
+const token = async (flags: TokenFlags): Promise<void> => {
   const { algorithm, key } = await signerFor(flags)
   const { publish, subscribe, databases, admin, expires, subject, issuer, audience, keyId } = flags
   const claims = {
@@ -78,3 +79,24 @@ export const token = async (flags: TokenFlags): Promise<void> => {
   if (audience !== undefined) jwt.setAudience(audience)
   await print(await jwt.sign(key))
 }
+
+export const command = (): Command =>
+  commandOf('token', [
+    `carillon token --secret-file jwt-secret --publish 'orders.*' --subscribe '*'`,
+    `CARILLON_TOKEN=$(carillon token --secret-file jwt-secret --subscribe hello) carillon subscribe hello`,
+    'carillon token --key-file private.pem --admin --expires 300',
+  ])
+    .description('Sign a token for nodes with --auth jwt, to try them. In a pattern, * matches any characters.')
+    .option('--secret-file <file>', 'file with the secret that signs the token (HS256)')
+    .option('--key-file <file>', 'file with the private key (PEM) that signs the token (RS256, ES256)')
+    .option('--key-id <text>', 'id of that key (kid)')
+    .option('--publish <pattern...>', 'channels that the token may publish to', [])
+    .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
+    .option('--databases <pattern...>', 'databases of the token; default: all', [])
+    .option('--admin', 'the token may see the state of the nodes', false)
+    .option('--subject <text>', 'user of the token (sub)')
+    .option('--id <text>', 'id by which the token can be revoked (jti)')
+    .option('--issuer <text>', 'issuer (iss)')
+    .option('--audience <text>', 'audience (aud)')
+    .option('--expires <seconds>', 'lifetime of the token', secondsFrom(1, 31_536_000), 3600)
+    .action(token)

@@ -1,15 +1,129 @@
 import { readFile } from 'node:fs/promises'
+import { type Command, InvalidArgumentError, Option } from 'commander'
 import { RefusedError } from '../client/index.js'
+import { splitList } from '../config/validate.js'
 import { readHistory } from '../verify/checker/history.js'
 import { judge, type Verdict } from '../verify/checker/verdict.js'
+import type { Kind } from '../verify/checker/violation.js'
 import { UnavailableError } from '../verify/context.js'
-import { probe, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
+import { ProxyNetwork } from '../verify/fault-network.js'
+import { type FaultKind, faultKinds } from '../verify/faults.js'
+import { type Progress, probe, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
 import { tokenOfUser } from './client.js'
-import { Failure } from './failure.js'
-import { ProgressLine } from './progress.js'
-import { print, say } from './terminal.js'
-import { ownNodes, type Program } from './verify/nodes.js'
-import { progressText, summary, verdictLines } from './verify/report.js'
+import { commandOf, databaseOption, numberFrom, parseServers, secondsFrom } from './flags.js'
+import { placesFor, plansFor } from './local-nodes.js'
+import { bar, Failure, ProgressLine, print, say, tableOf, whole } from './terminal.js'
+
+/** Limits so high that nothing is evicted during the run. Every missing message is then a violation. */
+const nodeOptions = {
+  logLevel: 'warn',
+  retentionCount: 1_000_000,
+  retentionSeconds: 86_400,
+  retentionBytes: 2 ** 32,
+} as const
+
+/** Arguments with which Node.js starts a node. Tests pass nodes with planted faults. */
+type Program = readonly string[]
+
+interface NodeCounts {
+  readonly members: number
+  readonly observers: number
+  /** True if links between members are to fail. */
+  readonly areCut: boolean
+}
+
+/** Plans nodes on free ports. If links are to fail, the members connect through proxies. */
+export const ownNodes = async (
+  { members, observers, areCut }: NodeCounts,
+  program?: Program,
+): Promise<VerifyOptions['nodes']> => {
+  const places = await placesFor({ nodes: members, observers })
+  // The user's variables are meant for other nodes.
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
+  if (!areCut) return { plans: plansFor(places, nodeOptions, { env, program }) }
+  const network = new ProxyNetwork(places.slice(0, members).map(({ name }) => name))
+  await network.open()
+  for (const { name, peerPort } of places) network.setTarget(name, peerPort)
+  return {
+    plans: plansFor(places, nodeOptions, { env, program, proxyPortOf: (name) => network.portOf(name) }),
+    network,
+  }
+}
+
+const listed = (counts: { readonly [name: string]: number }): string =>
+  Object.entries(counts)
+    .map(([name, count]) => `${whole(count)} ${name}`)
+    .join(', ')
+
+/** Formats the progress line. */
+const progressText = ({ phase, share, published, delivered, faults }: Progress): string =>
+  `${phase} [${bar(share)}] ${whole(published)} published, ${whole(delivered)} delivered, ${faults} faults`
+
+const aboutLoad = ({ counts }: Verdict): readonly string[] => {
+  const count = (name: string): string => whole(counts[name] ?? 0)
+  return [
+    `published: ${count('messages')} messages in ${count('tries')} tries; ${count('acknowledged')} acknowledged, ${count('refused')} refused; ` +
+      `${count('unknown')} tries with unknown outcome, ${count('duplicates')} recognised by their key`,
+    `delivered: ${count('deliveries')} to ${count('subscribers')} subscribers, which changed nodes ${count('hops')} times; ` +
+      `${count('late')} late, ${count('gaps')} gaps reported`,
+  ]
+}
+
+const meanings: { readonly [kind in Kind]: string } = {
+  lost: 'acknowledged but never delivered, and no gap reported',
+  'unsignalled gap': 'delivered to others but missing here, and no gap reported',
+  doubled: 'delivered more than once',
+  'out of order': 'orders differ between subscribers or from the publisher',
+  phantom: 'delivered although refused or never published',
+  altered: 'content differs from the published message',
+  'another id': 'ids differ between subscribers',
+  'wrong outcome': 'a repeated key was not recognised, or there were too few copies',
+  'node failed': 'a node crashed',
+  stuck: 'the cluster did not recover, or a subscriber did not reach the end',
+}
+
+const checks = ({ rows }: Verdict): readonly string[] =>
+  tableOf(
+    ['check', 'found', ''],
+    rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]]),
+  )
+
+const evidence = ({ rows }: Verdict): readonly string[] =>
+  rows.flatMap(({ kind, found, examples }) => {
+    if (found === 0) return []
+    const head = `${kind}: ${whole(found)}${found > examples.length ? `, of which the first ${examples.length}` : ''}`
+    const lines = examples.flatMap(({ what, evidence }) => [`- ${what}`, ...evidence.map((line) => `    ${line}`)])
+    return ['', head, ...lines]
+  })
+
+const waits = (verdict: Verdict): readonly string[] =>
+  tableOf(
+    ['until all had a message, ms', 'times', 'median', 'longest'],
+    verdict.waits.map(({ during, count, median, most }) => [during, whole(count), whole(median), whole(most)]),
+  )
+
+/** Formats the result with the events that prove it. */
+export const verdictLines = (verdict: Verdict): readonly string[] => {
+  const { seed, seconds, faults, excused, complete } = verdict
+  const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
+  return [
+    `seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so only events until then were checked'}`,
+    ...aboutLoad(verdict),
+    ...(Object.keys(excused).length > 0 ? [`not promised, and so not counted: ${listed(excused)}`] : []),
+    '',
+    ...checks(verdict),
+    '',
+    ...waits(verdict),
+    ...evidence(verdict),
+  ]
+}
+
+/** Lists the violations in a few words. */
+const summary = ({ rows }: Verdict): string =>
+  rows
+    .filter(({ found }) => found > 0)
+    .map(({ kind, found }) => `${found} × ${kind}`)
+    .join(', ')
 
 type SharedOptions = 'database' | 'faults' | 'rate' | 'channels' | 'subscribers' | 'publishers' | 'history'
 
@@ -31,7 +145,8 @@ const judgeFile = async (path: string): Promise<Verdict> => {
   } catch (error) {
     if (error instanceof Error && 'code' in error)
       throw new Failure(1, `the file ${path} can't be read (${error.code})`)
-    if (error instanceof SyntaxError) throw new Failure(2, `${path} is no history: ${error.message}`, { cause: error })
+    if (error instanceof SyntaxError)
+      throw new Failure(2, `${path} is not a history: ${error.message}`, { cause: error })
     throw error
   }
 }
@@ -49,7 +164,7 @@ const nodesFor = async (
 }
 
 /** Converts errors that users can correct to a plain message. */
-const inWords = (error: unknown): unknown => {
+const asFailure = (error: unknown): unknown => {
   if (error instanceof UnavailableError) return new Failure(3, error.message, { cause: error })
   if (error instanceof RefusedError) return new Failure(1, error.message, { cause: error })
   if (error instanceof Error && 'syscall' in error && error.syscall === 'open') return new Failure(1, error.message)
@@ -63,11 +178,11 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
   try {
     const nodes = await nodesFor(flags, token, program)
     say(`carillon: verifying, with the seed ${seed}`)
-    const onProgress: VerifyOptions['onProgress'] = (progress) => line.tell(progressText(progress))
+    const onProgress: VerifyOptions['onProgress'] = (progress) => line.update(progressText(progress))
     const own = { nodes, seed, signal, durationMs: flags.duration * 1000, onProgress }
     return await verifyNodes({ ...flags, ...own, ...(token !== undefined && { token }) })
   } catch (error) {
-    throw inWords(error)
+    throw asFailure(error)
   } finally {
     line.end()
   }
@@ -95,3 +210,49 @@ export const verify = async (flags: VerifyFlags, program?: Program): Promise<voi
   say(`carillon: no violations found${verdict.complete ? '' : ' before the interruption'}`)
   if (signal.aborted) process.exitCode = 130
 }
+
+/** Parses `all` or a comma-separated list of faults. */
+const faultsFrom = (text: string): readonly FaultKind[] => {
+  const names = new Set(text === 'all' ? faultKinds : splitList(text))
+  const faults = faultKinds.filter((kind) => names.has(kind))
+  if (faults.length === names.size && faults.length > 0) return faults
+  throw new InvalidArgumentError(`There are ${faultKinds.join(', ')}, and all.`)
+}
+
+export const command = (): Command =>
+  commandOf('verify', [
+    'carillon verify',
+    'carillon verify --faults all --duration 60',
+    'carillon verify --observers 4 --faults kill',
+    'carillon verify --nodes 5 --faults kill,cut --seed 7 --history history.ndjson',
+    'carillon verify --server http://10.0.0.1:7400,http://10.0.0.2:7400,http://10.0.0.3:7400',
+    'carillon verify --check history.ndjson',
+  ])
+    .description(
+      'Test a cluster under load and faults: report messages that were lost, repeated, reordered or changed. Exit status 1 if there are any.',
+    )
+    .addOption(databaseOption)
+    .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)
+    .option('--observers <number>', 'observers to start', numberFrom(0, 15, true), 0)
+    .addOption(
+      new Option('--server <url,…>', 'URLs of all nodes of a running cluster to test instead')
+        .argParser(parseServers)
+        .conflicts('nodes'),
+    )
+    .addOption(
+      new Option('--faults <kill,pause,cut>', 'faults to inject, or all; only without --server')
+        .default([], 'none')
+        .argParser(faultsFrom),
+    )
+    .option('--duration <seconds>', 'duration of the load', secondsFrom(1, 86_400), 20)
+    .option('--rate <number>', 'messages per second', numberFrom(0.1, 1e5, false), 150)
+    .option('--channels <number>', 'number of channels', numberFrom(1, 900, true), 6)
+    .option('--subscribers <number>', 'number of subscribers', numberFrom(1, 1000, true), 8)
+    .option('--publishers <number>', 'number of publishers', numberFrom(1, 1000, true), 4)
+    .option('--seed <text>', 'repeat the load and faults of an earlier run; their timing may differ')
+    .option('--history <file>', 'write all events to this file, one JSON object per line')
+    .addOption(
+      new Option('--check <file>', 'check a recorded history instead').conflicts(['server', 'faults', 'history']),
+    )
+    .option('--json', 'print the result as JSON', false)
+    .action((flags) => verify(flags))

@@ -1,7 +1,6 @@
 import { stripVTControlCharacters } from 'node:util'
 import { test } from 'tap'
-import { redrawn } from '../../src/cli/status.js'
-import { statusLines } from '../../src/cli/status-text.js'
+import { redrawn, statusLines } from '../../src/cli/status.js'
 import { Histogram } from '../../src/core/results.js'
 import type { NodeStatus, Status } from '../../src/index.js'
 

@@ -2,10 +2,10 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { test } from 'tap'
-import { program } from '../../src/cli/program.js'
 import { optionNames } from '../../src/config/options.js'
 import { variableOf } from '../../src/config/sources.js'
 import { fromRoot, readText } from '../support/paths.js'
+import { wholeProgram } from '../support/program.js'
 
 const flagsOf = ({ options, commands }: Command): readonly string[] => [
   ...options.map(({ long = '' }) => long),
@@ -26,7 +26,7 @@ const others = {
 }
 
 const known = new Set([
-  ...flagsOf(program()),
+  ...flagsOf(wholeProgram),
   ...optionNames.map(variableOf),
   ...Object.values(others).join(' ').split(' '),
 ])

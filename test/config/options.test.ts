@@ -1,12 +1,12 @@
 import { Command } from 'commander'
 import { test } from 'tap'
 import { addNodeFlags } from '../../src/cli/flags.js'
-import { program } from '../../src/cli/program.js'
 import { limitsFor } from '../../src/config/limits.js'
 import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../../src/config/options.js'
 import { asArguments, asVariables, givenOptions, variableOf } from '../../src/config/sources.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import { formatAddress, parseAddress } from '../../src/runtime/address.js'
+import { wholeProgram } from '../support/program.js'
 
 const refusal = (given: { readonly [name: string]: unknown }): string => {
   try {
@@ -89,10 +89,7 @@ test('no fixed limit refuses what the largest options allow', (t) => {
 })
 
 test('help shows each option once, under a heading', (t) => {
-  const shown =
-    program()
-      .commands.find((command) => command.name() === 'start')
-      ?.helpInformation() ?? ''
+  const shown = wholeProgram.commands.find((command) => command.name() === 'start')?.helpInformation() ?? ''
   // A group of advanced options has no heading here.
   const headings = optionGroups.map(({ title }) => shown.indexOf(`\n${title}:\n`)).filter((at) => at >= 0)
   t.same(

@@ -1,6 +1,19 @@
-import { check, type Finding, missing, ok } from '../../cli/doctor/finding.js'
-import { Failure } from '../../cli/failure.js'
 import { Trytond } from './trytond-client.js'
+
+/** `missing` needs a correction. `check` is something that cannot be seen from outside. */
+export interface Finding {
+  readonly state: 'ok' | 'missing' | 'check'
+  readonly text: string
+}
+
+const ok = (text: string): Finding => ({ state: 'ok', text })
+const missing = (text: string): Finding => ({ state: 'missing', text })
+const check = (text: string): Finding => ({ state: 'check', text })
+
+/** Nothing answers at the URL of the site. */
+export class NoAnswerError extends Error {
+  override readonly name = 'NoAnswerError'
+}
 
 export interface TrytonFlags {
   /** URL that Tryton clients use. */
@@ -44,7 +57,7 @@ const askAt =
       return { status, location: response.headers.get('location'), json: jsonOf(await response.text()) }
     } catch (error) {
       const { cause, message } = error as Error
-      throw new Failure(3, `${url} does not answer: ${cause instanceof Error ? cause.message : message}`)
+      throw new NoAnswerError(`${url} does not answer: ${cause instanceof Error ? cause.message : message}`)
     }
   }
 
@@ -71,7 +84,7 @@ const namesBus = ({ version }: Server): boolean => {
 }
 
 /** Checks the proxy. A node refuses GET with a JSON error, trytond with a page. */
-const lookAtBus = async (ask: Ask, path: string): Promise<Finding> => {
+const checkBus = async (ask: Ask, path: string): Promise<Finding> => {
   const { status, json } = await ask('GET', path)
   const code = json?.error?.code
   if (code === 'method_not_allowed') return ok(`The proxy sends ${path} to a node.`)
@@ -86,7 +99,7 @@ const lookAtBus = async (ask: Ask, path: string): Promise<Finding> => {
 }
 
 /** Checks the access control. A node reads the body only after it has checked the session. */
-const lookAtAccess = async (ask: Ask, path: string): Promise<Finding> => {
+const checkAccess = async (ask: Ask, path: string): Promise<Finding> => {
   const { status } = await ask('POST', path, '{')
   if (status === 401) return ok('The nodes ask for a session.')
   if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
@@ -97,7 +110,7 @@ const lookAtAccess = async (ask: Ask, path: string): Promise<Finding> => {
 const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
 
 /** Checks the proxy headers. trytond redirects a path without its last slash to its own public address. */
-const lookAtProxies = async (ask: Ask, url: string, path: string): Promise<readonly Finding[]> => {
+const checkProxies = async (ask: Ask, url: string, path: string): Promise<readonly Finding[]> => {
   const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
   const { location } = await ask('POST', path, '{}')
   if (marked === null || location === null)
@@ -120,7 +133,7 @@ const lookAtProxies = async (ask: Ask, url: string, path: string): Promise<reado
 const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
 
 /** Checks the database. If trytond does not list its databases, a missing avatar shows whether it can open one. */
-const lookAtDatabase = async (
+const checkDatabase = async (
   ask: Ask,
   { calls }: Server,
   { tryton, database, timeout }: TrytonFlags,
@@ -140,7 +153,7 @@ const lookAtDatabase = async (
   }
 }
 
-const lookElsewhere = async (ask: Ask, url: string): Promise<Finding> => {
+const explainNoTrytond = async (ask: Ask, url: string): Promise<Finding> => {
   const { status, location } = await ask('POST', '/', versionCall)
   if (location !== null)
     return missing(`${url} redirects to ${location}. Clients, and this command, must use that address.`)
@@ -153,13 +166,13 @@ const lookElsewhere = async (ask: Ask, url: string): Promise<Finding> => {
 export const examine = async (flags: TrytonFlags): Promise<readonly Finding[]> => {
   const ask = askAt(flags.tryton, flags.timeout * 1000)
   const server = await findServer(ask)
-  if (!server) return [await lookElsewhere(ask, flags.tryton)]
+  if (!server) return [await explainNoTrytond(ask, flags.tryton)]
   const database = `/${encodeURIComponent(flags.database)}`
-  const bus = await lookAtBus(ask, `${database}/bus`)
-  const found = [ok(`trytond ${server.version} answers.`), await lookAtDatabase(ask, server, flags), bus]
-  if (bus.state === 'ok') found.push(await lookAtAccess(ask, `${database}/bus`))
-  if (!namesBus(server)) return [...found, await lookAtBus(ask, `${database}//bus`)]
-  found.push(...(await lookAtProxies(ask, flags.tryton, database + server.calls)))
+  const bus = await checkBus(ask, `${database}/bus`)
+  const found = [ok(`trytond ${server.version} answers.`), await checkDatabase(ask, server, flags), bus]
+  if (bus.state === 'ok') found.push(await checkAccess(ask, `${database}/bus`))
+  if (!namesBus(server)) return [...found, await checkBus(ask, `${database}//bus`)]
+  found.push(...(await checkProxies(ask, flags.tryton, database + server.calls)))
   const login = 'Only a login shows whether [bus] of trytond.conf has allow_subscribe = True. This version needs it.'
   return [...found, check(`${login} After a change, users must log out and in again.`)]
 }

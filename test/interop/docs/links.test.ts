@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
-import { program } from '../../../src/cli/program.js'
+import { wholeProgram } from '../../support/program.js'
 import { anchorsOf, documents, linksOf, read, root } from './markdown.js'
 
 test('every link between documents leads somewhere', (t) => {
@@ -25,7 +25,7 @@ test('the README leads to every document', (t) => {
 
 test('the page about the command line names every command', (t) => {
   const text = read('docs/command-line.md')
-  for (const command of program().commands) {
+  for (const command of wholeProgram.commands) {
     t.ok(text.includes(`| \`carillon ${command.name()}`), command.name())
     for (const alias of command.aliases()) t.ok(text.includes(`\`${alias}\``), alias)
   }

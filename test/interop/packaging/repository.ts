@@ -2,11 +2,11 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Command } from 'commander'
 import { addNodeFlags, configOption } from '../../../src/cli/flags.js'
-import { program } from '../../../src/cli/program.js'
 import type { Options } from '../../../src/config/options.js'
 import { givenOptions } from '../../../src/config/sources.js'
 import { resolveOptions } from '../../../src/config/validate.js'
 import { root } from '../../support/paths.js'
+import { wholeProgram } from '../../support/program.js'
 
 export { root }
 
@@ -21,7 +21,8 @@ export const manifest: {
 /** The options of a command line `start …` with its variables. Throws the error that would end the command. */
 export const optionsOf = (line: readonly string[], env: { readonly [name: string]: string } = {}): Options => {
   const [name, ...args] = line
-  if (name !== 'start' || !program().commands.some((each) => each.name() === name)) throw new Error(`no start: ${line}`)
+  if (name !== 'start' || !wholeProgram.commands.some((each) => each.name() === name))
+    throw new Error(`no start: ${line}`)
   const command = addNodeFlags(new Command(name).addOption(configOption)).exitOverride()
   command.configureOutput({ writeErr: () => {} })
   return resolveOptions(givenOptions(command.parse(args, { from: 'user' }).opts(), env))

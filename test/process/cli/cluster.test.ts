@@ -82,7 +82,7 @@ test('a cluster of three, from the command line', async (t) => {
     const killed = cluster.pid('node-2')
     process.kill(killed, 'SIGKILL')
     await publish(2, last)
-    await subscriber.shows(/going on at /, 'stderr')
+    await subscriber.shows(/continuing at /, 'stderr')
     await cluster.cli.shows(/node-2 ended by SIGKILL; starting it again/, 'stderr')
     await until('it is back', () => cluster.pid('node-2') !== killed)
     await cluster.cli.shows(new RegExp(`\\(2 of 3\\)\\n(.*\\n)*ready: ${three}\\n`))

@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
-import { program, verdictOn } from '../../../src/cli/program.js'
-import { tableOf } from '../../../src/cli/table.js'
+import { exitFor, program } from '../../../src/cli/program.js'
+import { tableOf } from '../../../src/cli/terminal.js'
 import { elementsOf, memberOf, onOneLine } from '../../../src/client/core/event.js'
 import { parseOption } from '../../../src/config/validate.js'
 import { Cli, run } from '../../support/cli.js'
@@ -38,10 +38,10 @@ const inside = async (args: readonly string[]): Promise<{ code: number; out: str
     talk += text
   }
   try {
-    await program({ writeOut, writeErr }).parseAsync([...args], { from: 'user' })
+    await (await program(undefined, { writeOut, writeErr })).parseAsync([...args], { from: 'user' })
   } catch (error) {
-    const verdict = verdictOn(error)
-    talk += verdict.words
+    const verdict = exitFor(error)
+    talk += verdict.message
     code = verdict.exitCode
   }
   return { code, out, talk }
@@ -118,7 +118,7 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
     [['publish', 'a', "'{text:hi}'"], /is not a JSON object\..*\n.*\(cmd\) needs double quotes: .* "{\\"text/],
     [['publish', 'a', '--key', 'b'], /--key needs a message/],
     [['publish', 'a', '{}', '--ack', 'none'], /Allowed choices are all, local/],
-    [['publish', 'a', '{}', '--server', 'http://'], /"http:\/\/" is no URL such as/],
+    [['publish', 'a', '{}', '--server', 'http://'], /"http:\/\/" is not a URL such as/],
     [['subscribe'], /missing required argument 'channel'/],
     [['subscribe', 'a', '--count', '1.5'], /It must be a whole number from 0/],
     [['subscribe', 'a', '--transport', 'carrier'], /Allowed choices are poll, sse, ws/],
@@ -322,7 +322,7 @@ test('subscribe reports gaps, also with --quiet', async (t) => {
   const args = ['subscribe', 'a', '--from', 'old', '--count', '1', '--quiet', '--server', server.url]
   const { code, stdout, stderr } = await run(args)
   t.match({ code, stdout }, { code: 0, stdout: '{"channel":"a","message":{"n":1}}\n' })
-  t.match(stderr, /^carillon: gap: messages are missing here: what was published .*; the oldest kept is o\n$/)
+  t.match(stderr, /^carillon: gap: messages are missing here: .*; the oldest kept is o\n$/)
   t.match(server.asked.find(isPoll)?.body, '"cursor":"old"')
 })
 
@@ -341,7 +341,7 @@ test('subscribe continues at a server that it has discovered', async (t) => {
   })
   const { code, stdout, stderr } = await run(['subscribe', 'a', '--count', '2', '--server', first.url])
   t.match({ code, stdout }, { code: 0, stdout: /^.*"n":1.*\n.*"n":2.*\n$/ })
-  t.match(stderr, `carillon: going on at ${second.url}`)
+  t.match(stderr, `carillon: continuing at ${second.url}`)
   t.match(second.asked.find(isPoll)?.body, '"cursor":"c1"')
 })
 
@@ -352,7 +352,7 @@ test('Ctrl-C ends a subscription with 130 and prints how to continue', async (t)
   t.teardown(() => cli.kill())
   await cli.shows(/subscribed/, 'stderr')
   cli.process.kill('SIGINT')
-  t.match(await cli.ended, { code: 130, stdout: '', stderr: /go on with --from c\d\n$/ })
+  t.match(await cli.ended, { code: 130, stdout: '', stderr: /continue with --from c\d\n$/ })
 })
 
 test('a reader that has seen enough ends the command without a word', async (t) => {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { parse } from 'smol-toml'
 import tap, { type Test, test } from 'tap'
 import { defaultConfig, effectiveConfig, missingForProduction, optionTable } from '../../../src/cli/config.js'
-import { inWords } from '../../../src/cli/start.js'
+import { asFailure } from '../../../src/cli/start.js'
 import { defaults, type Options, optionNames, specOf } from '../../../src/config/options.js'
 import { givenOptions, readConfig, sourcesOf } from '../../../src/config/sources.js'
 import { didYouMean, resolveOptions } from '../../../src/config/validate.js'
@@ -171,8 +171,8 @@ test('a file that this user may not read is named with the remedy, and is wrong 
   const error = Object.assign(new Error('denied'), { code: 'EACCES', syscall: 'open', path: '/etc/carillon/secret' })
   const { username } = userInfo()
   const message = `user ${username} may not read ${error.path}: chgrp ${username} ${error.path}; chmod 640 ${error.path}`
-  t.match(inWords(error), { exitCode: 2, message })
-  t.match(inWords(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /can't be read \(ENOENT\)/ })
+  t.match(asFailure(error), { exitCode: 2, message })
+  t.match(asFailure(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /can't be read \(ENOENT\)/ })
   t.end()
 })
 

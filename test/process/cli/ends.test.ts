@@ -38,7 +38,11 @@ test('one node: status 3 until it is ready, 1 where its port is taken, 0 or 130 
     run(['publish', 'a', '{}', '--timeout', '5', '--server', first.url]),
   ])
   t.match(status, { code: 3, stdout: /is joining: 1 node/, stderr: /is not ready \(joining\)/ })
-  t.match(taken, { code: 1, stdout: '', stderr: new RegExp(`${host} is in use: end what listens there.*--listen`) })
+  t.match(taken, {
+    code: 1,
+    stdout: '',
+    stderr: new RegExp(`${host} is in use: stop the program that listens there.*--listen`),
+  })
   t.match(cluster, {
     code: 1,
     stdout: '',

@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
 import { test } from 'tap'
-import { program } from '../../../src/cli/program.js'
 import { run } from '../../support/cli.js'
+import { wholeProgram } from '../../support/program.js'
 
 test('every option in seconds or bytes takes a unit', (t) => {
-  for (const command of program().commands) {
+  for (const command of wholeProgram.commands) {
     for (const option of command.options) {
       const parse = (text: string): unknown => {
         try {

@@ -90,7 +90,7 @@ test('a history alone', async (t) => {
     [bad, none, join(dir, 'gone')].map((path) => start([command, 'verify', '--check', path])),
   )
   t.match(judged, { code: 1, stdout: /^lost +1 /m, stderr: /guarantees were broken: 1 × lost/ })
-  t.match(unread, { code: 2, stderr: /is no history/ })
+  t.match(unread, { code: 2, stderr: /is not a history/ })
   t.match(gone, { code: 1, stderr: /can't be read/ })
 })
 

@@ -1,5 +1,5 @@
 import tap, { type Test, test } from 'tap'
-import { verdictLines } from '../../../src/cli/verify/report.js'
+import { verdictLines } from '../../../src/cli/verify.js'
 import type { Options } from '../../../src/config/options.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
 import type { Kind } from '../../../src/verify/checker/violation.js'

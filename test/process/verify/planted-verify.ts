@@ -1,5 +1,5 @@
 import { fileURLToPath } from 'node:url'
-import { verdictOn } from '../../../src/cli/program.js'
+import { exitFor } from '../../../src/cli/program.js'
 import { say } from '../../../src/cli/terminal.js'
 import { type VerifyFlags, verify } from '../../../src/cli/verify.js'
 
@@ -7,14 +7,22 @@ import { type VerifyFlags, verify } from '../../../src/cli/verify.js'
 // fault, the second one holds the flags as JSON.
 const [name = '', flags = '{}'] = process.argv.slice(2)
 const usual: VerifyFlags = {
-  ...{ nodes: 3, database: 'main', faults: [], duration: 3, rate: 150, channels: 3, subscribers: 4, publishers: 3 },
-  ...{ seed: '1', json: false },
+  nodes: 3,
+  database: 'main',
+  faults: [],
+  duration: 3,
+  rate: 150,
+  channels: 3,
+  subscribers: 4,
+  publishers: 3,
+  seed: '1',
+  json: false,
 }
 const program = [...process.execArgv, fileURLToPath(import.meta.url.replace('planted-verify', 'planted-node')), name]
 try {
   await verify({ ...usual, ...JSON.parse(flags) }, program)
 } catch (error) {
-  const { exitCode, words } = verdictOn(error)
-  say(words)
+  const { exitCode, message } = exitFor(error)
+  say(message)
   process.exitCode = exitCode
 }

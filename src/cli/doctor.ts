@@ -1,12 +1,62 @@
-import { CarillonError } from '../../client/index.js'
-import type { Status } from '../../index.js'
-import { clientFor, clientOf, outcomeOf } from '../client.js'
-import type { ServerFlags } from '../flags.js'
-import { lookAtEvents } from './events.js'
-import { check, type Finding, ok, type Report, wrong } from './finding.js'
+import type { Command } from 'commander'
+import { CarillonError } from '../client/index.js'
+import type { NodeStatus, Status } from '../index.js'
+import { examine, NoAnswerError } from '../protocols/tryton/doctor.js'
+import { authorization, clientFor, outcomeOf } from './client.js'
+import { clientCommandOf, parseServers, type ServerFlags } from './flags.js'
+import { Failure, print } from './terminal.js'
 
-export interface ClusterFlags extends ServerFlags {
+/** What `/cluster` tells an admin. */
+export interface Report extends NodeStatus {
+  readonly version?: string
+}
+
+/** `wrong` needs a correction. `check` is something that the command cannot see by itself. */
+export interface Finding {
+  readonly state: 'ok' | 'wrong' | 'check'
+  readonly text: string
+}
+
+const ok = (text: string): Finding => ({ state: 'ok', text })
+const wrong = (text: string): Finding => ({ state: 'wrong', text })
+const check = (text: string): Finding => ({ state: 'check', text })
+
+interface EventsTarget {
+  readonly url: string
   readonly database: string
+  readonly timeoutMs: number
+}
+
+/** A node sends the first event at once, so a later one was held back on the way. */
+const bufferedMs = 3000
+
+/** True for the port of `--admin-listen`, which has no streams. Proxies answer with a page of their own. */
+const isAdminPort = async (response: Response): Promise<boolean> =>
+  response.status === 404 && /"code":"not_found"/.test(await response.text())
+
+/** Opens an event stream. Finds proxies that hold responses back until they are complete. */
+const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly Finding[]> => {
+  const headers = { Accept: 'text/event-stream', ...authorization() }
+  const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
+  try {
+    const path = `/${encodeURIComponent(database)}/bus/events?channel=carillon-doctor`
+    const response = await fetch(url + path, { headers, signal })
+    if (response.status === 401 || response.status === 403)
+      return [
+        check(`Event streams are refused (${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`),
+      ]
+    if (await isAdminPort(response)) return []
+    if (!response.ok) return [wrong(`${url} refuses event streams with status ${response.status}.`)]
+    const first = await response.body?.getReader().read()
+    if (/^event: ?end$/m.test(new TextDecoder().decode(first?.value)))
+      return [wrong(`${url} ends event streams at once. Its /readyz says why.`)]
+    return [ok(`Events arrive at once through ${url}.`)]
+  } catch (error) {
+    const { name, message, cause } = error as Error
+    if (name !== 'TimeoutError')
+      return [wrong(`No event stream opens through ${url}: ${cause instanceof Error ? cause.message : message}.`)]
+    return [wrong(`Events do not arrive through ${url}. A proxy there holds them back: see docs/proxies.md.`)]
+  }
 }
 
 type Member = Status['members'][number]
@@ -15,7 +65,7 @@ const request = { method: 'GET', path: '/cluster' } as const
 
 /** Asks a node for its report. Returns the error if there is none. */
 const reportOf = async ({ url }: Member, timeoutMs: number): Promise<Report | CarillonError> => {
-  const client = clientOf(url)
+  const client = clientFor({ servers: [url], discover: false })
   try {
     return JSON.parse((await client.request(request, { attemptMs: timeoutMs, timeoutMs: 0 })).text)
   } catch (error) {
@@ -39,7 +89,7 @@ const remedyFor = ({ message }: CarillonError, url: string): string =>
     ? 'If its CA is your own, set NODE_EXTRA_CA_CERTS to the file of the CA.'
     : `Open the port of ${url}, or correct its --url.`
 
-const lookAtMember = (member: Member, answer: Report | CarillonError): readonly Finding[] => {
+const checkMember = (member: Member, answer: Report | CarillonError): readonly Finding[] => {
   const { name, url, state } = member
   const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
   if (isHidden(answer)) {
@@ -83,7 +133,7 @@ const currentMembers = ({ members, refusals = [] }: Report): readonly Member[] =
   )
 
 /** Checks the connections between nodes, as the answering node knows them. */
-const lookAtLinks = ({ members }: Status): readonly Finding[] => {
+const checkLinks = ({ members }: Status): readonly Finding[] => {
   const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
   const separated = members.filter(({ state }) => state === 'apart')
   return [
@@ -98,7 +148,7 @@ const lookAtLinks = ({ members }: Status): readonly Finding[] => {
   ]
 }
 
-const lookAtVersions = (reports: readonly Report[]): readonly Finding[] => {
+const checkVersions = (reports: readonly Report[]): readonly Finding[] => {
   const versions = new Set(reports.flatMap(({ version }) => version ?? []))
   if (versions.size < 2) return []
   const list = reports.map(({ name, version = 'unknown' }) => `${name} ${version}`).join(', ')
@@ -106,7 +156,7 @@ const lookAtVersions = (reports: readonly Report[]): readonly Finding[] => {
 }
 
 /** During a change of the secret, a node that was not reloaded still proves the old one. */
-const lookAtSecrets = (reports: readonly Report[]): readonly Finding[] => {
+const checkSecrets = (reports: readonly Report[]): readonly Finding[] => {
   const known = reports.filter(({ secretFingerprint }) => secretFingerprint !== undefined)
   if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
   const list = known.map(({ name, secretFingerprint }) => `${name} ${secretFingerprint}`).join(', ')
@@ -118,19 +168,19 @@ const lookAtSecrets = (reports: readonly Report[]): readonly Finding[] => {
 }
 
 /** A node that is cut off by an error is not the only one. */
-const lookAtCopies = ({ members, log, refusals = [], warnings = [] }: Report): readonly Finding[] =>
+const checkCopies = ({ members, log, refusals = [], warnings = [] }: Report): readonly Finding[] =>
   members.length === 1 && log.kind === 'mesh' && refusals.length + warnings.length === 0
     ? [check('There is only one node. If it stops, its messages are lost. See docs/deploy.md for more nodes.')]
     : []
 
 /** Checks a running cluster from outside. Changes nothing. */
-export const examineCluster = async ({ server, database, timeout }: ClusterFlags): Promise<readonly Finding[]> => {
+export const examineCluster = async ({ server, database, timeout }: ServerFlags): Promise<readonly Finding[]> => {
   const client = clientFor({ servers: server })
   const timeoutMs = timeout * 1000
   try {
     const first = await outcomeOf(client.request(request, { attemptMs: timeoutMs, timeoutMs: 0 }))
     const status: Report = JSON.parse(first.text)
-    const events = await lookAtEvents({ url: first.server, database, timeoutMs })
+    const events = await checkEvents({ url: first.server, database, timeoutMs })
     if (status.counters === undefined)
       return [
         ...events,
@@ -147,11 +197,11 @@ export const examineCluster = async ({ server, database, timeout }: ClusterFlags
     )
     const reports = answers.filter(isReport)
     const found = [
-      ...members.flatMap((member, i) => lookAtMember(member, answers[i] ?? status)),
-      ...lookAtLinks(status),
-      ...lookAtVersions(reports),
-      ...lookAtSecrets(reports),
-      ...lookAtCopies(status),
+      ...members.flatMap((member, i) => checkMember(member, answers[i] ?? status)),
+      ...checkLinks(status),
+      ...checkVersions(reports),
+      ...checkSecrets(reports),
+      ...checkCopies(status),
       ...(answers.some(isHidden)
         ? [
             check(
@@ -171,3 +221,31 @@ export const examineCluster = async ({ server, database, timeout }: ClusterFlags
     await client.close()
   }
 }
+
+interface DoctorFlags extends ServerFlags {
+  /** URL of a Tryton site to check in place of a cluster. */
+  readonly tryton?: string
+}
+
+const examineTryton = (flags: ServerFlags, tryton: string) =>
+  examine({ ...flags, tryton }).catch((error) => {
+    throw error instanceof NoAnswerError ? new Failure(3, error.message) : error
+  })
+
+/** Prints one line for each finding. Exit status 1 if something needs a correction. */
+const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
+  const findings = await (tryton === undefined ? examineCluster(flags) : examineTryton(flags, tryton))
+  for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)
+  if (findings.some(({ state }) => state === 'missing' || state === 'wrong'))
+    throw new Failure(1, `see docs/${tryton === undefined ? 'troubleshooting' : 'tryton'}.md`)
+}
+
+export const command = (): Command =>
+  clientCommandOf('doctor', [
+    'carillon doctor',
+    'carillon doctor --server https://push.example.org',
+    'carillon doctor --tryton https://tryton.example.org --database mysite',
+  ])
+    .description('Say what is wrong with a running cluster or a Tryton site, and what to do. Changes nothing.')
+    .option('--tryton <url>', "check this Tryton site instead; its clients' address", (text) => parseServers(text)[0])
+    .action(doctor)

@@ -1,0 +1,4 @@
+import { commands, program } from '../../src/cli/program.js'
+
+/** The command line with all commands, as in bin/carillon.ts. */
+export const wholeProgram = await program({ ...commands, bench: () => import('../../bench/command.js') })
