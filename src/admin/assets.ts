@@ -2,9 +2,17 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { IncomingHttpHeaders } from 'node:http'
 import { gzipSync } from 'node:zlib'
-import type { ViewResponse } from './routes.js'
+import { headerList } from '../http/response.js'
 
-interface Parts {
+/** A response about the node. Its body has one character for each byte. */
+export interface View {
+  /** Default: 200. */
+  readonly status?: number
+  readonly headers: readonly string[]
+  readonly body: string
+}
+
+interface PageParts {
   readonly title: string
   readonly style: string
   readonly body: string
@@ -19,7 +27,7 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
  * Builds headers that allow only the script and the style in the page itself. So names of channels and messages can
  * never run as code.
  */
-const policy = ({ style, script, connects }: Parts): string =>
+const policy = ({ style, script, connects }: PageParts): string =>
   [
     "default-src 'none'",
     `style-src 'sha256-${digest(style)}'`,
@@ -36,7 +44,7 @@ const policy = ({ style, script, connects }: Parts): string =>
 const bell =
   "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath fill='%232f6fd6' d='M8 1a5 5 0 0 0-5 5v4l-1.5 2h13L13 10V6a5 5 0 0 0-5-5zM6 13a2 2 0 0 0 4 0z'/%3E%3C/svg%3E"
 
-const htmlOf = ({ title, style, body, script }: Parts): string => `<!doctype html>
+const htmlOf = ({ title, style, body, script }: PageParts): string => `<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
@@ -68,27 +76,27 @@ const takesGzip = (header = ''): boolean =>
 /** A text that never changes while the node runs. It has an ETag and is compressed once. */
 export class Asset {
   readonly etag: string
-  readonly #text: Buffer
-  readonly #gzip: Buffer
+  readonly #text: string
+  readonly #gzip: string
   readonly #headers: readonly string[]
 
   constructor(text: string, headers: readonly string[]) {
-    this.#text = Buffer.from(text)
-    this.#gzip = gzipSync(this.#text, { level: 9 })
+    this.#text = Buffer.from(text).toString('latin1')
+    this.#gzip = gzipSync(text, { level: 9 }).toString('latin1')
     // The tag is weak, because the compressed text has the same one.
     this.etag = `W/"${digest(text).slice(0, 22)}"`
     this.#headers = [...headers, 'X-Content-Type-Options', 'nosniff']
   }
 
   /** Returns the text, or 304 if the client has it already. */
-  answer(headers: IncomingHttpHeaders): ViewResponse {
+  answer(headers: IncomingHttpHeaders): View {
     const tagged = [...this.#headers, 'ETag', this.etag]
     if (isNamed(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
     return { ...this.plain(headers), headers: [...tagged, ...this.#encoding(headers)] }
   }
 
   /** Returns the text without a tag, for responses that must not be cached. */
-  plain(headers: IncomingHttpHeaders): ViewResponse {
+  plain(headers: IncomingHttpHeaders): View {
     const body = takesGzip(headers['accept-encoding']) ? this.#gzip : this.#text
     return { headers: [...this.#headers, ...this.#encoding(headers)], body }
   }
@@ -99,11 +107,17 @@ export class Asset {
 }
 
 /** A page in one file that loads nothing else. */
-export const documentOf = (parts: Parts): Asset =>
-  new Asset(htmlOf(parts), [
-    ...['Content-Type', 'text/html; charset=utf-8', 'Cache-Control', 'no-cache', 'Vary', 'Accept, Accept-Encoding'],
-    ...['Referrer-Policy', 'no-referrer', 'Content-Security-Policy', policy(parts)],
-  ])
+export const documentOf = (parts: PageParts): Asset =>
+  new Asset(
+    htmlOf(parts),
+    headerList({
+      'Content-Type': 'text/html; charset=utf-8',
+      'Cache-Control': 'no-cache',
+      Vary: 'Accept, Accept-Encoding',
+      'Referrer-Policy': 'no-referrer',
+      'Content-Security-Policy': policy(parts),
+    }),
+  )
 
 /** Reads a file that the build has put into `dist`. */
 const read = (name: string): string => readFileSync(new URL(`../../${name}`, import.meta.url), 'utf8')
@@ -143,10 +157,13 @@ export const example = once(() => exampleFor(read('page/example.html')))
 export const trialExample = once(() => exampleFor(read('page/example.html').replace('<main>', '<main class="trial">')))
 
 /** Pages of every origin may load it. */
-const scriptHeaders = [
-  ...['Content-Type', 'text/javascript; charset=utf-8', 'Cache-Control', 'no-cache', 'Vary', 'Accept-Encoding'],
-  ...['Access-Control-Allow-Origin', '*', 'Cross-Origin-Resource-Policy', 'cross-origin'],
-]
+const scriptHeaders = headerList({
+  'Content-Type': 'text/javascript; charset=utf-8',
+  'Cache-Control': 'no-cache',
+  Vary: 'Accept-Encoding',
+  'Access-Control-Allow-Origin': '*',
+  'Cross-Origin-Resource-Policy': 'cross-origin',
+})
 
 /** The client library for pages. */
 export const client = once(() => new Asset(read('client/carillon.js'), scriptHeaders))

@@ -1,7 +1,5 @@
 import type { HistogramData } from '../core/protocol.js'
-import type { SecretUse } from '../http/access/authenticator.js'
-import type { Snapshot, Traffic } from './metrics.js'
-import type { Numbers } from './rates.js'
+import type { Numbers, Snapshot, Traffic } from './metrics.js'
 
 /** Counters of the log. The member counts each message once, and each worker counts it again. */
 const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'duplicates', 'evicted', 'views'])
@@ -35,21 +33,14 @@ const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
   sum: a.sum + b.sum,
 })
 
-const plusUses = (uses: readonly SecretUse[], more: readonly SecretUse[]): readonly SecretUse[] => {
-  const isSame = (a: SecretUse, b: SecretUse): boolean => a.secret === b.secret && a.line === b.line
-  const known = uses.map((use) => ({ ...use, uses: use.uses + (more.find((each) => isSame(each, use))?.uses ?? 0) }))
-  return [...known, ...more.filter((each) => !uses.some((use) => isSame(each, use)))]
-}
-
 const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   requests: a.requests + b.requests,
   refusals: plusMap(a.refusals, b.refusals),
   cuts: plusMap(a.cuts, b.cuts),
   limits: plusMap(a.limits, b.limits),
   connections: a.connections + b.connections,
-  secretUses: plusUses(a.secretUses, b.secretUses),
-  streams: { sse: a.streams.sse + b.streams.sse, ws: a.streams.ws + b.streams.ws },
-  delivered: { sse: a.delivered.sse + b.delivered.sse, ws: a.delivered.ws + b.delivered.ws },
+  streams: plus(a.streams, b.streams, all),
+  delivered: plus(a.delivered, b.delivered, all),
 })
 
 /** Adds what a worker did for clients to the state of its node. */
@@ -73,7 +64,7 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },
-  traffic: { ...traffic, connections: 0, streams: { sse: 0, ws: 0 } },
+  traffic: { ...traffic, connections: 0, streams: {} },
 })
 
 /** Connections move if a process differs from the average by more than this part. */

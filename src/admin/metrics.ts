@@ -1,6 +1,9 @@
 import { AggregatorRegistry, Counter, collectDefaultMetrics, Gauge, type Histogram, Registry } from 'prom-client'
 import type { HistogramData, Status } from '../core/protocol.js'
-import type { SecretUse } from '../http/access/authenticator.js'
+
+export interface Numbers {
+  readonly [name: string]: number
+}
 
 /** Counters of the client port. */
 export interface Traffic {
@@ -11,9 +14,9 @@ export interface Traffic {
   /** Refusals by the limit that was reached. */
   readonly limits: ReadonlyMap<string, number>
   readonly connections: number
-  readonly secretUses: readonly SecretUse[]
-  readonly streams: { readonly sse: number; readonly ws: number }
-  readonly delivered: { readonly sse: number; readonly ws: number }
+  /** Open streams and their deliveries, by transport. */
+  readonly streams: Numbers
+  readonly delivered: Numbers
 }
 
 export interface Snapshot {
@@ -27,7 +30,7 @@ export interface Sample {
   readonly value: number
 }
 
-interface Numbers {
+interface Values {
   readonly type: 'counter' | 'gauge'
   readonly name: string
   readonly help: string
@@ -43,7 +46,7 @@ interface Times {
   spread(snapshot: Snapshot): HistogramData
 }
 
-export type Family = Numbers | Times
+export type Family = Values | Times
 
 const one = (value: number | undefined): readonly Sample[] => [{ value: value ?? 0 }]
 
@@ -67,8 +70,8 @@ const measured = (name: string, gauge: string, help: string): Family => ({
 const memberStates = ['alive', 'suspect', 'down', 'apart'] as const
 
 const delivered = ({ status, traffic }: Snapshot): readonly Sample[] => {
-  const { delivered: all = 0, delivered_to_streams: told = 0 } = status.counters
-  return byLabel('transport', [['poll', all - told], ...Object.entries(traffic.delivered)])
+  const { delivered: all = 0, delivered_to_streams: pushed = 0 } = status.counters
+  return byLabel('transport', [['poll', all - pushed], ...Object.entries(traffic.delivered)])
 }
 
 const subscribers = ({ status, traffic }: Snapshot): readonly Sample[] =>
@@ -117,14 +120,6 @@ const build = ({ version }: Snapshot): readonly Sample[] => [
   { labels: { version, node_version: process.version }, value: 1 },
 ]
 
-const secretUses = ({ traffic, status }: Snapshot): readonly Sample[] => [
-  ...traffic.secretUses.map(({ secret, line, uses }) => ({ labels: { secret, line: String(line) }, value: uses })),
-  ...Object.entries(status.counters).flatMap(([name, value]) => {
-    const line = /^cluster_secret_(\d+)$/.exec(name)?.[1]
-    return line === undefined ? [] : [{ labels: { secret: 'cluster_secret', line }, value }]
-  }),
-]
-
 /** All metrics except those of the process. No label has a value that clients could choose. */
 // biome-ignore format: a table with two lines per metric
 export const families: readonly Family[] = [
@@ -169,8 +164,6 @@ export const families: readonly Family[] = [
     help: 'Refused requests.' },
   { type: 'counter', name: 'carillon_limits_reached_total', labels: ['limit'], samples: ({ traffic }) => byLabel('limit', traffic.limits),
     help: 'Refusals because a limit was reached.' },
-  { type: 'counter', name: 'carillon_secret_uses_total', labels: ['secret', 'line'], samples: secretUses,
-    help: 'Requests, tickets and nodes admitted by each line of the files with secrets, since the last reload.' },
   { type: 'gauge', name: 'carillon_certificate_remaining_seconds', labels: ['file'], samples: certificates,
     help: 'Time until the certificate in the file of --tls-cert or --peer-ca expires. Negative afterwards.' },
   { type: 'gauge', name: 'carillon_http_connections', samples: ({ traffic }) => one(traffic.connections),
@@ -217,7 +210,7 @@ export class Metrics {
   /** Set if the node has several processes. Resolves with the result of `ofProcess` of each. */
   ofAllProcesses: (() => Promise<readonly string[]>) | undefined
 
-  constructor(private readonly look: () => Snapshot) {}
+  constructor(private readonly snapshot: () => Snapshot) {}
 
   get contentType(): string {
     return this.#registry.contentType
@@ -226,7 +219,7 @@ export class Metrics {
   /** Throws BusError while the node is starting. */
   async text(): Promise<string> {
     const isFirst = this.#seen === undefined
-    this.#seen = this.look()
+    this.#seen = this.snapshot()
     if (isFirst) this.#fill(this.#seen)
     const processes = await this.ofAllProcesses?.()
     const ofProcesses = processes
@@ -257,14 +250,14 @@ export class Metrics {
   }
 
   #fill(first: Snapshot): void {
-    const look = (): Snapshot => this.#seen ?? first
-    for (const family of families) this.#add(family, look)
+    const snapshot = (): Snapshot => this.#seen ?? first
+    for (const family of families) this.#add(family, snapshot)
   }
 
-  #add(family: Family, look: () => Snapshot): void {
+  #add(family: Family, snapshot: () => Snapshot): void {
     const { name, help, type } = family
     if (type === 'histogram') {
-      const get = async (): Promise<object> => ({ name, help, type, values: linesOf(name, family.spread(look())) })
+      const get = async (): Promise<object> => ({ name, help, type, values: linesOf(name, family.spread(snapshot())) })
       // The counters of the library are too slow for each message.
       this.#registry.registerMetric({ name, help, type, get } as unknown as Histogram)
       return
@@ -275,7 +268,7 @@ export class Metrics {
     Object.assign(metric, {
       collect: (): void => {
         metric.reset()
-        for (const { labels = {}, value } of family.samples(look())) metric.inc(labels, value)
+        for (const { labels = {}, value } of family.samples(snapshot())) metric.inc(labels, value)
       },
     })
   }

@@ -1,28 +1,52 @@
-import type { IncomingHttpHeaders } from 'node:http'
-import type { View, ViewRoute } from '../api/routes.js'
-import type { Bus } from '../core/bus.js'
 import { BusError } from '../core/errors.js'
 import type { ObserverStatus, Status } from '../core/protocol.js'
-import type { ErrorResponse } from '../http/errors.js'
-import type { HttpOptions } from '../http/limits.js'
+import { wrongHost } from '../http/access/allowed-hosts.js'
+import { isSameOrigin } from '../http/access/cors.js'
+import { errorResponseFor } from '../http/errors.js'
+import type { HttpRequest, RequestContext, Route } from '../http/request.js'
 import { json } from '../http/response.js'
 import { bodyOf } from '../json/latin1.js'
+import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
-import { client, example, openapi, page } from './assets.js'
-import type { Snapshot } from './metrics.js'
-import { Metrics } from './metrics.js'
-import { Rates } from './rates.js'
+import { client, example, openapi, page, trialExample, type View } from './assets.js'
+import { Metrics, type Numbers, type Snapshot } from './metrics.js'
+
+interface Sample {
+  readonly atMs: number
+  readonly counts: Numbers
+}
+
+/**
+ * Returns how fast counters grow for each second. The time span begins at the sample before the last one, so it is
+ * never too short, and frequent requests do not change it.
+ */
+export class Rates {
+  #before: Sample | undefined
+  #last: Sample | undefined
+
+  sample(sample: Sample): void {
+    this.#before = this.#last
+    this.#last = sample
+  }
+
+  /** Returns an empty object until there is a sample to compare with. */
+  until({ atMs, counts }: Sample): Numbers {
+    const since = this.#before ?? this.#last
+    if (!since || atMs <= since.atMs) return {}
+    const seconds = (atMs - since.atMs) / 1000
+    const rate = (name: string, count: number): number => (count - (since.counts[name] ?? 0)) / seconds
+    return Object.fromEntries(
+      Object.entries(counts).map(([name, count]) => [name, Math.max(0, Math.round(rate(name, count) * 10) / 10)]),
+    )
+  }
+}
 
 /** The information that client libraries need. */
-const directory = ({ ready, members, observers = [] }: Status): string =>
-  JSON.stringify({
-    ready,
-    observers: observers.map(({ url, ready, subscribers }) => ({ url, ready, subscribers })),
-    members: members.map(({ url, state, ready, inView, subscribers }) => ({ url, state, ready, inView, subscribers })),
-  })
-
-/** How much information a client may get. */
-export type AccessLevel = 'all' | 'some'
+const directory = ({ ready, members, observers = [] }: Status): object => ({
+  ready,
+  observers: observers.map(({ url, ready, subscribers }) => ({ url, ready, subscribers })),
+  members: members.map(({ url, state, ready, inView, subscribers }) => ({ url, state, ready, inView, subscribers })),
+})
 
 const observerReason = ({ source, behindMs }: ObserverStatus): string => {
   const where = source === '' ? 'no node to follow is linked' : `it follows ${source}`
@@ -42,92 +66,151 @@ const reasonOf = ({ log, refusals = [], observer }: Status): string => {
 const forAdminsOnly =
   'only an admin may see this: use an API key with the right admin (--token-file), a token with the claim admin, or --admin-listen'
 
-/** Routes that need access to the node, not only to its health and its documents. */
-export const privateViews: ReadonlySet<View> = new Set<View>(['page', 'metrics', 'cluster', 'channels'])
+const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
 
-export interface ViewResponse {
-  /** Default: 200. */
-  readonly status?: number
-  /** Set if the client was refused and this response tells it so. */
-  readonly refusal?: ErrorResponse
-  readonly headers: readonly string[]
-  readonly body: string | Buffer
+/** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
+const isLocal = ({ connection, headers }: HttpRequest): boolean =>
+  isLoopback(connection.address) && forwarding.every((name) => headers[name] === undefined)
+
+/**
+ * Returns the status page with the error status. Browsers cannot send a token with a typed URL, so the page asks for
+ * the token. It contains nothing about the node.
+ */
+const loginPage = (error: unknown, request: HttpRequest): View => {
+  const refusal = errorResponseFor(error)
+  const needsToken = refusal.status === 401 || refusal.status === 403
+  if (!needsToken || !/\btext\/html\b/i.test(request.headers.accept ?? '')) throw error
+  request.context.counters.refuse(refusal, request.clientAddress)
+  const { body, headers } = page().plain(request.headers)
+  return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
 }
 
-/** Responses about the node itself. `/livez` and `/readyz` work while the node is starting. */
-export class AdminRoutes {
+const asJson = (value: unknown): View => ({ headers: json, body: bodyOf(JSON.stringify(value)) })
+
+const route = (
+  path: string,
+  show: (request: HttpRequest) => View | Promise<View>,
+  methods = ['GET', 'HEAD'],
+): Route => {
+  const answer = async (request: HttpRequest): Promise<void> => {
+    const { status = 200, headers, body } = await show(request)
+    request.respond(status, headers, body)
+  }
+  return { path, methods, handle: (request) => void answer(request).catch((error) => request.fail(error)) }
+}
+
+/** Resolves with true if the client may see the whole state of the node. Rejects if it may see nothing. */
+type IsAdmin = (request: HttpRequest) => boolean | Promise<boolean>
+
+/** The routes about the node itself. `/livez` and `/readyz` work while the node is starting. */
+export class Admin {
   /** True if workers serve the clients of this node, and none runs. */
   lacksWorkers = false
-  readonly #rates = new Rates()
+  /** Stops a node by its name. Only `carillon cluster` sets this. */
+  stopNode: ((name: string) => void) | undefined
   readonly metrics: Metrics
+  readonly #rates = new Rates()
 
-  /** `look` returns the state of the node, which may consist of several processes. */
+  /** `context` is that of the client port. `snapshot` returns the state of the node, which may consist of several processes. */
   constructor(
-    private readonly bus: Bus,
-    private readonly options: HttpOptions,
-    private readonly look: () => Snapshot,
+    private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts'>,
+    private readonly snapshot: () => Snapshot,
   ) {
-    this.metrics = new Metrics(look)
+    this.metrics = new Metrics(snapshot)
   }
 
-  show(
-    { view, query }: ViewRoute,
-    headers: IncomingHttpHeaders,
-    level: AccessLevel,
-  ): ViewResponse | Promise<ViewResponse> {
-    if (level === 'some' && view !== 'cluster' && privateViews.has(view)) throw new BusError('forbidden', forAdminsOnly)
-    switch (view) {
-      case 'livez':
-        return { headers: json, body: '{"status":"ok"}' }
-      case 'readyz':
-        return { headers: json, body: this.#readiness() }
-      case 'cluster':
-        return { headers: json, body: this.#cluster(level) }
-      case 'metrics':
-        return this.#told()
-      case 'page':
-        return page().answer(headers)
-      case 'client':
-        return client().answer(headers)
-      case 'example':
-        return example().answer(headers)
-      case 'stop':
-        throw new BusError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')
-      case 'channels':
-        return this.#channels(query)
-      case 'openapi':
-        return openapi().answer(headers)
+  /**
+   * The routes of the client port. With access control, admins and API keys see the state of the node; without it,
+   * programs on the same machine do. Other clients see only where the nodes are, which the client library needs.
+   */
+  get clientPortRoutes(): readonly Route[] {
+    return [
+      ...this.#routes((request) => this.#isAdminByClientPort(request)),
+      route('/example', ({ headers }) => (this.stopNode ? trialExample() : example()).answer(headers)),
+      route('/example/stop', (request) => this.#stop(request), ['POST']),
+    ]
+  }
+
+  /** The routes of `--admin-listen`. Everyone who can reach that port has full access. */
+  get adminPortRoutes(): readonly Route[] {
+    return this.#routes((request) => {
+      const { host } = request.headers
+      if (!this.context.allowedHosts.isSafe(host)) request.deny('admin', wrongHost(host))
+      request.reportAccess('admin')
+      return true
+    })
+  }
+
+  #routes(isAdmin: IsAdmin): readonly Route[] {
+    const forAdmins = (show: (request: HttpRequest) => View | Promise<View>) => async (request: HttpRequest) => {
+      if (!(await isAdmin(request))) throw new BusError('forbidden', forAdminsOnly)
+      return show(request)
     }
+    const statusPage = forAdmins(({ headers }) => page().answer(headers))
+    const channels = forAdmins(({ query }) =>
+      asJson(this.context.bus.listChannels(new URLSearchParams(query).get('match') ?? '')),
+    )
+    const metrics = forAdmins(() => this.#metrics())
+    return [
+      route('/livez', () => asJson({ status: 'ok' })),
+      route('/readyz', () => this.#readiness()),
+      route('/cluster', async (request) => this.#cluster(await isAdmin(request))),
+      route('/channels', channels),
+      route('/metrics', metrics),
+      route('/', (request) => statusPage(request).catch((error) => loginPage(error, request))),
+      route('/carillon.js', ({ headers }) => client().answer(headers)),
+      route('/openapi.yaml', ({ headers }) => openapi().answer(headers)),
+    ]
+  }
+
+  async #isAdminByClientPort(request: HttpRequest): Promise<boolean> {
+    if (request.context.authenticator) {
+      await request.authenticate('admin')
+      const { isAdmin = false } = request.identity
+      request.reportAccess('admin', undefined, isAdmin ? undefined : new Error('the client is not an admin'))
+      return isAdmin
+    }
+    const { host } = request.headers
+    if (isLocal(request) && this.context.allowedHosts.isSafe(host)) return true
+    this.context.allowedHosts.check(host)
+    return false
   }
 
   /** Takes a sample of all counters, from which `/cluster` gets their rates. Call it at regular intervals. */
   sample(atMs: number): void {
-    this.#rates.sample({ atMs, counts: this.look().status.counters })
+    this.#rates.sample({ atMs, counts: this.snapshot().status.counters })
   }
 
-  #readiness(): string {
-    const { ready, draining } = this.bus
+  #readiness(): View {
+    const { ready, draining } = this.context.bus
     if (draining) throw new BusError('draining', 'the node is stopping')
-    if (!ready) throw new BusError('not_ready', reasonOf(this.look().status))
+    if (!ready) throw new BusError('not_ready', reasonOf(this.snapshot().status))
     if (this.lacksWorkers) throw new BusError('not_ready', 'no worker runs; the log of the node says why')
-    return '{"status":"ready"}'
+    return asJson({ status: 'ready' })
   }
 
-  #cluster(level: AccessLevel): string {
-    const { status } = this.look()
-    if (level === 'some') return bodyOf(directory(status))
+  #cluster(isAdmin: boolean): View {
+    const { status } = this.snapshot()
+    if (!isAdmin) return asJson(directory(status))
     const rates = this.#rates.until({ atMs: performance.now(), counts: status.counters })
-    const { connectionsMax: connections, streamsMax: streams } = this.options
-    return bodyOf(JSON.stringify({ ...status, version, limits: { connections, streams }, rates }))
+    const { connectionsMax: connections, streamsMax: streams } = this.context.options
+    return asJson({ ...status, version, limits: { connections, streams }, rates })
   }
 
-  #channels(query: string): ViewResponse {
-    const list = this.bus.listChannels(new URLSearchParams(query).get('match') ?? '')
-    return { headers: json, body: bodyOf(JSON.stringify(list)) }
-  }
-
-  async #told(): Promise<ViewResponse> {
+  async #metrics(): Promise<View> {
     const text = await this.metrics.text()
     return { headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'], body: bodyOf(text) }
+  }
+
+  /** Lets only pages of this node stop nodes, opened on this machine. Pages of other sites cannot forge these headers. */
+  #stop(request: HttpRequest): View {
+    const { headers, query } = request
+    if (!this.stopNode) throw new BusError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')
+    const isOwnPage =
+      this.context.allowedHosts.isSafe(headers.host) && isSameOrigin(headers.origin ?? '', headers, false)
+    if (!isLocal(request) || !isOwnPage)
+      throw new BusError('forbidden', 'only a page of this node, opened on the machine itself, may do this')
+    this.stopNode(new URLSearchParams(query).get('node') ?? '')
+    return asJson({})
   }
 }

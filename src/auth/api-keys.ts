@@ -1,6 +1,6 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import { BusError } from '../core/errors.js'
-import type { Authenticator, AuthRequest, Identity, SecretUse, Ticket } from '../http/access/authenticator.js'
+import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { bearerOf, insufficient, invalidToken } from './bearer.js'
 import { type Claims, Permissions } from './permissions.js'
 import type { Secrets } from './secrets.js'
@@ -11,8 +11,6 @@ export const digestOf = (text: string): Buffer => createHash('sha256').update(te
 export class ApiKey extends Permissions {
   readonly isServer = true
   readonly digest: Buffer
-  /** Admitted requests since the last reload. */
-  uses = 0
 
   constructor(
     /** The line of the file, to find the same key after a reload. */
@@ -72,7 +70,7 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   constructor(
     tokens: readonly string[],
-    private readonly next: Authenticator,
+    private readonly next: Authenticator & { renew?(secrets: Secrets): void },
   ) {
     this.#keys = tokens.map(readApiKey)
   }
@@ -82,7 +80,6 @@ export class ApiKeyAuthenticator implements Authenticator {
     const key = token === undefined ? undefined : this.#keyOf(token)
     if (!key) return this.next.admit(caller)
     key.checkRequest(caller)
-    key.uses++
     return key
   }
 
@@ -97,16 +94,17 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   /** Backends need no ticket. */
-  ticketFor(visitor: Identity): Promise<Ticket> {
-    const asked = visitor instanceof ApiKey ? undefined : this.next.ticketFor?.(visitor)
-    return asked ?? Promise.reject(insufficient('there are tickets for tokens of people only'))
+  ticketFor(identity: Identity): Promise<Ticket> {
+    const asked = identity instanceof ApiKey ? undefined : this.next.ticketFor?.(identity)
+    return (
+      asked ?? Promise.reject(insufficient('tickets are for user tokens; send an API key in the Authorization header'))
+    )
   }
 
   /** Keeps the keys whose line is unchanged, because clients are connected with them. */
   renew(secrets: Secrets): void {
     const before = this.#keys
     this.#keys = secrets.tokens.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
-    for (const key of this.#keys) key.uses = 0
     this.next.renew?.(secrets)
     this.#changed()
   }
@@ -121,11 +119,6 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   counters(): { readonly [name: string]: number } {
     return this.next.counters()
-  }
-
-  secretUses(): readonly SecretUse[] {
-    const own = this.#keys.map(({ uses }, i) => ({ secret: 'api_key' as const, line: i + 1, uses }))
-    return [...own, ...(this.next.secretUses?.() ?? [])]
   }
 
   /** Compares digests of all keys in constant time, so that the duration reveals nothing. */

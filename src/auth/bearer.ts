@@ -50,7 +50,7 @@ export const withOwnCookies = (caller: AuthRequest, isTls: boolean): IncomingHtt
 }
 
 export const foreignCookie =
-  'cookies count for pages of the same origin only: send a token or a ticket, or have the proxy pass on Host and X-Forwarded-Proto'
+  'cookies are accepted only from pages of the same origin: send a token or a ticket, or have the proxy pass on Host and X-Forwarded-Proto'
 
 const scheme = 'Bearer realm="carillon"'
 
@@ -77,14 +77,5 @@ export const invalidToken = (message: string): ErrorWithHeaders =>
 export const insufficient = (message: string): ErrorWithHeaders =>
   withChallenge('forbidden', message, challenge('insufficient_scope', message))
 
-const refusedIdentities = new WeakMap<Error, Identity>()
-
-/** Notes for the audit log which client an error refuses. Returns the error. */
-export const refusing = (identity: Identity, error: Error): Error => {
-  refusedIdentities.set(error, identity)
-  return error
-}
-
-/** Returns the client that this error refuses, if its token or key was genuine. */
-export const refusedBy = (error: unknown): Identity | undefined =>
-  error instanceof Error ? refusedIdentities.get(error) : undefined
+/** Notes for the log which client an error refuses. Returns the error. */
+export const refusing = (identity: Identity, error: ErrorWithHeaders): Error => Object.assign(error, { identity })

@@ -17,7 +17,7 @@ const rsaBitsMin = 2048
 
 export const secretKeys = (secrets: readonly string[]): KeySource => {
   const keys = secrets.map((secret) => Buffer.from(secret))
-  return { algorithms: ['HS256'], keysFor: async () => keys, inFile: keys }
+  return { algorithms: ['HS256'], keysFor: async () => keys }
 }
 
 const fingerprints = new WeakMap<Key, string>()
@@ -69,7 +69,6 @@ const pemKeys = (text: string, file: string): KeySource => {
   return {
     algorithms: [...new Set(keys.map(({ algorithm }) => algorithm))],
     keysFor: async ({ alg }) => keys.filter(({ algorithm }) => algorithm === alg).map(({ key }) => key),
-    inFile: keys.map(({ key }) => key),
   }
 }
 

@@ -1,4 +1,4 @@
-import type { AuthRequest, Identity, Kind } from '../http/access/authenticator.js'
+import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { TokenClaims } from './secrets.js'
 
@@ -58,18 +58,6 @@ const listOf = (claims: Claims, name: string): readonly string[] => {
   throw invalidToken(`the claim ${name} must be a list of patterns`)
 }
 
-/** Permissions that each kind of request needs, before its channels are known. */
-const requiredPermission: { readonly [kind in Kind]: (permissions: Permissions) => boolean } = {
-  bus: ({ subscribe }) => !subscribe.isEmpty,
-  poll: ({ subscribe }) => !subscribe.isEmpty,
-  events: ({ subscribe }) => !subscribe.isEmpty,
-  socket: ({ subscribe, publish }) => !subscribe.isEmpty || !publish.isEmpty,
-  publish: ({ publish }) => !publish.isEmpty,
-  notify: ({ publish }) => !publish.isEmpty,
-  ticket: () => true,
-  node: () => true,
-}
-
 /** Returns a claim as text. RFC 7519 asks for a string, but applications also use the number of a user. */
 export const idOf = (claims: Claims, name: 'sub' | 'jti'): string | undefined => {
   const value = claims[name] ?? undefined
@@ -97,12 +85,20 @@ export class Permissions implements Identity {
     this.subject = idOf(claims, 'sub')
   }
 
-  /** Throws BusError if no request of this kind is permitted in this database. */
-  checkRequest({ kind, database }: AuthRequest): void {
-    const action = kind === 'publish' || kind === 'notify' ? 'publish' : 'subscribe'
-    if (!requiredPermission[kind](this)) throw refusing(this, insufficient(`the token has no right to ${action}`))
-    if (kind !== 'node' && !this.databases.allow(database))
+  /** Throws BusError if the client has this right for no channel of the database. */
+  checkRequest({ right, database }: AuthRequest): void {
+    if (!this.#has(right)) {
+      const action = right === 'publish' ? 'publish' : 'subscribe'
+      throw refusing(this, insufficient(`the token has no right to ${action}`))
+    }
+    if (right !== 'admin' && !this.databases.allow(database))
       throw refusing(this, insufficient('the token is for other databases'))
+  }
+
+  /** Every token gets a ticket and the addresses of the nodes. */
+  #has(right: Right): boolean {
+    if (right === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
+    return right === 'ticket' || right === 'admin' || !this[right].isEmpty
   }
 
   reads(channels: readonly string[]): readonly string[] {

@@ -9,8 +9,6 @@ export interface KeySource {
   /** Fixed by the type of the key. A token cannot choose its algorithm. */
   readonly algorithms: readonly string[]
   keysFor(header: JWTHeaderParameters): Promise<readonly Key[]>
-  /** The keys of a file, in their order. */
-  readonly inFile?: readonly Key[]
   /** Calls back when the keys have changed without a reload of the node, or could not be fetched again. */
   watch?(changed: () => void, failed: (why: string) => void): void
   close?(): void
@@ -24,7 +22,7 @@ export interface TokenClaims {
   readonly iat?: number | undefined
 }
 
-/** The tokens that are not accepted any more, although they are valid. */
+/** The tokens that are no longer accepted, although they are valid. */
 export interface RevokedTokens {
   has(token: TokenClaims): boolean
 }

@@ -52,14 +52,9 @@ export class Tickets {
     return { ticket, expires_in: Math.min(this.seconds, Math.max(0, expires - now)) }
   }
 
-  /** The fingerprint of each secret, in the order of the file. */
-  get fingerprints(): readonly string[] {
-    return this.#keys.map(fingerprintOf)
-  }
-
   /** True if the secret that signed a ticket is still in use. */
   hasKey(fingerprint: string): boolean {
-    return this.fingerprints.includes(fingerprint)
+    return this.#keys.some((key) => fingerprintOf(key) === fingerprint)
   }
 
   /**

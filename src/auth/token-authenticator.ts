@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto'
 import { decodeProtectedHeader, errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose'
+import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
-import type { Authenticator, AuthRequest, Identity, SecretUse, Ticket } from '../http/access/authenticator.js'
+import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import {
   bearerOf,
   cookiesOf,
@@ -14,11 +15,19 @@ import {
   tokenNeeded,
   withOwnCookies,
 } from './bearer.js'
-import type { AuthOptions } from './create-authenticator.js'
 import { fingerprintOf, KeysUnavailable } from './keys.js'
 import { idOf, TokenPermissions } from './permissions.js'
 import type { Key, KeySource, RevokedTokens, Secrets } from './secrets.js'
 import { clockMs, Tickets } from './tickets.js'
+
+/** `src/config` documents these options. Times are in seconds. */
+export interface JwtOptions {
+  readonly jwtCookie: string
+  readonly jwtIssuer: string
+  readonly jwtAudience: string
+  readonly jwtLeeway: number
+  readonly ticketTimeout: number
+}
 
 /** Maximum tokens whose permissions are cached. */
 const cachedTokensMax = 10_000
@@ -28,7 +37,8 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
 const messageFor = (error: unknown): string => {
   if (error instanceof errors.JWTExpired) return 'the token has expired'
   if (error instanceof errors.JWTClaimValidationFailed) return `the claim ${error.claim} is missing or wrong`
-  if (error instanceof errors.JOSEAlgNotAllowed) return 'the token is signed with an algorithm that is not taken here'
+  if (error instanceof errors.JOSEAlgNotAllowed)
+    return 'the token is signed with an algorithm that is not accepted here'
   if (error instanceof errors.JWSSignatureVerificationFailed) return 'the signature of the token is wrong'
   if (error instanceof errors.JWKSNoMatchingKey) return 'the token is signed with a key that is not known here'
   return 'the token is malformed'
@@ -46,15 +56,13 @@ export class TokenAuthenticator implements Authenticator {
   /** Increases whenever a token may have lost its rights. Clients that were admitted before are checked again. */
   #generation = 1
   #changed = (): void => {}
-  readonly #permissions = new Map<string, TokenPermissions>()
-  /** Admitted requests by the fingerprint of the key that signed their token. */
-  readonly #uses = new Map<string, number>()
+  readonly #permissions = new LRUCache<string, TokenPermissions>({ max: cachedTokensMax })
   #checks = 0
   #failures = 0
   #isDown = false
 
   constructor(
-    private readonly options: AuthOptions,
+    private readonly options: JwtOptions,
     keys: KeySource,
     { secrets, revoked, tls }: Secrets,
     private readonly report: (report: Report) => void,
@@ -85,9 +93,10 @@ export class TokenAuthenticator implements Authenticator {
     return this.#readFirstValid(tokens).then((read) => this.#allow(read, caller))
   }
 
-  ticketFor(visitor: Identity): Promise<Ticket> {
-    if (!(visitor instanceof TokenPermissions)) throw insufficient('a ticket stands for a token, and none was brought')
-    return this.#tickets.issue(visitor, Date.now())
+  ticketFor(identity: Identity): Promise<Ticket> {
+    if (!(identity instanceof TokenPermissions))
+      throw insufficient('a ticket replaces a token, and the request has none')
+    return this.#tickets.issue(identity, Date.now())
   }
 
   /** Applies new keys and revocations. */
@@ -113,19 +122,12 @@ export class TokenAuthenticator implements Authenticator {
     const { ticketKey } = identity
     const isTicketValid = ticketKey === undefined || this.#tickets.hasKey(ticketKey)
     if (!isTicketValid || !(await this.#isSigned(identity)))
-      throw invalidToken('the token is signed with a key that is not accepted any more')
+      throw invalidToken('the token is signed with a key that is no longer accepted')
     identity.generation = generation
   }
 
   counters(): { readonly [name: string]: number } {
     return { auth_checks: this.#checks, auth_failures: this.#failures }
-  }
-
-  secretUses(): readonly SecretUse[] {
-    const usesOf = (secret: SecretUse['secret'], keys: readonly string[]): readonly SecretUse[] =>
-      keys.map((key, i) => ({ secret, line: i + 1, uses: this.#uses.get(key) ?? 0 }))
-    const { inFile = [] } = this.#keys
-    return [...usesOf('jwt_secret', inFile.map(fingerprintOf)), ...usesOf('ticket', this.#tickets.fingerprints)]
   }
 
   close(): void {
@@ -146,7 +148,6 @@ export class TokenAuthenticator implements Authenticator {
   #startGeneration(): void {
     this.#generation++
     this.#permissions.clear()
-    this.#uses.clear()
   }
 
   #refuseRevoked(permissions: TokenPermissions): void {
@@ -175,9 +176,6 @@ export class TokenAuthenticator implements Authenticator {
 
   #allow(permissions: TokenPermissions, caller: AuthRequest): TokenPermissions {
     permissions.checkRequest(caller)
-    const { source, ticketKey } = permissions
-    for (const key of ticketKey === undefined ? [source.key] : [source.key, ticketKey])
-      this.#uses.set(key, (this.#uses.get(key) ?? 0) + 1)
     return permissions
   }
 
@@ -215,14 +213,14 @@ export class TokenAuthenticator implements Authenticator {
       // The keys may have changed during the check, or since the ticket was issued.
       await this.confirm(permissions)
       // Tickets are not cached: they expire sooner than their token.
-      if (!isTicket && this.#isCurrent(permissions)) this.#cache(digest(token), permissions)
+      if (!isTicket && this.#isCurrent(permissions)) this.#permissions.set(digest(token), permissions)
       return permissions
     } catch (error) {
       if (error instanceof BusError) throw error
       if (!(error instanceof KeysUnavailable)) throw invalidToken(messageFor(error))
       this.#failures++
       this.#reportUnavailable(error.message)
-      throw new BusError('auth_unavailable', 'the keys that tokens are signed with can not be had')
+      throw new BusError('auth_unavailable', 'the keys that sign tokens are unavailable')
     }
   }
 
@@ -234,7 +232,7 @@ export class TokenAuthenticator implements Authenticator {
     this.#reportAvailable()
     const { claims, key } = await this.#verify(token, keys)
     const { exp = 0, iat } = claims
-    // Such a token would share quotas, idempotency keys and its name in the audit log with an API key.
+    // Such a token would share quotas, idempotency keys and its name in the log with an API key.
     if (/^api-key(:|$)/.test(idOf(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
     const jti = idOf(claims, 'jti')
     const source = { alg: header.alg ?? '', kid: header.kid, key: fingerprintOf(key), jti, iat }
@@ -272,13 +270,5 @@ export class TokenAuthenticator implements Authenticator {
   #reportAvailable(): void {
     if (this.#isDown) this.report({ event: 'keys_available' })
     this.#isDown = false
-  }
-
-  #cache(name: string, permissions: TokenPermissions): void {
-    if (this.#permissions.size >= cachedTokensMax) {
-      const [oldest] = this.#permissions.keys()
-      if (oldest !== undefined) this.#permissions.delete(oldest)
-    }
-    this.#permissions.set(name, permissions)
   }
 }

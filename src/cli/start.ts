@@ -114,7 +114,7 @@ export const start = async (flags: StartFlags, make: Make = createNode): Promise
   const { node, workers } = first
   // It may be this node, whose response must leave first.
   const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
-  if (tethered && flags.trial) node.http.offerStops(askForStop)
+  if (tethered && flags.trial) node.http.admin.stopNode = askForStop
   if (flags.workerOf) followMember(node)
   if (process.connected) process.send?.('up')
   const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {

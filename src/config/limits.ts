@@ -1,10 +1,21 @@
-import { type AuthLimits, authDefaults } from '../auth/create-authenticator.js'
 import { type JetStreamLimits, jetStreamDefaults } from '../backend/jetstream/nats.js'
 import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
 import { type HttpOptions, httpDefaults } from '../http/limits.js'
 import { trytondOf } from '../protocols/tryton/authenticator.js'
 import type { Options } from './options.js'
+
+/** Fixed limits of access control. Times are in seconds. */
+export const authDefaults = {
+  /** Time limit for an answer of trytond. */
+  authTimeout: 5,
+  /** Simultaneous session checks at trytond. One client or database uses at most half. */
+  maxSessionChecks: 256,
+  /** Lifetime of a ticket, which replaces a token in a URL. */
+  ticketTimeout: 30,
+}
+
+export type AuthLimits = Readonly<typeof authDefaults>
 
 /** The limits of each part of a node. Options set some of them; the others are fixed. */
 export interface Limits {

@@ -34,7 +34,6 @@ export type Limit =
   | 'pipeline'
   | 'subscribers'
   | 'subscriptions'
-  | 'subscriptions_per_connection'
   | 'streams'
   | 'channels'
   | 'memory'
@@ -46,7 +45,6 @@ export type Limit =
   | 'unacknowledged_bytes'
   | 'inbound_bytes'
   | 'request_memory'
-  | 'stream_input'
   | 'outbound_total_bytes'
 
 /** More about an error. */

@@ -48,8 +48,6 @@ export const coreDefaults = {
   subscribersMax: 100_000,
   /** Channels of all polls and streams that wait: each subscriber counts once for each of its channels. */
   subscriptionsMax: 10_000_000,
-  /** The same, for all requests of one connection. */
-  subscriptionsPerConnectionMax: 10_000,
   channelsMax: 1_000_000,
   /** Percent of each limit that one database may use, of the part that other databases leave. */
   databaseShare: 90,

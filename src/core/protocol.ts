@@ -22,16 +22,9 @@ export interface Publish {
   readonly minCopies: number
 }
 
-/** What all requests of one connection take together. The core counts it. */
-export interface Account {
-  subscriptions: number
-}
-
 /** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
 export interface Subscriber {
   subscription?: object | undefined
-  /** Of its connection. Without one, no limit per connection applies. */
-  readonly account?: Account
   /** Size of its request line and headers, which stay in memory while it waits. */
   readonly headBytes?: number
   /** All subscribers of one subject share a part of the limits. */
@@ -141,7 +134,7 @@ export interface Answer {
 /** An event for the log or a counter. */
 export interface Report {
   readonly event: string
-  readonly detail?: { readonly [field: string]: string | number | boolean | readonly string[] }
+  readonly detail?: { readonly [field: string]: string | number | boolean | readonly string[] | undefined }
 }
 
 export type Effect =

@@ -1,3 +1,5 @@
+import { closeSync, openSync } from 'node:fs'
+import { devNull } from 'node:os'
 import type { Limit } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
 import type { ErrorResponse } from './errors.js'
@@ -7,6 +9,18 @@ const reportsMax = 1024
 
 const count = <Name extends string>(counts: Map<Name, number>, name: Name): void => {
   counts.set(name, (counts.get(name) ?? 0) + 1)
+}
+
+const descriptorAdvice =
+  'new connections are closed without an answer: raise the limit of open files (ulimit -n, LimitNOFILE=) or lower --max-connections'
+
+const lacksDescriptors = (): boolean => {
+  try {
+    closeSync(openSync(devNull, 'r'))
+    return false
+  } catch (error) {
+    return /^E[MN]FILE$/.test((error as NodeJS.ErrnoException).code ?? '')
+  }
 }
 
 /** Counts requests and errors, and logs client errors: each at most once for an address in `reportMs`. */
@@ -24,6 +38,7 @@ export class Counters {
   readonly #everyMs: number
   readonly #report: (report: Report) => void
   readonly #reported = new Map<string, { readonly atMs: number; since: number }>()
+  #lackedDescriptors = false
 
   constructor(everyMs: number, report: (report: Report) => void) {
     this.#everyMs = everyMs
@@ -47,8 +62,8 @@ export class Counters {
 
   /** Logs a bug of the node. */
   internalError(error: unknown): void {
-    const told = error instanceof Error ? (error.stack ?? error.message) : String(error)
-    this.#report({ event: 'http_internal_error', detail: { error: told } })
+    const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
+    this.#report({ event: 'http_internal_error', detail: { error: text } })
   }
 
   counters(): { readonly [name: string]: number } {
@@ -63,6 +78,14 @@ export class Counters {
     for (const [error, { atMs }] of this.#reported) {
       if (nowMs - atMs >= this.#everyMs) this.#reported.delete(error)
     }
+  }
+
+  /** Reports once that the process can open no more files. Node.js then closes new connections and reports no error. */
+  checkDescriptors(): void {
+    const lacks = lacksDescriptors()
+    if (lacks && !this.#lackedDescriptors)
+      this.#report({ event: 'descriptors_exhausted', detail: { advice: descriptorAdvice } })
+    this.#lackedDescriptors = lacks
   }
 
   #logOncePerAddress(address: string, what: string): void {

@@ -1,6 +1,7 @@
 import type { Bus } from '../core/bus.js'
 import { BusError, type Circumstances, type Code, type Limit } from '../core/errors.js'
 import { bodyOf } from '../json/latin1.js'
+import type { Identity } from './access/authenticator.js'
 
 export const statuses = {
   bad_request: 400,
@@ -55,6 +56,9 @@ export interface ErrorResponse {
 
 /** An error whose response has headers of its own. `isBare`: it has no body, as Tryton's clients expect. */
 export class ErrorWithHeaders extends BusError {
+  /** The client that is refused, if its token or key is genuine. */
+  identity: Identity | undefined
+
   constructor(
     code: Code,
     message: string,
@@ -65,10 +69,6 @@ export class ErrorWithHeaders extends BusError {
   }
 }
 
-/** The path exists, but not for this method. */
-export const methodNotAllowed = (allow: string): BusError =>
-  new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
-
 interface More extends Circumstances {
   /** True if the request may have succeeded. */
   readonly unknown?: boolean
@@ -78,12 +78,12 @@ interface More extends Circumstances {
 export const errorResponseOf = (code: Code, message: string, more: More = {}): ErrorResponse => {
   const { unknown = false, limit, retryAfterSeconds } = more
   const status = statuses[code]
-  const told = {
+  const body = {
     error: { code, message, limit },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
-  return { code, status, limit, headers: moreHeaders(status, retryAfterSeconds), body: bodyOf(JSON.stringify(told)) }
+  return { code, status, limit, headers: moreHeaders(status, retryAfterSeconds), body: bodyOf(JSON.stringify(body)) }
 }
 
 /**
@@ -96,6 +96,6 @@ export const errorResponseFor = (error: unknown): ErrorResponse => {
     return { ...response, headers: error.headers, body: error.isBare ? '' : response.body }
   }
   if (error instanceof BusError) return errorResponseOf(error.code, error.message, error)
-  const told = { error: { code: 'internal', message: 'this is a mistake of the server' } }
-  return { code: 'internal', status: 500, headers: [], body: bodyOf(JSON.stringify(told)) }
+  const body = { error: { code: 'internal', message: 'this is a mistake of the server' } }
+  return { code: 'internal', status: 500, headers: [], body: bodyOf(JSON.stringify(body)) }
 }

@@ -9,10 +9,8 @@ export const httpDefaults = {
   batchBytes: 8 * 2 ** 20,
   /** Bytes of all bodies and WebSocket messages that are being received. 503 */
   inboundBytes: 128 * 2 ** 20,
-  /** Heap for large heads and pipelined requests. A node takes a quarter of `--max-memory` if that is more. 503 */
+  /** Heap for large heads and parts of WebSocket messages. A node takes a quarter of `--max-memory` if that is more. 503 */
   requestMemoryBytes: 16 * 2 ** 20,
-  /** Bytes of several unread responses on one connection. Beyond this, the connection is closed. */
-  outboundBytes: 16 * 2 ** 20,
   /** Bytes of unread responses on all connections. Beyond this, connections that do not read at once are closed. */
   outboundTotalBytes: 256 * 2 ** 20,
   /** Messages in one publish. 400 */
@@ -50,7 +48,7 @@ export const httpDefaults = {
   writeTimeoutMs: 10_000,
   writeBytesPerSecond: 64 * 1024,
   /** How long to read on after an error response. A client that is still sending would lose the response otherwise. */
-  lingerMs: 1000,
+  lingerMs: 2000,
   /** Refused connections that are still read. Further ones are closed without a response. */
   lingerMax: 256,
   /** A refused body up to this size is read and dropped. With a larger one the connection is closed. */
@@ -66,13 +64,13 @@ export const httpDefaults = {
    * limits. See `WorkQueue`.
    */
   turnMs: 0.25,
-  /** Requests on one connection that wait for an answer. 429 */
+  /** Publishes on one WebSocket that wait for a response. 429 */
   pipelineMax: 256,
   /** Messages that one client may publish each second. 0: no limit. 429 */
   publishRate: 0,
   /** Messages that one client may publish at once if there is a rate. 429 */
   publishBurst: 1000,
-  /** How long a connection is not read after a publish was refused for its rate. */
+  /** How long a connection is held up by a publish that is refused for its rate. */
   publishPauseMs: 50,
   /** Clients tracked by the rate limit. Beyond this, the oldest entries are dropped. */
   publishClients: 65_536,
@@ -100,8 +98,6 @@ export const httpDefaults = {
   slowBytes: 2 ** 20,
   /** Bytes of messages that a stream reads at a time while it catches up. One message always fits. */
   pageBytes: 64 * 1024,
-  /** Bytes that a client may send behind its request for an event stream. Then the stream ends. */
-  streamInputBytes: 64 * 1024,
   /** A frame that a WebSocket client sends, or all fragments of one together; closed with 1009 */
   frameBytes: 8 * 2 ** 20,
   /** Fragments of one frame; closed with 1008 */

@@ -6,8 +6,8 @@ import { readSecrets } from '../config/secrets.js'
 import { addressOf, resolveOptions } from '../config/validate.js'
 import { BusError } from '../core/errors.js'
 import { loadPg } from '../protocols/tryton/pg-listener.js'
+import type { ProcessRole } from './node.js'
 import { Node } from './node.js'
-import type { ProcessRole } from './process-role.js'
 
 export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
   cluster,

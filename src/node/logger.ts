@@ -5,6 +5,7 @@ import type { Report } from '../core/protocol.js'
 
 /** Levels of events that are not logged as `info`. */
 const levels = new Map<string, 'debug' | 'warn' | 'error'>([
+  ['access', 'debug'],
   ['view_proposed', 'debug'],
   ['member_stalled', 'warn'],
   ['clock_differs', 'warn'],
@@ -20,8 +21,6 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['peer_too_slow', 'warn'],
   ['trytond_unavailable', 'warn'],
   ['proxy_not_trusted', 'warn'],
-  ['audit_lines_dropped', 'error'],
-  ['audit_log_failed', 'error'],
   ['keys_unavailable', 'warn'],
   ['keys_not_refreshed', 'warn'],
   ['reload_failed', 'error'],

@@ -1,29 +1,150 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
-import { createAuthenticator } from '../auth/create-authenticator.js'
+import { ApiKeyAuthenticator } from '../auth/api-keys.js'
+import { fingerprintOf } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
+import { TokenAuthenticator } from '../auth/token-authenticator.js'
 import type { Backend, CreateBackend, Self } from '../backend/backend.js'
-import { accessSettingsFor, type Limits } from '../config/limits.js'
+import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { reloadOf } from '../config/sources.js'
-import { addressOf } from '../config/validate.js'
-import type { Bus } from '../core/bus.js'
+import { addressOf, isWildcard } from '../config/validate.js'
+import type { Bus, ResultHandler } from '../core/bus.js'
 import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
-import type { ChannelList, Effect, Input, Report } from '../core/protocol.js'
-import { HttpServer } from '../http/server.js'
+import { detachMessage } from '../core/log/record-store.js'
+import type { ChannelList, Effect, Input, Report, Status } from '../core/protocol.js'
+import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
-import { type Address, parseAddress } from '../runtime/address.js'
+import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
 import { clock, random, WakeTimer } from '../runtime/clock.js'
 import { addressesOf } from '../runtime/listening.js'
-import { advertisedAddressOf } from './advertised-address.js'
-import { endSubscribers } from './end-readers.js'
-import { InFlightPublishes, keepable } from './in-flight-publishes.js'
+import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
+import { ClientPort } from './client-port.js'
 import { createLogger, logReport } from './logger.js'
 import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
-import { isTrue, type ProcessRole, workerPatienceMs } from './process-role.js'
-import { ResultDelivery } from './result-delivery.js'
-import { type NodeStatus, SelfCheck } from './self-check.js'
+
+/**
+ * One of several processes that make up a node (`--workers`). The member is a node as usual, but serves no clients. Each
+ * worker follows it as an observer, and shares the client port with the other workers.
+ */
+export type ProcessRole =
+  | { readonly part: 'member'; readonly processes: number }
+  | {
+      readonly part: 'worker'
+      readonly processes: number
+      /** Peer address of the member on this machine. */
+      readonly member: string
+    }
+
+/** How long a worker leaves all clients to the others while it is not ready. */
+const workerPatienceMs = 5000
+
+const checkMs = 20
+
+/** Resolves when the condition holds, or after `limitMs`. */
+const waitUntil = async (condition: () => boolean, limitMs: number): Promise<void> => {
+  const untilMs = performance.now() + limitMs
+  while (!condition() && performance.now() < untilMs) await sleep(checkMs)
+}
+
+/**
+ * Returns the name, address and URL that other nodes see. Replaces a wildcard host such as 0.0.0.0 by the peer host.
+ */
+const advertisedAddressOf = (
+  options: Options,
+  client: Address,
+  peer: Address | undefined,
+): { readonly name: string; readonly address: string; readonly url: string } => {
+  const address = options.advertise || (peer ? formatAddress(peer) : '')
+  const host = isWildcard(client.host) && address ? addressOf(address).host : client.host
+  const scheme = options.tlsCert === '' ? 'http' : 'https'
+  const url = options.url || `${scheme}://${formatAddress({ host, port: client.port })}`
+  return { name: options.name || address || formatAddress({ host, port: client.port }), address, url }
+}
+
+/** One poll or stream ends in this time, in groups with a pause between them. */
+const subscriberMs = 5
+const groupMs = 50
+
+/**
+ * Stops new requests, and ends polls and streams a few at a time, for at most `limitMs`. Their clients connect to other
+ * nodes, which accept only one connection in each turn of their event loops.
+ */
+const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
+  for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {
+    step({ type: 'drain', share: 1 / left })
+    await sleep(groupMs)
+  }
+  step({ type: 'drain' })
+}
+
+/** Copies the messages of a publish, because their buffers are reused when the call returns. */
+export const keepable = (input: Input): Input =>
+  input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
+
+/** The status of an engine, with what its node knows about its own configuration. */
+export interface NodeStatus extends Status {
+  /** Faults of the configuration, in plain words with a remedy. */
+  readonly warnings?: readonly string[]
+  /** Names the secret that this node proves to other nodes, without revealing it. */
+  readonly secretFingerprint?: string
+}
+
+const fingerprintLength = 6
+
+/** Looks at the secrets and certificates that a node uses at present. */
+class SelfCheck {
+  #ends: readonly CertificateEnd[] = []
+  #fingerprint: string | undefined
+  #files: ReadonlyMap<string, string> = new Map()
+
+  /** Takes on what was read at the start or at a reload. Returns the files whose content has changed. */
+  renew({ secrets: [first], tls, files = new Map() }: Secrets): readonly string[] {
+    if (tls) this.#ends = certificateEnds(tls)
+    this.#fingerprint = first && fingerprintOf(first).slice(0, fingerprintLength)
+    const changed = [...files].filter(([file, digest]) => this.#files.get(file) !== digest).map(([file]) => file)
+    this.#files = files
+    return changed
+  }
+
+  warnings(nowMs: number): readonly string[] {
+    return certificateWarnings(this.#ends, nowMs)
+  }
+
+  /** Adds to the status of the engine. `others` are warnings of the backend. */
+  complete(status: Status, others: readonly string[], nowMs: number): NodeStatus {
+    const warnings = [...others, ...this.warnings(nowMs)]
+    const seconds = this.#ends.map(({ option, endMs }) => [gauges[option], Math.round((endMs - nowMs) / 1000)])
+    return {
+      ...status,
+      gauges: { ...status.gauges, ...Object.fromEntries(seconds) },
+      ...(warnings.length > 0 && { warnings }),
+      ...(this.#fingerprint && { secretFingerprint: this.#fingerprint }),
+    }
+  }
+}
+
+const gauges = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
+
+/** Returns the access control that the options ask for. Undefined if everyone may publish and subscribe. */
+export const createAuthenticator = (
+  options: Options & AuthLimits,
+  secrets: Secrets,
+  report: (report: Report) => void,
+): ApiKeyAuthenticator | undefined => {
+  const { jwt, tls, tokens } = secrets
+  const url = trytondOf(options.auth)
+  const users =
+    url === undefined
+      ? jwt && new TokenAuthenticator(options, jwt, secrets, report)
+      : new TrytondAuthenticator(url, options, tls !== undefined, report)
+  return users && new ApiKeyAuthenticator(tokens, users)
+}
+
+/** Polls that are answered without a pause. This takes some milliseconds. */
+const answersMax = 500
 
 /** How long a stopping node goes on confirming messages, until the others have a view without it. */
 const releaseMs = 2000
@@ -48,9 +169,7 @@ export class Node implements Bus {
   #log: Logger
   readonly #backend: Backend
   readonly #bridges: readonly DatabaseBridge[]
-  readonly #results = new ResultDelivery((error, { type }) =>
-    this.#log.error({ err: error, effect: type }, 'response_failed'),
-  )
+  readonly #authenticator: ApiKeyAuthenticator | undefined
   readonly #self: Self
   readonly #wakeTimer = new WakeTimer(() => this.#wake())
   #queuedInputs: Input[] = []
@@ -58,10 +177,11 @@ export class Node implements Bus {
   #stepping = false
   #closed = false
   #url = ''
-  readonly http: HttpServer
+  readonly http: ClientPort
   readonly #role: ProcessRole | undefined
   readonly #selfCheck = new SelfCheck()
-  readonly #inFlightPublishes = new InFlightPublishes()
+  /** Publishes without an outcome. A stopping node waits until there are none. */
+  #publishing = 0
   /** Secrets for peers. The backend keeps a reference to this array, so a reload changes it in place. */
   readonly #secrets: Uint8Array[]
   #closing: Promise<void> | undefined
@@ -78,12 +198,12 @@ export class Node implements Bus {
     this.#selfCheck.renew(secrets)
     this.#log = createLogger(options)
     const report = (report: Report): void => this.report(report)
-    const authenticator = createAuthenticator({ ...options, ...limits.auth }, secrets, report)
+    this.#authenticator = createAuthenticator({ ...options, ...limits.auth }, secrets, report)
     this.#budget = fitToMemory(limits, processMemory(role?.processes))
     const { http } = this.#budget.limits
-    this.http = new HttpServer({
+    this.http = new ClientPort({
       bus: this,
-      authenticator,
+      authenticator: this.#authenticator,
       options: http,
       adminListen: parseAddress(options.adminListen),
       tls: secrets.tls,
@@ -135,7 +255,7 @@ export class Node implements Bus {
     const now = clock.now()
     const engine = this.#selfCheck.complete(this.#engine.status(now), this.#backend.warnings, now.wall)
     const counters = { ...engine.counters, ...this.#backend.counters }
-    const status = { ...engine, counters, nodeInternals: this.http.usesInternals }
+    const status = { ...engine, counters, nodeInternals: this.http.server.usesInternals }
     const feeds = this.#bridges.map((bridge) => bridge.status)
     return feeds.length > 0 ? { ...status, feeds } : status
   }
@@ -165,7 +285,7 @@ export class Node implements Bus {
       this.#setIdentity({ ...client, port }, await this.#backend.listen())
       this.#startEngine()
       if (!isWorker) return
-      await isTrue(() => this.ready, workerPatienceMs)
+      await waitUntil(() => this.ready, workerPatienceMs)
       await this.http.listen(addresses, port, 'shared')
     } catch (error) {
       await Promise.all([this.http.close(0), this.#backend.close()])
@@ -181,7 +301,8 @@ export class Node implements Bus {
     this.#log.level = options.logLevel
     this.#secrets.splice(0, this.#secrets.length, ...secrets.secrets)
     this.#backend.renew(tls)
-    this.http.renew({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, { ...secrets, tls })
+    this.#authenticator?.renew(secrets)
+    this.http.renew({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, tls)
     const files = this.#selfCheck.renew({ ...secrets, tls })
     this.#log.info({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()
@@ -190,7 +311,7 @@ export class Node implements Bus {
   step(input: Input): void {
     // Sockets still report their end after the node is closed. Ignore that, or it would start the timer again.
     if (this.#closed) return
-    if (input.type === 'publish') this.#inFlightPublishes.begin()
+    if (input.type === 'publish') this.#publishing++
     if (this.#engine && !this.#stepping) this.#run(this.#engine, input)
     else this.#queuedInputs.push(this.#engine ? input : keepable(input))
   }
@@ -267,20 +388,20 @@ export class Node implements Bus {
   #execute(effect: Effect): void {
     switch (effect.type) {
       case 'answer':
-        this.#results.answer(effect)
+        this.#answer(effect)
         break
       case 'push':
-        this.#results.push(effect)
+        this.#push(effect)
         break
       case 'refuse':
       case 'subscribed':
       case 'catching_up':
       case 'resubscribed':
-        this.#results.deliver(effect.subscriber, effect)
+        this.#settle(effect.subscriber, effect)
         break
       case 'published':
-        this.#inFlightPublishes.end()
-        this.#results.deliver(effect.publisher, effect)
+        this.#publishing--
+        this.#settle(effect.publisher, effect)
         break
       case 'report':
         this.report(effect.report)
@@ -290,14 +411,41 @@ export class Node implements Bus {
     }
   }
 
+  /** The client port creates all subscribers and publishers as result handlers. */
+  #settle(handler: object, effect: Effect): void {
+    try {
+      ;(handler as ResultHandler).settle(effect)
+    } catch (error) {
+      this.#log.error({ err: error, effect: effect.type }, 'response_failed')
+    }
+  }
+
+  /** Answers polls. Thousands may wait for one message, so other requests are served in between. */
+  #answer(effect: Extract<Effect, { type: 'answer' }>, from = 0): void {
+    const { subscribers } = effect
+    const end = Math.min(subscribers.length, from + answersMax)
+    for (let i = from; i < end; i++) this.#settle(subscribers[i] as object, effect)
+    if (end < subscribers.length) this.http.server.context.workQueue.later(() => this.#answer(effect, end))
+  }
+
+  /** Sends messages to streams. This call site sees one class only, which lets V8 cache the method lookup. */
+  #push(effect: Extract<Effect, { type: 'push' }>): void {
+    for (const subscriber of effect.subscribers)
+      try {
+        ;(subscriber as ResultHandler).settle(effect)
+      } catch (error) {
+        this.#log.error({ err: error, effect: effect.type }, 'response_failed')
+      }
+  }
+
   async #drain(): Promise<void> {
     const end = performance.now() + this.#options.drainTimeout * 1000
     const leftMs = (): number => Math.max(0, end - performance.now())
     for (const bridge of this.#bridges) bridge.close()
     await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
-    await this.#inFlightPublishes.none(leftMs())
+    await waitUntil(() => this.#publishing === 0, leftMs())
     this.step({ type: 'leave' })
-    const isReleased = isTrue(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))
+    const isReleased = waitUntil(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))
     await Promise.all([this.http.close(leftMs()), isReleased])
     await this.#backend.close()
     this.#closed = true

@@ -3,15 +3,16 @@ import { Queue } from './queue.js'
 
 type Work = () => void
 
-/** Maximum pipelined requests of one connection that are handled without a pause. */
-export const stretchMax = 8
+/** Bytes of responses that one turn builds before further polls wait. */
+const turnBytes = 2 ** 17
 
 /** If other events take longer than the budget, new connections get as much time as they, up to this many budgets. */
 const budgetsMax = 20
 
 /**
  * Runs deferred work in small portions between other events, so that a burst never blocks new requests.
- * Deferred are new connections, pipelined requests, closed connections and expired time limits. The order is kept.
+ * It takes new connections, waiting input, large bodies, large fan-outs, streams that catch up, and expired time limits.
+ * The order is kept.
  */
 export class WorkQueue {
   /** True if work is waiting. New work must then wait behind it. A field, because each request reads it. */
@@ -24,6 +25,7 @@ export class WorkQueue {
   #isNewConnectionsTurn = false
   #immediate: NodeJS.Immediate | undefined
   #untilMs: number | undefined
+  #spentBytes = 0
   /** When the last turn ended, if it left work. */
   #endedMs = Number.POSITIVE_INFINITY
 
@@ -43,6 +45,22 @@ export class WorkQueue {
 
   readonly #endTurn = (): void => {
     this.#untilMs = undefined
+  }
+
+  /** Counts a response that this turn has built. Hundreds of clients may poll for megabytes in the same moment. */
+  spend(bytes: number): void {
+    const wasSpent = this.isSpent
+    this.#spentBytes += bytes
+    if (this.isSpent && !wasSpent) setImmediate(this.#refill)
+  }
+
+  /** True if the next response that may be large should wait. */
+  get isSpent(): boolean {
+    return this.#spentBytes >= turnBytes
+  }
+
+  readonly #refill = (): void => {
+    this.#spentBytes = 0
   }
 
   /** True if the caller should defer the rest of its work. */

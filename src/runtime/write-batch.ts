@@ -45,11 +45,6 @@ export class WriteBatch {
     else if (length === batchMax) this.#write(portionBytes)
   }
 
-  /** Writes all waiting responses. Call it before anything else is written to one of their connections. */
-  flush(): void {
-    this.#write(Number.POSITIVE_INFINITY)
-  }
-
   /** Writes one portion. Small responses fit into one; copying large ones takes as long as hundreds of requests. */
   readonly #writePortion = (): void => {
     this.#write(portionBytes)
@@ -59,7 +54,6 @@ export class WriteBatch {
   #write(maxBytes: number): void {
     const nowMs = performance.now()
     let left = maxBytes
-    // Take one at a time, because `write` may flush the others.
     while (left > 0) {
       const write = this.#writes.take()
       if (!write) return

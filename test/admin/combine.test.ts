@@ -30,7 +30,6 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     cuts: new Map([[name, n]]),
     limits: new Map(),
     connections: n,
-    secretUses: [{ secret: 'api_key', line: n, uses: n }],
     streams: { sse: n, ws: 0 },
     delivered: { sse: 0, ws: n },
   },
@@ -52,10 +51,6 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
     ]),
     limits: new Map(),
     connections: 5,
-    secretUses: [
-      { secret: 'api_key', line: 1, uses: 1 },
-      { secret: 'api_key', line: 2, uses: 4 },
-    ],
     streams: { sse: 5, ws: 0 },
     delivered: { sse: 0, ws: 5 },
   })

@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { Rates } from '../../src/admin/rates.js'
+import { Rates } from '../../src/admin/routes.js'
 import { httpDefaults } from '../../src/http/limits.js'
-import { HttpServer } from '../../src/http/server.js'
+import { ClientPort } from '../../src/node/client-port.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -210,7 +210,7 @@ test('after its time limit, a closing server cuts waiting connections', async (t
 
 test('a port that is taken is an error, and there is nothing to close', async (t) => {
   const stage = await TestServer.set(t)
-  const other = new HttpServer({ bus: stage.bus, options: httpDefaults })
+  const other = new ClientPort({ bus: stage.bus, options: httpDefaults })
   await t.rejects(other.listen(['127.0.0.1'], stage.port), { code: 'EADDRINUSE' })
   await other.close(60_000)
 })

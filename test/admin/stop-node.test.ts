@@ -17,7 +17,7 @@ test('only pages of the node itself can stop nodes, and only in a trial cluster'
   t.equal(await hasButton(), false)
 
   const stopped: string[] = []
-  stage.server.offerStops((name) => stopped.push(name))
+  stage.server.admin.stopNode = (name) => stopped.push(name)
   t.equal(await hasButton(), true)
   const strangers = {
     'no page': [own[0] ?? ''],

@@ -2,13 +2,12 @@ import { readFileSync } from 'node:fs'
 import { get } from 'node:http'
 import { get as getSecurely } from 'node:https'
 import { test } from 'tap'
-import type { AdminRoutes } from '../../src/admin/routes.js'
-import { AdminServer } from '../../src/admin/server.js'
-import { AllowedHosts } from '../../src/http/access/allowed-hosts.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { createNode } from '../../src/index.js'
+import { ClientPort } from '../../src/node/client-port.js'
 import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
+import { FakeBus } from '../support/fake-bus.js'
 import { freePort } from '../support/free-port.js'
 import { codeOf, jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
@@ -95,19 +94,19 @@ test('--admin-listen shows it to everyone who gets there, and nothing else', asy
 test('a second port for other machines uses the certificate of the node', async (t) => {
   const authority = new Authority(t.testdir({}), 'ca')
   const { cert, key } = authority.issue('node')
-  const server = new AdminServer({
-    adminRoutes: { show: () => ({ headers: [], body: 'shown' }) } as unknown as AdminRoutes,
-    allowedHosts: new AllowedHosts(httpDefaults, () => false, false),
+  const port = await freePort()
+  const server = new ClientPort({
+    bus: new FakeBus(),
     options: httpDefaults,
-    refused: () => {},
-    audit: () => {},
+    // Only a loopback address has no TLS. This name of 127.0.0.1 is not recognised as one.
+    adminListen: { host: '127.1', port },
     tls: { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') },
   })
-  const { port } = await server.listen(['127.0.0.1'], 0)
+  await server.listen(['127.0.0.1'], 0)
   const status = await new Promise((resolve, reject) => {
     const options = { host: '127.0.0.1', port, path: '/metrics', ca: authority.pem, agent: false } as const
     getSecurely(options, ({ statusCode }) => resolve(statusCode)).on('error', reject)
   })
   t.equal(status, 200)
-  server.close()
+  await server.close(0)
 })

@@ -115,23 +115,6 @@ test('a stream that is further than its node can have more channels, too', (t) =
   t.end()
 })
 
-test('subscriptionsPerConnectionMax: of all requests on one connection', (t) => {
-  const lone = new SingleNode({ subscriptionsPerConnectionMax: 2 })
-  const poll = (account: { subscriptions: number }, channels: readonly string[]): void => {
-    const terms = { database: 'main', from: 'now', limit: 1, waitMs: 1000 } as const
-    lone.step({ type: 'poll', subscriber: { account }, channels, ...terms })
-  }
-  const account = { subscriptions: 0 }
-  poll(account, ['a'])
-  poll(account, ['a', 'b'])
-  t.match(lone.effects, [{ type: 'refuse', limit: 'subscriptions_per_connection' }])
-  poll({ subscriptions: 0 }, ['a', 'b'])
-  lone.publish(message('a', 1))
-  poll(account, ['c', 'd'])
-  t.equal(lone.effects.filter(({ type }) => type === 'refuse').length, 1, 'an answered poll counts no more')
-  t.end()
-})
-
 test('databaseShare: one database always leaves room for the next', (t) => {
   const lone = new SingleNode({ channelsMax: 100, subscriptionsMax: 100, subscribersMax: 100, databaseShare: 90 })
   const publish = (database: string, i: number): boolean =>

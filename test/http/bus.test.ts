@@ -206,36 +206,17 @@ test('the core gets no request while the node is not ready', async (t) => {
   t.equal(stage.bus.inputs.length, 0)
 })
 
-test('a waiter is given up when its connection closes', async (t) => {
+test('a poll ends when its connection closes', async (t) => {
   const stage = await TestServer.set(t)
+  const poll = '{"channels":["a"]}'
   const wire = await stage.open()
-  const half = await stage.open()
-  wire.send('POST', '/main/bus', '{"channels":["a"]}').send('POST', '/main/bus/poll', '{"channels":["a"]}')
-  half.send('POST', '/main/bus/poll', '{"channels":["a"]}')
-  await waiting(stage, 3)
-  wire.close()
+  wire.send('POST', '/main/bus', poll).send('POST', '/main/bus/poll', poll)
   await waiting(stage, 1)
-  half.socket.end()
-  await waiting(stage, 0)
-  t.equal(stage.bus.inputs.filter(({ type }) => type === 'cancel').length, 3)
+  wire.close()
+  await until('it is gone', () => stage.server.counters().http_connections === 0)
+  t.equal(stage.bus.waiting.size, 0)
   stage.bus.answer(one)
   t.equal(stage.bus.reports.length, 0)
-})
-
-test('answers come in the order of the requests', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus/poll', '{"channels":["a"]}')
-  wire.send('GET', '/livez')
-  wire.send('POST', '/main/bus/publish', '{"channel":"a","message":{}}')
-  wire.send('GET', '/nowhere')
-  await until('published', () => stage.bus.publishes.length === 1)
-  t.equal(wire.rest, '')
-  stage.bus.answer(one)
-  t.match(jsonOf(await wire.reply()), { cursor: 'c-1' })
-  t.match(jsonOf(await wire.reply()), { status: 'ok' })
-  t.match(jsonOf(await wire.reply()), { message_id: 'id-0' })
-  t.equal((await wire.reply()).status, 404)
 })
 
 test('an internal error gives 500, and other requests are served', async (t) => {

@@ -1,6 +1,6 @@
 import type { HttpOptions } from '../../src/http/limits.js'
 import { empty } from '../support/fake-bus.js'
-import { RawConnection } from '../support/raw-connection.js'
+import type { RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
@@ -60,30 +60,12 @@ const answerAtOnce = ({ bus }: TestServer): void => {
 
 export const fastPathCount = (stage: TestServer): number => stage.server.counters().http_fast_path ?? 0
 
-/** Where the first `count` requests end. The fast path recognised them, so their form is known. */
-export const endsOf = (bytes: Buffer, count: number): readonly number[] => {
-  const ends: number[] = []
-  for (let i = 0, at = 0; i < count; i++) {
-    const bodyAt = bytes.indexOf('\r\n\r\n', at) + 4
-    at = bodyAt + Number(/^content-length: (\d+)\r/im.exec(bytes.toString('latin1', at, bodyAt))?.[1])
-    ends.push(at)
-  }
-  return ends
-}
-
-/** Over TLS, timing decides whether node:http writes an error. Then the headers differ in order and number. */
-const comparable = ({ answers }: Made): string =>
-  RawConnection.tls ? answers.replace(/^(Cache-Control|Connection|Content-Type|Keep-Alive): .*\r\n/gm, '') : answers
-
-export const same = (made: Made, expected: Made, bytes: Buffer): void => {
-  const isSame = comparable(made) === comparable(expected) && made.inputs === expected.inputs
+const same = (made: Made, expected: Made, bytes: Buffer): void => {
+  const isSame = made.answers === expected.answers && made.inputs === expected.inputs
   if (!isSame) throw new Error(JSON.stringify({ bytes: bytes.toString('latin1'), made, expected }, null, 1))
 }
 
-/**
- * Sends the same to both servers. If a later request of a piece is invalid, node:http answers none of the piece. The
- * fast path answers one by one. So the other server gets the recognised requests in pieces of their own.
- */
+/** Sends the same to both servers, and throws if they differ. */
 export const compare = async (
   stages: Pair,
   bytes: Buffer,
@@ -93,7 +75,7 @@ export const compare = async (
   const before = fastPathCount(fastPath)
   const made = await madeOf(fastPath, cut(bytes, places))
   const count = fastPathCount(fastPath) - before
-  const expected = await madeOf(slow, cut(bytes, [...places, ...endsOf(bytes, count)]))
+  const expected = await madeOf(slow, cut(bytes, places))
   same(made, expected, bytes)
   return { ...made, fastPath: count }
 }
@@ -128,6 +110,8 @@ export const good: readonly string[] = [
   post('/main/bus', '{"channels":["a","b"],"last_message":"1.x"}', 'Origin: http://a'),
   post('/main//bus', '{"channels":["a"],"last_message":null}', 'User-Agent: Python-urllib/3.11'),
   publishing,
+  `\r\n${publishing}`,
+  `\n${publishing}`,
   post('/ma-in.2~/bus/publish', message, 'Idempotency-Key: k1'),
   post('/main/bus/publish', '{"channel":"a","message":{"x":"\\r\\n\\r\\nPOST /main/bus HTTP/1.1"}}'),
   post('/main/bus/publish', '{"messages":[{"channel":"é","message":{}},{"channel":"b","message":{}}]}'),
@@ -161,8 +145,6 @@ export const smuggled: readonly (readonly [name: string, text: string])[] = [
   ['an absolute target', post('http://other/main/bus/poll', poll)],
   ['an upgrade', post('/main/bus/poll', poll, 'Connection: Upgrade', 'Upgrade: h2c')],
   ['an expectation', post('/main/bus/poll', poll, 'Expect: 100-continue')],
-  ['a blank line before it', `\r\n${post('/main/bus/poll', poll)}`],
-  ['a LF before it', `\n${post('/main/bus/poll', poll)}`],
   ['lines that end in LF', post('/main/bus/poll', poll).replaceAll('\r\n', '\n')],
   ['a head that ends in LF', post('/main/bus/poll', poll).replace('\r\n\r\n', '\r\n\n')],
   ['two blanks in the request line', post('/main/bus/poll', poll).replace('POST ', 'POST  ')],

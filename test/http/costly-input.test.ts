@@ -2,10 +2,10 @@ import { type Test, test } from 'tap'
 import { cookiesOf } from '../../src/auth/bearer.js'
 import { BusError } from '../../src/core/errors.js'
 import { type Authenticator, anonymous, type Identity } from '../../src/http/access/authenticator.js'
-import { Inbound } from '../../src/http/inbound.js'
+import { Inbound } from '../../src/http/connections/body.js'
 import { httpDefaults } from '../../src/http/limits.js'
-import type { Stream } from '../../src/http/streaming/stream.js'
-import { Streams } from '../../src/http/streaming/streams.js'
+import type { Stream } from '../../src/http/stream.js'
+import { Streams } from '../../src/http/stream.js'
 import { JsonReader } from '../../src/json/reader.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
 import { RawConnection } from '../support/raw-connection.js'
@@ -60,19 +60,30 @@ test('only the first cookies of one name are tried', (t) => {
 test('a database and a subject leave inbound bytes to others, but the largest request fits', (t) => {
   const options = { ...httpDefaults, inboundBytes: 1000, batchBytes: 100, headerBytes: 0 }
   const inbound = new Inbound(options)
-  const take = (tenant: string, subject: string): number => {
+  const sender = (database: string, subject: string) => ({
+    database,
+    identity: { ...anonymous, subject },
+    clientAddress: '',
+  })
+  const take = (database: string, subject: string): number => {
+    const hold = inbound.accountOf(sender(database, subject))
     let bytes = 0
-    for (; inbound.hasRoom({ tenant, subject }, 1); bytes++) inbound.add({ tenant, subject }, 1)
+    t.throws(
+      () => {
+        for (; ; bytes++) hold(bytes + 1)
+      },
+      { code: 'overloaded' },
+    )
     return bytes
   }
   t.same([take('one', 'alice'), take('one', 'bob')], [810, 81])
   t.ok(take('two', 'alice') > 0)
-  t.ok(new Inbound({ ...options, batchBytes: 1000 }).hasRoom({ tenant: 'one', subject: 'alice' }, 1000))
+  t.doesNotThrow(() => new Inbound({ ...options, batchBytes: 1000 }).accountOf(sender('one', 'alice'))(1000))
   t.end()
 })
 
 test('an incomplete WebSocket message ends with the body timeout', async (t) => {
-  const client = await socketTo(t, await TestServer.set(t, { bodyTimeoutMs: 200, headerTimeoutMs: 200 }))
+  const client = await socketTo(t, await TestServer.set(t, { bodyTimeoutMs: 200, checkMs: 10 }))
   client.ws.send('{"type":', { fin: false })
   t.match(await client.frames.nth(0), { type: 'error', error: { code: 'timeout' } })
   t.equal((await client.closed).code, 4408)
@@ -166,15 +177,17 @@ test('large WebSocket messages keep their order, also if the client closes at on
 test('streams whose tokens expire together end in several turns', async (t) => {
   const parts = { options: httpDefaults, connections: { unsentBytes: 0 }, workQueue: new WorkQueue(httpDefaults) }
   const streams = new Streams(parts as never)
+  const counts = streams.countsOf('ws')
   for (let i = 0; i < 100; i++) {
-    const owner = { transport: 'ws', end: () => streams.remove(stream) }
-    const fields = { owner, database: 'main', identity: anonymous, socket: { writableLength: 0 }, untilMs: 0 }
+    const owner = { counts, end: () => streams.remove(stream) }
+    const identity = { ...anonymous, untilMs: 0 }
+    const fields = { owner, identity, request: { database: 'main', identity }, socket: { writableLength: 0 } }
     const stream = fields as unknown as Stream
     streams.add(stream)
   }
   streams.check(performance.now())
-  t.equal(streams.size, 68)
-  await until('all have ended', () => streams.size === 0)
+  t.equal(counts.open, 68)
+  await until('all have ended', () => counts.open === 0)
 })
 
 test('the reason of a close frame fits, whatever the error says', async (t) => {

@@ -6,7 +6,7 @@ import { mutated, pieces } from '../support/mutate.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-import { cut, endsOf, fastPathCount, good, madeOf, type Pair, pair, post, same, smuggled } from './compare-paths.js'
+import { compare, good, type Pair, pair, post, smuggled } from './compare-paths.js'
 
 const names = [
   '"a"',
@@ -194,22 +194,12 @@ const serves = async (port: number): Promise<boolean> => {
   return reply.status === 200 && jsonOf(reply).cursor !== undefined
 }
 
-/** Both servers must answer the same; `quick.test.ts` says which requests can be compared. */
-const compareTwins = async ([fastPath, slow]: Pair, bytes: Buffer, prng: Prng): Promise<number> => {
+/** Both servers must answer the same. Returns how many requests the fast path has recognised. */
+const compareTwins = async (stages: Pair, bytes: Buffer, prng: Prng): Promise<number> => {
   const places = prng.chance(0.5) ? [] : [prng.below(bytes.length + 1), prng.below(bytes.length + 1)]
-  const before = fastPathCount(fastPath)
-  const whole = await madeOf(fastPath, cut(bytes, places))
-  const ends = endsOf(bytes, fastPathCount(fastPath) - before)
-  const end = ends.at(-1) ?? 0
-  const parts = await madeOf(slow, cut(bytes.subarray(0, end), ends))
-  const answers = whole.answers.slice(0, parts.answers.length)
-  same({ answers, inputs: `${whole.inputs.slice(0, parts.inputs.length - 1)}]` }, parts, bytes)
-  checkAnswers(whole.answers, bytes)
-  if (prng.chance(0.15)) {
-    const rest = [...bytes.keys()].slice(end)
-    same(await madeOf(fastPath, cut(bytes, rest)), await madeOf(slow, cut(bytes, [...ends, ...rest])), bytes)
-  }
-  return ends.length
+  const { answers, fastPath } = await compare(stages, bytes, places)
+  checkAnswers(answers, bytes)
+  return fastPath
 }
 
 test('the fast path and node:http answer any request alike', async (t) => {

@@ -2,28 +2,28 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { PassThrough } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { test } from 'tap'
-import { Handshakes } from '../../src/http/handshakes.js'
+import { Server } from 'node:tls'
+import { type Test, test } from 'tap'
+import { Handshakes } from '../../src/http/connections/handshakes.js'
 import { until } from '../support/until.js'
 
-const setUp = (timeoutMs = 60_000) => {
+const setUp = (t: Test, timeoutMs = 60_000) => {
   const started: unknown[] = []
   const timedOut: string[] = []
-  const handshakes = new Handshakes({
-    timeoutMs,
-    start: (socket) => started.push(socket.remoteAddress),
-    timedOut: (address) => timedOut.push(address),
-  })
-  const connect = (remoteAddress: string): Socket => {
-    const socket = Object.assign(new PassThrough(), { remoteAddress }) as unknown as Socket
-    handshakes.add(socket)
+  t.capture(Server.prototype, 'emit', (event, socket) => event === 'connection' && started.push(socket.remoteAddress))
+  const handshakes = new Handshakes({ cert: '', key: '' }, timeoutMs, (address) => timedOut.push(address))
+  let remotePort = 0
+  const connect = (address: string): Socket => {
+    const ends = { remoteAddress: address, remotePort: ++remotePort }
+    const socket = Object.assign(new PassThrough(), ends) as unknown as Socket
+    handshakes.add({ socket, address, secured: () => {}, abandoned: () => {} })
     return socket
   }
   return { started, timedOut, connect }
 }
 
 test('one handshake begins in each turn, and addresses take turns', async (t) => {
-  const { started, connect } = setUp()
+  const { started, connect } = setUp(t)
   const [many, one] = ['127.0.0.2', '127.0.0.3']
   for (const address of [many, many, many, one]) connect(address).write('hello')
   for (let count = 0; count < 4; count = started.length) {
@@ -34,14 +34,14 @@ test('one handshake begins in each turn, and addresses take turns', async (t) =>
 })
 
 test('a silent connection is closed after the time limit', async (t) => {
-  const { started, timedOut, connect } = setUp(1)
+  const { started, timedOut, connect } = setUp(t, 1)
   const socket = connect('127.0.0.2')
   await until('it is closed', () => socket.destroyed)
   t.same([started, timedOut], [[], ['127.0.0.2']])
 })
 
 test('a connection that ends without a byte is closed at once', async (t) => {
-  const { started, timedOut, connect } = setUp()
+  const { started, timedOut, connect } = setUp(t)
   await once(connect('127.0.0.2').end(), 'close')
   t.same([started, timedOut], [[], []])
 })

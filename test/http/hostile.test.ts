@@ -53,9 +53,6 @@ const run = (title: string, rows: readonly Row[], options: Partial<HttpOptions> 
   })
 }
 
-/** Node.js 26 refuses thousands of headers itself, and then the connection closes. */
-const keptOpen: readonly ['open'?] = Number.parseInt(process.versions.node, 10) < 26 ? ['open'] : []
-
 run('what is not HTTP', [
   ['garbage', 'garbage\r\n\r\n', 400, 'bad_request'],
   ['a TLS hello', Buffer.from('16030100a5010000a10303', 'hex'), 400, 'bad_request'],
@@ -80,10 +77,10 @@ run('what is not HTTP', [
   ['negative length', post('/main/bus/poll', '', 'Content-Length: -1'), 400, 'bad_request'],
   ['long headers', get('/livez', `X: ${'x'.repeat(20_000)}`), 431, 'headers_too_large'],
   ['long target', get(`/${'x'.repeat(20_000)}`), 431, 'headers_too_large'],
-  ['long target within the headers', get(`/${'x'.repeat(10_000)}`), 431, 'headers_too_large', 'open'],
+  ['long target within the headers', get(`/${'x'.repeat(10_000)}`), 431, 'headers_too_large'],
   ['raw bytes in the target', post('/\xe9/bus', poll), 400, 'bad_request'],
-  ['many headers', get('/livez', ...Array.from({ length: 2500 }, () => 'a:')), 431, 'headers_too_large', ...keptOpen],
-  ['101 headers', get('/livez', ...Array.from({ length: 100 }, () => 'a:')), 431, 'headers_too_large', 'open'],
+  ['many headers', get('/livez', ...Array.from({ length: 2500 }, () => 'a:')), 431, 'headers_too_large'],
+  ['101 headers', get('/livez', ...Array.from({ length: 100 }, () => 'a:')), 431, 'headers_too_large'],
   ['Expect', post('/main/bus/poll', poll, 'Expect: 200-ok'), 417, 'expectation_failed'],
   ['upgrade without a key', get('/main/bus/socket', 'Connection: Upgrade', 'Upgrade: websocket'), 400, 'bad_request'],
   [
@@ -92,7 +89,12 @@ run('what is not HTTP', [
     405,
     'method_not_allowed',
   ],
-  ['upgrade of events', get('/main/bus/events', 'Connection: Upgrade', 'Upgrade: websocket'), 404, 'not_found'],
+  [
+    'an upgrade of events is ignored',
+    get('/main/bus/events', 'Connection: Upgrade', 'Upgrade: websocket'),
+    400,
+    'bad_request',
+  ],
   ['upgrade where nothing is', get('/x', 'Connection: Upgrade', 'Upgrade: websocket'), 404, 'not_found'],
   ['CONNECT', 'CONNECT h:443 HTTP/1.1\r\nHost: h\r\n\r\n', 404, 'not_found'],
 ])
@@ -231,7 +233,19 @@ run(
       413,
       'too_large',
     ],
-    ['found out while it comes', post('/main/bus/poll', chunked(big), 'Transfer-Encoding: chunked'), 413, 'too_large'],
+    [
+      'found out at its end',
+      post('/main/bus/poll', chunked(big), 'Transfer-Encoding: chunked'),
+      413,
+      'too_large',
+      'open',
+    ],
+    [
+      'found out while it comes',
+      post('/main/bus/poll', chunked(big).slice(0, -5), 'Transfer-Encoding: chunked'),
+      413,
+      'too_large',
+    ],
     [
       'one message of a fair body',
       post('/main/bus/publish', `{"channel":"a","message":{"d":"${'x'.repeat(1000)}"}}`),

@@ -64,7 +64,7 @@ test('the request timeout does not apply to a waiting poll', async (t) => {
 })
 
 test('idle connections are closed', async (t) => {
-  const stage = await TestServer.set(t, { keepAliveMs: 1 })
+  const stage = await TestServer.set(t, { keepAliveMs: 1, checkMs: 10 })
   const wire = await stage.open()
   t.equal((await wire.send('GET', '/livez').reply()).status, 200)
   await wire.closed
@@ -101,65 +101,6 @@ test('connections of one address', async (t) => {
   wire.close()
   await until('room', () => stage.server.counters().http_connections === 0)
   t.ok(await serves(await stage.open()))
-})
-
-test('requests that wait on one connection', async (t) => {
-  const stage = await TestServer.set(t, { pipelineMax: 2 })
-  const other = await stage.open()
-  const wire = await stage.open()
-  for (let i = 0; i < 5; i++) wire.send('POST', '/main/bus/poll', poll)
-  wire.send('POST', '/main/bus/publish', '{"channel":"a","message":{}}')
-  await until('refused', () => stage.server.counters().http_refused === 1)
-  t.equal(stage.bus.waiting.size, 2)
-  t.ok(await serves(other))
-  // Both polls of the other client were answered together.
-  t.equal((await wire.reply()).status, 200)
-  t.equal((await wire.reply()).status, 200)
-  const last = await wire.reply()
-  t.equal(last.status, 429)
-  t.equal(codeOf(last), 'too_many_requests')
-  t.equal(last.headers.get('connection'), 'close')
-  await wire.closed
-  t.equal(wire.rest, '')
-  t.equal(stage.bus.publishes.length, 0, 'what comes behind is not done')
-})
-
-test('a client that pipelines too much is not read until it gets its answers', async (t) => {
-  const stage = await TestServer.set(t, { pipelineMax: 2, fastPath: false })
-  const wire = await stage.open()
-  for (let i = 0; i < 4; i++) wire.send('POST', '/main/bus/poll', poll)
-  const request = Buffer.from(
-    `POST /main/bus/poll HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: ${poll.length}\r\n\r\n${poll}`,
-  )
-  const much = Buffer.concat(new Array(300_000).fill(request))
-  wire.write(much)
-  await until('refused', () => stage.server.counters().http_refused === 1)
-  for (let turn = 0; turn < 1500; turn++) await new Promise(setImmediate)
-  t.ok(wire.socket.writableLength > much.length / 2, 'most of it stays with its sender')
-  t.equal(stage.bus.waiting.size, 2)
-})
-
-test('a large body behind a request that waits', async (t) => {
-  const stage = await TestServer.set(t, { bodyBytes: 100, dropBytes: 10 })
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 1)
-  wire.send('POST', '/main/bus/poll', 'x'.repeat(101)).send('GET', '/livez')
-  await until('refused', () => stage.server.counters().http_refused === 1)
-  stage.bus.answer(large(1))
-  t.equal((await wire.reply()).status, 200)
-  await wire.closed
-})
-
-test('invalid bytes behind a waiting request do not cancel its answer', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 1)
-  wire.write('garbage\r\n\r\n')
-  await wire.closed
-  t.equal(wire.rest, '')
-  t.equal(stage.bus.waiting.size, 0)
 })
 
 test('bodies of all connections together', async (t) => {
@@ -201,7 +142,7 @@ test('a client that does not read is disconnected', async (t) => {
 })
 
 test('a client that reads slowly is not disconnected', async (t) => {
-  const stage = await TestServer.set(t, { outboundBytes: 1000, checkMs: 10 })
+  const stage = await TestServer.set(t, { checkMs: 10 })
   const wire = await stage.open()
   wire.send('POST', '/main/bus/poll', poll)
   await waiting(stage, 1)
@@ -211,18 +152,7 @@ test('a client that reads slowly is not disconnected', async (t) => {
   t.equal(stage.server.counters().http_cut, 0)
 })
 
-test('answers that lie here for one connection', async (t) => {
-  const stage = await TestServer.set(t, { outboundBytes: 20 * 2 ** 20 })
-  const wire = await stage.open()
-  wire.socket.pause()
-  wire.send('POST', '/main/bus/poll', poll).send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 2)
-  stage.bus.answer(large(16 * 2 ** 20))
-  t.equal(stage.server.counters().http_cut, 1)
-  t.ok(await serves(await stage.open()))
-})
-
-test('answers that lie here for all', async (t) => {
+test('unread responses of all connections together', async (t) => {
   const stage = await TestServer.set(t, { outboundTotalBytes: 40 * 2 ** 20 })
   const wires = await Promise.all([1, 2, 3].map(() => stage.open()))
   for (const wire of wires) {

@@ -11,7 +11,7 @@ test('a client that should connect again gets its answer first', async (t) => {
   const wires = [await stage.open(), await stage.open()]
   for (const wire of wires) wire.send('POST', '/main/bus/poll', poll)
   await until('both polls wait', () => stage.bus.waiting.size === 2)
-  stage.server.move(1)
+  stage.server.server.move(1)
   stage.bus.answer(empty)
   const closing = (await Promise.all(wires.map((wire) => wire.reply()))).map(({ headers }) => headers.get('connection'))
   t.same(closing.sort(), ['close', 'keep-alive'])
@@ -22,7 +22,7 @@ test('a stream that should move ends with a retry time, and the others stay', as
   const stage = await StreamingNode.set(t)
   const readers = [stage.events('channel=a'), stage.events('channel=a')]
   for (const reader of readers) await reader.events.first(1)
-  stage.node.http.move(1)
+  stage.node.http.server.move(1)
   const moved = await Promise.race(readers.map((reader) => reader.closed.then(() => reader)))
   const stays = readers.find((reader) => reader !== moved)
   t.equal(JSON.parse(moved.events.items.at(-1)?.data ?? '').error.code, 'draining')

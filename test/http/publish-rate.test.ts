@@ -181,11 +181,7 @@ test('a refused client that goes on is not read for a while, and others are serv
     for (let n = 0; n < 3; n++) wire.send('POST', '/main/bus/publish', one, headers)
     isTooFast(t, await wire.reply())
     t.equal((await other.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":0}').reply()).status, 200)
-    if (headers.length === 0) isTooFast(t, await wire.reply())
-    else {
-      await wire.closed
-      t.notMatch(wire.rest, /^HTTP\/1.1 [^4]/m, 'what node:http has read already costs the connection')
-    }
+    isTooFast(t, await wire.reply())
     t.ok(performance.now() - since > pauseMs - 10, 'not before')
   }
   t.equal(stage.bus.publishes.length, 1)
@@ -200,21 +196,21 @@ test('a refused client that goes on is not read for a while, and others are serv
   t.same([(await wire.reply()).status, (await wire.reply()).status, (await wire.reply()).status], [200, 429, 429])
 })
 
-test('a socket that sends on and on is closed', async (t) => {
+test('a socket is not read for a while after a refusal', async (t) => {
   const stage = await StreamingNode.set(t, {
     publishRate: 1,
     publishBurst: 1,
-    limits: { http: { publishPauseMs: 60_000, pipelineMax: 3 } },
+    limits: { http: { publishPauseMs: 60_000 } },
   })
   const socket = stage.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
-  socket.send({ type: 'publish', id: 0, messages })
-  await socket.frames.first(1)
-  for (let id = 1; id <= 8; id++) socket.send({ type: 'publish', id, channel: 'a', message: {} })
-  t.equal((await socket.closed).code, 4429)
+  await socket.send({ type: 'publish', id: 0, messages })
+  for (let id = 1; id <= 8; id++) await socket.send({ type: 'publish', id, channel: 'a', message: {} })
+  await socket.frames.first(2)
+  t.equal(await stage.count('limit_publish_rate'), 1)
   t.same(
     socket.frames.items.map(({ type, id }) => `${type} ${id}`),
-    ['published 0', 'error 1', 'error 2', 'error 3', 'error 4'],
+    ['published 0', 'error 1'],
   )
 })
 

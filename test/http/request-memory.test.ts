@@ -1,8 +1,7 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
-import type { Connection } from '../../src/http/connection.js'
-import { RequestMemory } from '../../src/http/request-memory.js'
 import { upgrade } from '../node/raw-requests.js'
+import { RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
@@ -11,16 +10,13 @@ const large = `Cookie: ${'x'.repeat(14_000)}`
 const get = (path: string, header = 'A: 1'): string => `GET ${path} HTTP/1.1\r\nHost: h\r\n${header}\r\n\r\n`
 const post = (path: string, body: string, header = 'Cookie: a'): string =>
   `POST ${path} HTTP/1.1\r\nHost: h\r\n${header}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
-const poll = post('/main/bus/poll', '{"channels":["a"]}')
 const publish = post('/main/bus/publish', '{"channel":"a","message":{}}')
 
 const refusals = ({ server }: TestServer): number => server.counters().limit_request_memory ?? 0
 
 const held = {
-  'requests behind a poll': poll + get('/livez').repeat(10),
-  'requests of the fast path behind a poll': poll + publish.repeat(20),
+  'large heads of waiting polls': post('/main/bus/poll', '{"channels":["a"]}', large),
   'large heads without their body': post('/main/bus/poll', '{}', large).slice(0, -1),
-  'refused heads without their body': post('/nowhere', '{}', large).slice(0, -1),
   'large heads of WebSockets': upgrade(['Sec-WebSocket-Version: 13', large], 'GET /main/bus/socket HTTP/1.1'),
 }
 
@@ -37,7 +33,14 @@ for (const [name, bytes] of Object.entries(held))
     t.same([(await wire.reply()).status, (await wire.reply()).status], [200, 200])
   })
 
-test('answered requests count no longer', async (t) => {
+test('a refused head does not wait for its body if there is no room', async (t) => {
+  const stage = await TestServer.set(t, { requestMemoryBytes: 10_000 })
+  const wire = (await stage.open()).write(post('/nowhere', '{}', large).slice(0, -1))
+  t.equal((await wire.reply()).status, 404)
+  await wire.closed
+})
+
+test('answered requests no longer count', async (t) => {
   const stage = await TestServer.set(t, limits)
   for (const request of [publish, get('/livez'), post('/nowhere', '{}', `Cookie: ${'x'.repeat(5000)}`)]) {
     const wire = await stage.open()
@@ -58,6 +61,17 @@ test('a large head without room gets 503, and an EventSource is told to try agai
   t.match(wire.rest, /^HTTP\/1.1 200 .*memory for requests/s)
 })
 
+test('one address leaves room for the others', async (t) => {
+  const stage = await TestServer.set(t, { requestMemoryBytes: 200_000 })
+  while (refusals(stage) === 0) {
+    ;(await stage.open()).write(held['large heads without their body'])
+    await stage.ask('GET', '/livez')
+  }
+  const other = await RawConnection.open(stage.port, '127.0.0.2')
+  t.teardown(() => other.close())
+  t.equal((await other.write(get('/livez', large)).reply()).status, 200)
+})
+
 test('requests after the last response are not parsed', async (t) => {
   const stage = await TestServer.set(t, { dropBytes: 1 })
   let parsed = 0
@@ -68,15 +82,4 @@ test('requests after the last response are not parsed', async (t) => {
   t.equal((await wire.reply()).status, 404)
   await until('it has closed', () => stage.server.counters().http_connections === 0)
   t.equal(parsed, 1)
-})
-
-test('one address leaves room for the others, even with its refused requests', (t) => {
-  const memory = new RequestMemory(limits)
-  const from = (address: string): Connection => ({ address, socket: {} }) as Connection
-  const [greedy, other] = [from('2001:db8::1'), from('192.0.2.1')]
-  while (!memory.isOverfull(greedy, true)) memory.claim(greedy, 100)
-  memory.claim(other, 500)
-  t.notOk(memory.isFull(other, true))
-  t.ok(memory.isFull(from('2001:db8::2'), true), 'an IPv6 network counts as one address')
-  t.end()
 })

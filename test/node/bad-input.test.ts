@@ -61,6 +61,7 @@ class Pair {
   readonly read: number[] = []
   gaps = 0
   #stopped = false
+  #hasPublishedAll = false
 
   constructor(
     readonly nodes: readonly Node[],
@@ -76,10 +77,11 @@ class Pair {
       const reply = await publish(this.#node(this.published), 'good', { n: this.published })
       if (reply.status !== 200) throw new Error(`${reply.status} ${reply.text}`)
     }
+    this.#hasPublishedAll = true
   }
 
   async subscribe(): Promise<void> {
-    for (let hop = 0; !this.#stopped || this.read.length < this.published; hop++) {
+    for (let hop = 0; !this.#hasPublishedAll || this.read.length < this.published; hop++) {
       const batch = await poll(this.#node(hop), { channels: ['good'], cursor: this.cursor, timeout: 1 })
       for (const { message } of batch.messages) this.read.push(Number(message.n))
       if (batch.gap) this.gaps++

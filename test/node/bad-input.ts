@@ -41,7 +41,7 @@ export const http: readonly Row[] = [
   ['a message too large', post('/main/bus/publish', message(`{"d":"${'x'.repeat(2 ** 20)}"}`)), 413],
   ['gzip', post('/main/bus', Buffer.from('1f8b0800', 'hex'), 'Content-Encoding: gzip'), 415],
   ['Expect', post('/main/bus', wanted, 'Expect: 200-ok'), 417],
-  ['an upgrade where there is none', upgrade(undefined, 'GET /main/bus HTTP/1.1'), 404],
+  ['an upgrade where there is none', upgrade(undefined, 'GET /main/bus HTTP/1.1'), 405],
   ['an unknown path', get('/nowhere', 'Connection: close'), 404],
   ['a method not for this path', get('/main/bus/poll', 'Connection: close'), 405],
   ['a form', post('/main/bus', wanted, 'Content-Type: application/x-www-form-urlencoded'), 415],

@@ -62,18 +62,6 @@ const cases: readonly Case[] = [
     },
   },
   {
-    limit: 'pipeline',
-    options: { limits: { http: { pipelineMax: 1 } } },
-    reach: async (t, node, count) => {
-      const wire = await post(t, node, 'poll', forEver)
-      wire.send('POST', '/main/bus/poll', forEver)
-      await until('refused', async () => (await count('limit_pipeline')) === 1)
-      await ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: {} })
-      t.equal((await wire.reply()).status, 200)
-      await refusedOn(t, wire, 429)
-    },
-  },
-  {
     limit: 'subscribers',
     options: { limits: { core: { subscribersMax: 1 } } },
     reach: async (t, node, count) => {

@@ -1,5 +1,4 @@
 import { test } from 'tap'
-import { readNewMessage } from '../../src/api/publish.js'
 import { limitsFor } from '../../src/config/limits.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import { Channels } from '../../src/core/channels/channels.js'
@@ -9,10 +8,9 @@ import { OrderedLog } from '../../src/core/log/ordered-log.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import { entryOf, OriginLog } from '../../src/core/log/record-store.js'
 import { coreDefaults } from '../../src/core/options.js'
-
 import { httpDefaults } from '../../src/http/limits.js'
-
 import { fitToMemory } from '../../src/node/memory-budget.js'
+import { readNewMessage } from '../../src/protocols/tryton/database-bridge.js'
 import { heapUsed } from '../support/fuzz.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 import { message, nodeId, SingleNode, wallMs } from '../support/single-node.js'

@@ -182,7 +182,6 @@ test('secrets are changed one by one', async (t) => {
   t.ok(await agreed([one, two]))
   const three = await startNode(t, { name: 'node-3', secret: old, join: [two.address] })
   t.ok(await agreed([one, two, three]))
-  t.ok(Number(two.status().counters.cluster_secret_2) > 0, 'a counter shows that the old one is in use')
 })
 
 test('two secrets are good at once while nodes change from one to the other, and the view stays', async (t) => {

@@ -118,7 +118,7 @@ test('a server that stops does not wait for handshakes', async (t) => {
 
 test('a connection from another process closes when its client leaves the handshake', async (t) => {
   const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
-  const other = createServer((socket) => stage.server.take(socket)).listen(0, '127.0.0.1')
+  const other = createServer((socket) => stage.server.server.take(socket)).listen(0, '127.0.0.1')
   t.teardown(() => other.close())
   await once(other, 'listening')
   const socket = connect((other.address() as AddressInfo).port, '127.0.0.1').resume()

@@ -1,9 +1,6 @@
 import { test } from 'tap'
-import type { AdminRoutes } from '../../src/admin/routes.js'
-import { AdminServer } from '../../src/admin/server.js'
-import { AllowedHosts } from '../../src/http/access/allowed-hosts.js'
 import { httpDefaults } from '../../src/http/limits.js'
-import { HttpServer } from '../../src/http/server.js'
+import { ClientPort } from '../../src/node/client-port.js'
 import { addressesOf } from '../../src/runtime/listening.js'
 import { FakeBus } from '../support/fake-bus.js'
 import { RawConnection } from '../support/raw-connection.js'
@@ -22,7 +19,7 @@ test('a name stands for all its addresses, IPv4 first', async (t) => {
 
 for (const fastPath of [true, false]) {
   test(`clients are served at each address: ${fastPath ? 'fast path' : 'node:http'}`, async (t) => {
-    const server = new HttpServer({ bus: new FakeBus(), options: { ...httpDefaults, fastPath } })
+    const server = new ClientPort({ bus: new FakeBus(), options: { ...httpDefaults, fastPath } })
     // An address that no machine has (RFC 5737) is left out.
     const { port } = await server.listen(['127.0.0.1', '192.0.2.1', '127.0.0.2'], 0)
     for (const host of ['127.0.0.1', '127.0.0.2']) {
@@ -38,19 +35,3 @@ for (const fastPath of [true, false]) {
     await t.rejects(RawConnection.open(port))
   })
 }
-
-test('the admin port is there at each address', async (t) => {
-  const allowedHosts = new AllowedHosts(httpDefaults, () => false, false)
-  const adminRoutes = {} as AdminRoutes
-  const server = new AdminServer({
-    adminRoutes,
-    options: httpDefaults,
-    allowedHosts,
-    refused: () => {},
-    audit: () => {},
-  })
-  const { port } = await server.listen(['127.0.0.1', '127.0.0.2'], 0)
-  for (const host of ['127.0.0.1', '127.0.0.2']) t.equal((await fetch(`http://${host}:${port}/none`)).status, 404, host)
-  server.close()
-  for (const host of ['127.0.0.1', '127.0.0.2']) await t.rejects(fetch(`http://${host}:${port}/none`), host)
-})

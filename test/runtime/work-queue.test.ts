@@ -1,11 +1,4 @@
 import { test } from 'tap'
-import type { Connection } from '../../src/http/connection.js'
-import type { ServerContext } from '../../src/http/context.js'
-import { FastConnection } from '../../src/http/fast-path/connection.js'
-import { RepeatedPolls } from '../../src/http/fast-path/fast-request.js'
-import { KnownHeads } from '../../src/http/fast-path/known-heads.js'
-import { httpDefaults } from '../../src/http/limits.js'
-import type { SocketReader } from '../../src/runtime/node-internals/socket-reader.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
 import { codeOf, type RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
@@ -119,29 +112,14 @@ test('new tasks alternate with older ones', async (t) => {
   t.equal(order.join(''), 'xaybcdz', 'a mistake holds up nobody')
 })
 
-test('a connection with a deferred request is not idle', async (t) => {
-  const turns = new WorkQueue(httpDefaults)
-  const context = {
-    workQueue: turns,
-    writeBatch: { flush: () => {} },
-    knownHeads: new KnownHeads(httpDefaults),
-    repeatedPolls: new RepeatedPolls(true),
-    bus: { serves: true },
-    connections: {},
-    options: httpDefaults,
-  } as unknown as ServerContext
-  const socket = { pause: () => {}, resume: () => {} }
-  const left: string[] = []
-  const host = { handOver: (_: FastConnection, bytes: Buffer) => left.push(String(bytes)), refuseIncomplete: () => {} }
-  const reader = { putBack: () => false } as unknown as SocketReader
-  const connection = new FastConnection(context, { socket, waiting: 0 } as unknown as Connection, host, reader)
-  t.ok(connection.idleSinceMs)
-  turns.later(() => {})
-  connection.received(Buffer.from('GET / HTTP/1.1\r\n'), 16)
-  connection.received(Buffer.from('Host: h\r\n\r\n'), 11)
-  t.same([connection.idleSinceMs, left.length], [undefined, 0])
+test('a turn builds a limited number of bytes', async (t) => {
+  const queue = new WorkQueue({ turnMs: 2 })
+  queue.spend(2 ** 16)
+  t.notOk(queue.isSpent)
+  queue.spend(2 ** 16)
+  t.ok(queue.isSpent)
   await nextTurn()
-  t.same(left, ['GET / HTTP/1.1\r\nHost: h\r\n\r\n'])
+  t.notOk(queue.isSpent)
 })
 
 test('all tasks share one time budget', async (t) => {

@@ -20,16 +20,6 @@ test('a single write happens at once; many in a row are batched in order', async
   t.same(fired.at(-1), 'later')
 })
 
-test('it can be written before its time, once', async (t) => {
-  const fired: string[] = []
-  const volley = new WriteBatch((error) => t.fail(String(error)))
-  for (const name of ['a', 'b', 'c']) volley.add(shot(fired, name), 10)
-  volley.flush()
-  t.same(fired, ['a', 'b', 'c'])
-  await new Promise(setImmediate)
-  t.equal(fired.length, 3)
-})
-
 test('a failed write does not prevent the others', async (t) => {
   const fired: string[] = []
   const mistakes: unknown[] = []
@@ -73,20 +63,4 @@ test('very many large ones are written a stretch at a time, and others have thei
   t.same(fired, ['alone', 'a', 'b', 'c', 'd'])
   await new Promise(setImmediate)
   t.same(fired, ['alone', ...large, 'small'])
-})
-
-test('a batch can be flushed early, with writes that it causes', async (t) => {
-  const fired: string[] = []
-  const volley = new WriteBatch((error) => t.fail(String(error)))
-  const impatient = { reply: { length: 2 ** 20 }, write: () => volley.flush() }
-  volley.add(shot(fired, 'alone'), 10)
-  volley.add(impatient, 10)
-  for (const name of ['a', 'b']) volley.add(shot(fired, name, 2 ** 20), 10)
-  await new Promise(setImmediate)
-  t.same(fired, ['alone', 'a', 'b'])
-  for (const name of ['c', 'd', 'e']) volley.add(shot(fired, name, 2 ** 20), 10)
-  await new Promise(setImmediate)
-  volley.flush()
-  await new Promise(setImmediate)
-  t.same(fired, ['alone', 'a', 'b', 'c', 'd', 'e'])
 })

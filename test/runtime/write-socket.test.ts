@@ -2,8 +2,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { test } from 'tap'
 import { httpDefaults } from '../../src/http/limits.js'
-import { throttleAccept } from '../../src/runtime/node-internals/accept-queue.js'
-import { createBufferedSocket, SocketReader } from '../../src/runtime/node-internals/socket-reader.js'
+import { createBufferedSocket, throttleAccept } from '../../src/runtime/node-internals/read-socket.js'
 import { DirectSocket, isClear, put } from '../../src/runtime/node-internals/write-socket.js'
 import { type Body, Rope } from '../../src/runtime/rope.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
@@ -17,11 +16,10 @@ const ends = async (t: Teardown): Promise<{ outlet: DirectSocket; client: Socket
   const turns = new WorkQueue(httpDefaults)
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
-  throttleAccept(server, turns, (arrival) => createBufferedSocket(arrival, turns, httpDefaults))
+  throttleAccept(server, turns, (arrival) => createBufferedSocket(arrival, httpDefaults.keepAliveMs))
   const { port } = server.address() as { port: number }
   const client = connect(port, '127.0.0.1').pause()
-  const [accepted] = (await once(server, 'connection')) as [Socket]
-  const { socket } = new SocketReader(accepted)
+  const [socket] = (await once(server, 'connection')) as [Socket]
   socket.on('error', () => {})
   client.on('error', () => {})
   t.teardown(() => {

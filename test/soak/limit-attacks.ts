@@ -14,7 +14,7 @@ export interface SecureTarget {
 }
 
 interface Attack {
-  /** The node must name one of these limits in its refusal. */
+  /** The node must name one of these limits in its refusal. None: it does not read the input, so it refuses nothing. */
   readonly limits: readonly Limit[]
   readonly connections: number
   /** Gets each connection after its handshake, and a header with the token. Without it, no handshake begins. */
@@ -42,10 +42,10 @@ const fill =
     publish()
   }
 
-const pipelined = 250
+const pipelined = 25
 const periodMs = 4000
 
-/** Sends as many polls as a connection takes, again and again. Those of all connections end in the same moment. */
+/** Sends many polls at a time, again and again. Those of all connections end in the same moment. */
 const pollTogether = (socket: Socket, header: string): void => {
   let waiting = 0
   const poll = (): void => {
@@ -67,7 +67,7 @@ const fragments = Buffer.concat(Array.from({ length: 2000 }, (_, i) => frame(i =
 export const limitAttacks = {
   'silent TLS connections': { limits: ['connections_per_address'], connections: 2400 },
   'requests behind streams': {
-    limits: ['stream_input'],
+    limits: [],
     connections: 300,
     begin: (socket, header) => {
       socket.write(`GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n${header}\r\n`)
@@ -91,7 +91,7 @@ export const limitAttacks = {
       socket.once('data', () => socket.write(fragments))
     },
   },
-  'polls that end in the same moment': { limits: ['memory', 'request_memory'], connections: 200, begin: pollTogether },
+  'polls that end in the same moment': { limits: [], connections: 1800, begin: pollTogether },
   'new channels and keys': {
     limits: ['memory'],
     connections: 1,

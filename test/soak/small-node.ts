@@ -77,7 +77,7 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
   const attackers = fork(program('./attackers'))
   try {
     for (const name of Object.keys(limitAttacks) as LimitAttack[]) {
-      const { limits } = limitAttacks[name]
+      const { limits, connections } = limitAttacks[name]
       const refusals = async (): Promise<number> => {
         const { counters } = await node.status()
         return sum(limits.map((limit) => counters[`limit_${limit}`] ?? 0))
@@ -85,7 +85,11 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
       const earlier = await refusals()
       const samples = await sampleDuring(target, async () => {
         order(attackers, { type: 'limit', name, target })
-        await until(`${name}: refused by ${limits.join(' or ')}`, async () => (await refusals()) > earlier, patienceMs)
+        const hasBegun = async (): Promise<boolean> =>
+          limits.length > 0
+            ? (await refusals()) > earlier
+            : Number((await node.status()).counters.http_connections) >= connections * target.scale
+        await until(`${name}: refused by ${limits.join(' or ') || 'nothing'}`, hasBegun, patienceMs)
         await pause(seconds * 1000)
       })
       results.set(name, samples)

@@ -1,11 +1,12 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto'
 import { SignJWT } from 'jose'
-import { authDefaults, createAuthenticator } from '../../src/auth/create-authenticator.js'
 import { secretKeys } from '../../src/auth/keys.js'
 import type { KeySource } from '../../src/auth/secrets.js'
+import { authDefaults } from '../../src/config/limits.js'
 import { defaults, type Options } from '../../src/config/options.js'
 import type { Report } from '../../src/core/protocol.js'
 import type { HttpOptions } from '../../src/http/limits.js'
+import { createAuthenticator } from '../../src/node/node.js'
 import { TestServer } from './test-server.js'
 
 export const secret = 's'.repeat(32)

@@ -13,7 +13,7 @@ import type {
   Subscriber,
 } from '../../src/core/protocol.js'
 import { Histogram } from '../../src/core/results.js'
-import { keepable } from '../../src/node/in-flight-publishes.js'
+import { keepable } from '../../src/node/node.js'
 
 const status: Status = {
   id: 'n1' as Status['id'],

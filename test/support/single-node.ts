@@ -1,4 +1,3 @@
-import { headText } from '../../src/api/poll.js'
 import { Engine } from '../../src/core/engine.js'
 import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage, OwnedMessage } from '../../src/core/log/record.js'
@@ -18,6 +17,7 @@ import type {
   Subscriber,
 } from '../../src/core/protocol.js'
 import { bodyOf } from '../../src/json/latin1.js'
+import { headText } from '../../src/protocols/subscribing.js'
 
 export const wallMs = Date.UTC(2026, 0, 1)
 

@@ -1,6 +1,6 @@
 import type { Authenticator } from '../../src/http/access/authenticator.js'
 import { type HttpOptions, httpDefaults } from '../../src/http/limits.js'
-import { HttpServer } from '../../src/http/server.js'
+import { ClientPort } from '../../src/node/client-port.js'
 import { FakeBus } from './fake-bus.js'
 import { RawConnection, type Reply } from './raw-connection.js'
 
@@ -14,7 +14,7 @@ export class TestServer {
   static options: Partial<HttpOptions> = {}
 
   readonly bus = new FakeBus()
-  readonly server: HttpServer
+  readonly server: ClientPort
   readonly #wires: RawConnection[] = []
   port = 0
 
@@ -22,7 +22,7 @@ export class TestServer {
     // Node.js sees later that a client has closed a TLS connection. The test need not wait for that.
     const lingerMs = RawConnection.tls ? 20 : httpDefaults.lingerMs
     const all = { ...httpDefaults, lingerMs, ...TestServer.options, ...options }
-    this.server = new HttpServer({ bus: this.bus, authenticator, options: all, tls: RawConnection.tls })
+    this.server = new ClientPort({ bus: this.bus, authenticator, options: all, tls: RawConnection.tls })
   }
 
   static async set(t: Teardown, options: Partial<HttpOptions> = {}, guard?: Authenticator): Promise<TestServer> {

@@ -47,20 +47,10 @@ export class LinkAcceptor {
   tls: Tls | undefined
   /** Peers with a handshake in progress that this side dialled. Prevents two links if a peer has two addresses. */
   readonly #inProgress = new Set<NodeId>()
-  /** Connections by the secret that the dialling node has proved. A reload makes new objects, so it begins at 0. */
-  readonly #secretUses = new WeakMap<Uint8Array, number>()
 
   constructor(dependencies: LinkAcceptorDependencies) {
     this.#dependencies = dependencies
     this.tls = dependencies.tls
-  }
-
-  /** Shows whether other nodes still use an old secret. The first line of the file is number 1. */
-  get counters(): { readonly [name: string]: number } {
-    const { secrets } = this.#dependencies
-    return Object.fromEntries(
-      secrets.map((secret, i) => [`cluster_secret_${i + 1}`, this.#secretUses.get(secret) ?? 0]),
-    )
   }
 
   /** Runs the handshake. Returns a function that refuses the peer, for when it takes too long. */
@@ -79,8 +69,6 @@ export class LinkAcceptor {
         admit: (hello, decide) => this.#admit(hello.id, decide),
         greeted: (hello) => {
           release()
-          const { provenSecret } = handshake
-          if (provenSecret) this.#secretUses.set(provenSecret, (this.#secretUses.get(provenSecret) ?? 0) + 1)
           met(hello, socket, { dialled: false, protocol }, sinceMs)
         },
         refused: ({ code, reason }) => {

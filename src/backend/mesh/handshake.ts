@@ -70,7 +70,7 @@ export class Handshake {
   readonly #secrets: readonly Uint8Array[]
   #theirHello: Uint8Array = new Uint8Array()
   /** The own secret that the other side has proved. */
-  provenSecret: Uint8Array | undefined
+  #provenSecret: Uint8Array | undefined
 
   constructor(options: { role: Role; self: Hello; secrets: readonly Uint8Array[]; protocol: number }) {
     this.protocol = options.protocol
@@ -90,7 +90,7 @@ export class Handshake {
 
   /** Returns a proof with the secret that the other side proved, or with the first own secret. */
   proof(): Uint8Array {
-    const secret = this.provenSecret ?? this.#secrets[0]
+    const secret = this.#provenSecret ?? this.#secrets[0]
     return packValue(proof.pack({ mac: secret ? this.#mac(secret, this.role) : new Uint8Array() }))
   }
 
@@ -100,9 +100,9 @@ export class Handshake {
     if (theirs instanceof PeerError) return theirs
     const role = otherRole(this.role)
     const known = this.#secrets.filter((secret) => isSame(theirs.mac, this.#mac(secret, role)))
-    this.provenSecret = known[0]
+    this.#provenSecret = known[0]
     const open = this.#secrets.length === 0 && theirs.mac.length === 0
-    return this.provenSecret || open ? undefined : new PeerError(closeCodes.wrongSecret, secretsDiffer)
+    return this.#provenSecret || open ? undefined : new PeerError(closeCodes.wrongSecret, secretsDiffer)
   }
 
   #mac(secret: Uint8Array, role: Role): Uint8Array {

@@ -152,7 +152,7 @@ export class Links {
   /** Frames and bytes sent to peers. A frame to two peers counts twice. */
   get counters(): { readonly [name: string]: number } {
     const { frames, bytes } = this.#sent
-    return { peer_frames_sent: frames, peer_bytes_sent: bytes, ...this.#acceptor.counters }
+    return { peer_frames_sent: frames, peer_bytes_sent: bytes }
   }
 
   /** Closes the link of a peer that broke the protocol, and blocks the peer for a while. */

@@ -112,7 +112,6 @@ export class Usage {
   readonly #subscribers: Quota
   readonly #subscriptions: Quota
   readonly #memory: Quota
-  readonly #perConnection: number
 
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
@@ -120,20 +119,17 @@ export class Usage {
     this.#subscribers = new Quota(options.subscribersMax, options)
     this.#subscriptions = new Quota(options.subscriptionsMax, options)
     this.#memory = new Quota(memoryBytes * (1 - messageShare), options)
-    this.#perConnection = options.subscriptionsPerConnectionMax
     this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
     this.subscriptions = this.#subscriptions.byDatabase
     this.memory = this.#memory.byDatabase
   }
 
   /** Returns the limit that a subscriber would exceed with this many more channels. */
-  limitFor({ account, identity, subscription }: Subscriber, database: string, channels: number): Limit | undefined {
+  limitFor({ identity, subscription }: Subscriber, database: string, channels: number): Limit | undefined {
     const subject = identity?.subject
     if (this.#memory.roomFor(database, subject) < 1) return 'memory'
     if (subscription === undefined && this.#subscribers.roomFor(database, subject) < 1) return 'subscribers'
-    if (this.#subscriptions.roomFor(database, subject) < channels) return 'subscriptions'
-    const onConnection = (account?.subscriptions ?? 0) + channels
-    return onConnection > this.#perConnection ? 'subscriptions_per_connection' : undefined
+    return this.#subscriptions.roomFor(database, subject) < channels ? 'subscriptions' : undefined
   }
 
   /** `count` is 1 for a subscriber that begins to wait, and -1 for one that ends. */
@@ -143,16 +139,9 @@ export class Usage {
     this.countSubscriptions(subscriber, channels[0]?.database ?? '', count * channels.length, count, bytes)
   }
 
-  countSubscriptions(
-    { account, identity }: Subscriber,
-    database: string,
-    count: number,
-    subscribers = 0,
-    bytes = 0,
-  ): void {
+  countSubscriptions({ identity }: Subscriber, database: string, count: number, subscribers = 0, bytes = 0): void {
     const subject = identity?.subject
     const heap = bytes + count * costs.subscription
-    if (account) account.subscriptions += count
     this.#subscribers.add(database, subject, subscribers)
     this.#subscriptions.add(database, subject, count)
     // The channels of a subject may exist only because it waits for them.

@@ -1,12 +1,13 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Secrets } from '../../auth/secrets.js'
 
-/** What a request is for. `node`: the state of the node itself, without a database. */
-export type Kind = 'bus' | 'poll' | 'events' | 'socket' | 'publish' | 'notify' | 'ticket' | 'node'
+/** What a request needs. `connect` is either of the first two. `admin` is for the state of the node, without a database. */
+export type Right = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {
-  readonly kind: Kind
+  readonly right: Right
+  /** The path of its route. */
+  readonly path?: string | undefined
   readonly database: string
   readonly headers: IncomingHttpHeaders
   /** Address of the socket. Behind proxies, it is that of the last proxy. */
@@ -14,9 +15,9 @@ export interface AuthRequest {
   /** Address of the client, as reported by trusted proxies. */
   readonly clientAddress: string
   /** The text after the question mark, if it may contain a ticket. */
-  readonly query?: string
-  /** The client that opened this WebSocket. */
-  readonly known?: Identity
+  readonly query?: string | undefined
+  /** The client that opened this stream. */
+  readonly known?: Identity | undefined
 }
 
 /** An authenticated client and its rights. */
@@ -41,18 +42,8 @@ export interface Ticket {
   readonly expires_in: number
 }
 
-/** How many requests one secret of a file has admitted since the last reload. Tickets have the secret of the cluster. */
-export interface SecretUse {
-  readonly secret: 'jwt_secret' | 'api_key' | 'ticket'
-  /** Place in the file: 1 is the first. */
-  readonly line: number
-  readonly uses: number
-}
-
 /** Decides which clients have access. */
 export interface Authenticator {
-  /** Replaces secrets, tokens and keys. */
-  renew?(keys: Secrets): void
   /**
    * Returns the identity of the client. Throws, or rejects with, a BusError if it has no access. Known clients get
    * no promise, because that would cost memory for each waiting poll.
@@ -66,14 +57,11 @@ export interface Authenticator {
   /** Calls back when rights may have been taken away. Then `confirm` is asked about each connected client. */
   watch?(changed: () => void): void
   /** Exchanges a token for a ticket. Rejects with a BusError. */
-  ticketFor?(visitor: Identity): Promise<Ticket>
-  /** Records a request for the state of the node at `--admin-listen`, which needs no token. `error`: it was refused. */
-  recordAdminPort?(clientAddress: string, error?: Error): void
+  ticketFor?(identity: Identity): Promise<Ticket>
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
   close(): void
   counters(): { readonly [name: string]: number }
-  secretUses?(): readonly SecretUse[]
 }
 
 export const anonymous: Identity = { reads: (channels) => channels }

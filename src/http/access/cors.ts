@@ -1,7 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Bus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
-import { tracingHeaders } from '../headers.js'
 
 const anyPort = /:\*$/
 
@@ -66,6 +65,15 @@ export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBeh
   return place !== undefined && hosts.some((host) => host !== '' && placeOf(host) === place)
 }
 
+/** Headers that tracing libraries add to each request. Their values always differ. */
+// biome-ignore format: a list of words reads better than a column
+export const tracingHeaders = [
+  'b3', 'baggage', 'elastic-apm-traceparent', 'newrelic', 'sentry-trace', 'traceparent', 'tracestate',
+  'uber-trace-id', 'x-amzn-trace-id', 'x-b3-flags', 'x-b3-parentspanid', 'x-b3-sampled', 'x-b3-spanid',
+  'x-b3-traceid', 'x-correlation-id', 'x-datadog-origin', 'x-datadog-parent-id', 'x-datadog-sampling-priority',
+  'x-datadog-trace-id', 'x-request-id',
+]
+
 const none: readonly string[] = []
 const exposed = 'Retry-After'
 const own = ['Authorization', 'Content-Type', 'Idempotency-Key', 'Last-Event-ID', 'Prefer', 'X-Requested-With']
@@ -112,6 +120,8 @@ export class Cors {
   constructor(
     origins: readonly string[],
     private readonly bus: Pick<Bus, 'status' | 'report'>,
+    /** False for a port that no page of another origin may use. */
+    private readonly allowsNodes = true,
   ) {
     this.#origins = new Origins(origins)
   }
@@ -172,6 +182,7 @@ export class Cors {
 
   /** Nodes that are down count, too, because their page may still be open. */
   #isNode(origin: string): boolean {
+    if (!this.allowsNodes) return false
     const nowMs = performance.now()
     if (nowMs - this.#nodeOriginsMs >= freshMs) {
       this.#nodeOrigins = this.#readNodeOrigins()

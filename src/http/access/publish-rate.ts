@@ -1,3 +1,4 @@
+import { LRUCache } from 'lru-cache'
 import { BusError } from '../../core/errors.js'
 import type { ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
@@ -20,13 +21,16 @@ const tolerance = 1e-6
  * client then waits for the rest.
  */
 export class PublishRate {
-  readonly #buckets = new Map<string, Bucket>()
+  readonly #buckets: LRUCache<string, Bucket>
 
   constructor(
     private readonly options: RateOptions,
     private readonly proxies: TrustedProxies,
     private readonly now: () => number = () => performance.now(),
-  ) {}
+  ) {
+    // Unlike `max`, this allocates nothing in advance.
+    this.#buckets = new LRUCache({ maxSize: options.publishClients, sizeCalculation: () => 1 })
+  }
 
   /** Number of clients with a bucket. */
   get clients(): number {
@@ -43,7 +47,7 @@ export class PublishRate {
   }
 
   /**
-   * Returns how long to stop reading from this address after a refusal. Returns 0 for proxies, whose connections are
+   * Returns how long a refusal holds up a connection from this address. Returns 0 for proxies, whose connections are
    * shared by many clients.
    */
   pauseMs({ limit }: Pick<ErrorResponse, 'limit'>, address: string): number {
@@ -53,7 +57,7 @@ export class PublishRate {
   /** Drops full buckets. */
   expire(): void {
     const nowMs = this.now()
-    for (const [name, bucket] of this.#buckets) {
+    for (const [name, bucket] of [...this.#buckets]) {
       if (this.#available(bucket, nowMs) >= this.options.publishBurst) this.#buckets.delete(name)
     }
   }
@@ -71,15 +75,9 @@ export class PublishRate {
       known.atMs = nowMs
       return known
     }
-    if (this.#buckets.size >= this.options.publishClients) this.#forgetOldest()
     const bucket = { available: this.options.publishBurst, atMs: nowMs }
     this.#buckets.set(name, bucket)
     return bucket
-  }
-
-  #forgetOldest(): void {
-    const [oldest] = this.#buckets.keys()
-    if (oldest !== undefined) this.#buckets.delete(oldest)
   }
 
   #rateError(missing: number): BusError {

@@ -24,12 +24,12 @@ export const followMember = ({ http, name }: Node): void => {
   process.on('message', (message: MemberMessage, socket?: Socket) => {
     if (message === 'connection') {
       // It is missing if the client has left.
-      if (socket) http.take(socket)
+      if (socket) http.server.take(socket)
     } else if ('metrics' in message) void member.receive(message)
     else {
       http.wholeNode = message.node
       expiry.refresh()
-      http.move(message.move)
+      http.server.move(message.move)
     }
   })
   setInterval(() => send({ report: http.snapshot() }), reportMs).unref()

@@ -85,7 +85,7 @@ export class Workers {
   }
 
   async #start(): Promise<void> {
-    this.node.http.lacksWorkers = true
+    this.node.http.admin.lacksWorkers = true
     this.node.http.metrics.ofAllProcesses = this.#allMetrics
     this.#timer = setInterval(() => this.#report(), reportMs)
     await Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
@@ -177,7 +177,7 @@ export class Workers {
     const total = reports.reduce(plusWorker, own)
     const node = { ...total, status: { ...total.status, workers: workers.map(workerStatus) } }
     http.wholeNode = node
-    http.lacksWorkers = this.#missed.size === 0
+    http.admin.lacksWorkers = this.#missed.size === 0
     const connections = workers.map(([, { traffic }]) => traffic.connections)
     const moves = connectionsToMove(connections, this.#lastConnections)
     this.#lastConnections = connections

@@ -1,22 +1,28 @@
 import { createHash } from 'node:crypto'
+import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
-import type { AuthOptions } from '../../auth/create-authenticator.js'
 import { BusError } from '../../core/errors.js'
 import type { Report } from '../../core/protocol.js'
-import type { Authenticator, AuthRequest, Identity, Kind } from '../../http/access/authenticator.js'
+import type { Authenticator, AuthRequest, Identity } from '../../http/access/authenticator.js'
 import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { FairQueue } from './fair-queue.js'
-import { SessionCache, type Verdict } from './session-cache.js'
-import { SessionCheck } from './session-check.js'
+import { busPath } from './routes.js'
+import { SessionCheck, type Verdict } from './session-check.js'
 import { type Credentials, type Question, readCredentials, Trytond } from './trytond-client.js'
 
 /** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
 export const trytondOf = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
 
-const reading: ReadonlySet<Kind> = new Set<Kind>(['bus', 'poll', 'events', 'socket'])
+/** `src/config` documents these options. Times are in seconds. */
+export interface TrytondOptions {
+  readonly authCache: number
+  readonly authTimeout: number
+  readonly maxSessionChecks: number
+}
 
+/** How long a refused session is remembered. */
 const invalidMs = 5000
 const entriesMax = 10_000
 const reportedProxiesMax = 16
@@ -32,7 +38,7 @@ const keyOf = ({ database, credentials, address }: Question): string => {
 }
 
 /** Removes channels of other users without an error, and always adds the user's own, like trytond. */
-const visitorFor = (user: number): Identity => {
+const identityOf = (user: number): Identity => {
   const own = `user:${user}`
   return { reads: (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own] }
 }
@@ -75,14 +81,17 @@ export class TrytondAuthenticator implements Authenticator {
   readonly #trytond: Trytond
   readonly #sessions: SessionCheck
   readonly #queue: FairQueue
-  readonly #verdicts: SessionCache
+  readonly #verdicts = new LRUCache<string, Verdict>({ max: entriesMax })
+  /** Requests with the same session share one check. */
+  readonly #running = new Map<string, Promise<Verdict>>()
+  #checks = 0
   readonly #outage: Outage
   /** Addresses that sent X-Forwarded-For but are no trusted proxies. Each is reported once. */
   readonly #reportedProxies = new Set<string>()
 
   constructor(
     url: string,
-    private readonly options: AuthOptions,
+    private readonly options: TrytondOptions,
     /** True if the client port uses TLS. */
     private readonly isTls: boolean,
     private readonly report: (report: Report) => void,
@@ -91,39 +100,47 @@ export class TrytondAuthenticator implements Authenticator {
     this.#trytond = new Trytond(url)
     this.#sessions = new SessionCheck(this.#trytond)
     this.#queue = new FairQueue(options.maxSessionChecks, checksMax)
-    this.#verdicts = new SessionCache({ validMs: this.validMs, invalidMs, entriesMax }, () => performance.now())
     this.#outage = new Outage(report)
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    const { database, kind } = caller
+    const { database, right } = caller
     const headers = withOwnCookies(caller, this.isTls)
-    if (kind === 'node') throw tokenNeeded()
+    if (right === 'admin') throw tokenNeeded()
     const credentials = readCredentials(headers)
     // A slash in the name would change the path of the request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
-    if (!reading.has(kind)) throw new BusError('forbidden', 'a session of trytond may only read')
+    if (right !== 'subscribe' && right !== 'connect')
+      throw new BusError('forbidden', 'a session of trytond may only read')
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = keyOf(question)
-    const known = this.#verdicts.known(key)
+    const known = this.#verdicts.get(key)
     if (known) return this.#identityFor(known, credentials, caller)
-    const check = this.#verdicts.ask(key, () => this.#check(question))
+    const check = this.#running.get(key) ?? this.#check(key, question)
     return this.#awaitVerdict(check, question, caller)
   }
 
   counters(): { readonly [name: string]: number } {
-    return { auth_checks: this.#verdicts.checks, auth_failures: this.#outage.failures }
+    return { auth_checks: this.#checks, auth_failures: this.#outage.failures }
   }
 
   close(): void {
     this.#trytond.close()
   }
 
-  /** Queues a check by database and client, so that slow ones leave connections for others. */
-  #check(question: Question): Promise<Verdict> {
+  /** Queues a check by database and client, so that slow ones leave connections for others. A failure is not cached. */
+  #check(key: string, question: Question): Promise<Verdict> {
     const groups = [`database ${question.database}`, `address ${question.address}`]
     const signal = AbortSignal.timeout(this.options.authTimeout * 1000)
-    return this.#queue.run(groups, signal, () => this.#sessions.check(question, signal))
+    const check = this.#queue.run(groups, signal, async () => {
+      const verdict = await this.#sessions.check(question, signal)
+      const ttl = Math.ceil(verdict === 'valid' ? this.validMs : invalidMs)
+      if (ttl > 0) this.#verdicts.set(key, verdict, { ttl })
+      return verdict
+    })
+    this.#checks++
+    this.#running.set(key, check)
+    return check.finally(() => this.#running.delete(key))
   }
 
   async #awaitVerdict(
@@ -137,7 +154,7 @@ export class TrytondAuthenticator implements Authenticator {
     } catch (error) {
       if (error instanceof BusError) throw error
       this.#outage.failed(database, error)
-      throw new BusError('auth_unavailable', 'trytond can not be asked about this session')
+      throw new BusError('auth_unavailable', 'trytond cannot be asked about this session')
     }
     this.#outage.answered(database)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
@@ -156,13 +173,13 @@ export class TrytondAuthenticator implements Authenticator {
 
   #identityFor(verdict: Verdict, { user }: Credentials, caller: AuthRequest): Identity {
     if (verdict === 'invalid') throw this.#unauthorized(caller)
-    return visitorFor(user)
+    return identityOf(user)
   }
 
-  #unauthorized({ kind, headers }: AuthRequest): BusError {
+  #unauthorized({ path, headers }: AuthRequest): BusError {
     // Without this exception, a browser would ask its user for a password, which does not help here.
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
     const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
-    return new ErrorWithHeaders('unauthorized', 'a session of trytond is needed', own, kind === 'bus')
+    return new ErrorWithHeaders('unauthorized', 'a session of trytond is needed', own, path === busPath)
   }
 }

@@ -1,9 +1,11 @@
-import { readNewMessage } from '../../api/publish.js'
 import type { Bus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
+import type { NewMessage } from '../../core/log/record.js'
 import { detachMessage } from '../../core/log/record-store.js'
 import type { FeedStatus, Report } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
+import { JsonReader } from '../../json/reader.js'
+import { itemFields, toNewMessage } from '../publishing.js'
 import { PgListener, pgListenerDefaults } from './pg-listener.js'
 import { PublishQueue, publishQueueDefaults } from './publish-queue.js'
 
@@ -25,6 +27,12 @@ export interface DatabaseBridgeDependencies {
 
 /** Returns the database name from the URL. Clients use the same name in their path. */
 const databaseOf = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
+
+/** Reads one message and its channel, without a request. */
+export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
+  const source = { options, database }
+  return toNewMessage(itemFields.readBody(new JsonReader(body, options), source), source)
+}
 
 /**
  * Publishes the notifications of one trytond database, which trytond sends by NOTIFY at COMMIT.

@@ -1,5 +1,6 @@
-import type { Verdict } from './session-cache.js'
 import type { Answer, CallPath, Question, Trytond } from './trytond-client.js'
+
+export type Verdict = 'valid' | 'invalid'
 
 /**
  * Matches the page with which trytond refuses a method. Pages of nginx, Apache and HAProxy have a `<body>` before the

@@ -1,122 +1,124 @@
-import type { SocketConstructorOpts } from 'node:net'
-import { Duplex } from 'node:stream'
+import type { Server, Socket, SocketConstructorOpts } from 'node:net'
 import { shared } from '../../json/string-end.js'
 import type { WorkQueue } from '../work-queue.js'
-import { chunkMinBytes, nextChunkBytes } from './read-in-turns.js'
 import { DirectSocket } from './write-socket.js'
 
 export interface Receiver {
-  /** Receives the first `size` bytes of a shared buffer, which are valid during the call only. */
+  /** Receives the first `size` bytes of a buffer, which are valid during the call only. */
   received(bytes: Buffer, size: number): void
 }
 
-/** node:net calls this as a method of the socket. False stops reading. */
+/** node:net calls this as a method of the socket. */
 function onRead(this: BufferedSocket, size: number): boolean {
-  return this.arrived(size)
+  this.receiver?.received(shared, size)
+  return true
 }
 
 const onread = { buffer: shared, callback: onRead }
 
-/**
- * A socket that reads into a shared buffer and passes the bytes to its receiver.
- * Without a receiver it is an ordinary stream. One read may contain hundreds of requests, so the stream gets small
- * chunks with pauses.
- */
-export class BufferedSocket extends DirectSocket {
+/** Unsent bytes at which a socket counts as full. It has room for a large response, so that reading does not stop. */
+const fullBytes = 64 * 1024
+
+/** A socket that reads into the shared buffer. A new buffer for each read would cost more than a small request. */
+class BufferedSocket extends DirectSocket {
   receiver: Receiver | undefined
-  readonly #workQueue: WorkQueue
-  /** Received bytes that the stream has not got yet. Nothing more is read meanwhile. */
-  #held: Buffer | undefined
-  /** True while the stream does not take bytes. */
-  #stalled = false
-  #chunkBytes = chunkMinBytes
 
-  constructor(options: SocketConstructorOpts, workQueue: WorkQueue) {
+  constructor(handle: AcceptedHandle) {
     // Without `manualStart`, node:net would read before the fields of this class exist.
-    super({ ...options, onread, manualStart: true } as SocketConstructorOpts)
-    this.#workQueue = workQueue
+    const options = { handle, onread, manualStart: true, allowHalfOpen: true, writableHighWaterMark: fullBytes }
+    super(options as SocketConstructorOpts)
   }
+}
 
-  /** Handles `size` received bytes. False stops reading. */
-  arrived(size: number): boolean {
-    if (this.receiver) {
-      this.receiver.received(shared, size)
-      return true
-    }
-    const chunk = Buffer.from(shared.subarray(0, size))
-    const before = this.#held
-    this.#held = before ? Buffer.concat([before, chunk]) : chunk
-    return before ? false : this.#passToStream(chunk)
+/** Passes all input of any socket to the receiver. */
+export const readFrom = (socket: Socket, receiver: Receiver): void => {
+  if (socket instanceof BufferedSocket) socket.receiver = receiver
+  else socket.on('data', (chunk: Buffer) => receiver.received(chunk, chunk.length))
+  socket.resume()
+}
+
+/**
+ * Creates a socket with the shared read buffer, or returns undefined if the handle does not support that. net.Socket
+ * takes such a buffer only in its constructor, so node:net cannot create the socket.
+ */
+export const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number): Socket | undefined => {
+  if (!handle.useUserBuffer) return undefined
+  handle.setNoDelay(true)
+  // Without keep-alive probes, a client that vanished during a poll would be noticed only at the next write.
+  handle.setKeepAlive(true, Math.floor(keepAliveMs / 1000))
+  return new BufferedSocket(handle)
+}
+
+/** Handle of an accepted connection that has no socket yet. */
+export interface AcceptedHandle {
+  close(): void
+  setNoDelay(on: boolean): void
+  setKeepAlive(on: boolean, afterSeconds: number): void
+  readonly useUserBuffer?: unknown
+}
+
+type Accept = (this: Listener, status: number, handle: AcceptedHandle | undefined) => void
+
+/** The undocumented handle of a listening server. node:net calls `onconnection` for each new connection. */
+interface Listener {
+  onconnection?: Accept
+}
+
+/** Maximum delayed connections. Each holds a file descriptor that no limit counts yet. Others are opened at once. */
+const waitingMax = 1024
+
+/**
+ * Delays accepted connections so that a burst of hundreds does not block other requests. Call it when the server
+ * listens.
+ * `make` creates the socket. If it is missing or returns undefined, node:net creates it.
+ * Returns false and does nothing if node:net lacks the undocumented handle.
+ */
+export const throttleAccept = (
+  server: Server,
+  workQueue: WorkQueue,
+  make?: (handle: AcceptedHandle) => Socket | undefined,
+): boolean => {
+  const listener = (server as unknown as { readonly _handle?: Listener | null })._handle
+  const accept = listener?.onconnection
+  if (!listener || typeof accept !== 'function') return false
+  let waiting = 0
+  const open = (status: number, handle: AcceptedHandle | undefined): void => {
+    const socket = handle && make?.(handle)
+    if (socket) server.emit('connection', socket)
+    else accept.call(listener, status, handle)
   }
-
-  /** Turns the socket into a paused stream that begins with these bytes. */
-  hold(bytes: Buffer): void {
-    this.receiver = undefined
-    this.pause()
-    this.#held = Buffer.from(bytes)
-    this.#stalled = true
-  }
-
-  // While bytes are held, skip the methods of net.Socket, because each would start reading again.
-
-  override resume(): this {
-    if (!this.#isHolding) return super.resume()
-    Duplex.prototype.resume.call(this)
-    this.#resumeSoon()
-    return this
-  }
-
-  override read(size?: number): unknown {
-    return this.#isHolding ? Duplex.prototype.read.call(this, size) : super.read(size)
-  }
-
-  override _read(size: number): void {
-    if (this.#isHolding) this.#resumeSoon()
-    else super._read(size)
-  }
-
-  get #isHolding(): boolean {
-    return this.#held !== undefined
-  }
-
-  #resumeSoon(): void {
-    if (!this.#stalled) return
-    this.#stalled = false
-    process.nextTick(() => this.#resumeHeld())
-  }
-
-  #resumeHeld(): void {
-    const held = this.#held
-    if (!held || this.destroyed) return
-    if (this.isPaused()) {
-      this.#stalled = true
+  listener.onconnection = (status, handle) => {
+    if (!handle || waiting >= waitingMax) {
+      open(status, handle)
       return
     }
-    if (this.#passToStream(held)) super._read(0)
+    waiting++
+    workQueue.begin(() => {
+      waiting--
+      if (server.listening) open(status, handle)
+      else handle.close()
+    })
   }
+  return true
+}
 
-  /** Passes held bytes to the stream. False if some are left or the stream is full; the socket then stops reading. */
-  #passToStream(bytes: Buffer): boolean {
-    const workQueue = this.#workQueue
-    const untilMs = workQueue.untilMs()
-    let at = 0
-    let hasRoom = true
-    do {
-      const piece = bytes.subarray(at, at + this.#chunkBytes)
-      at += piece.length
-      hasRoom = this.#pushChunk(piece)
-    } while (at < bytes.length && hasRoom && !workQueue.isOver(untilMs))
-    this.#held = at < bytes.length ? bytes.subarray(at) : undefined
-    if (!this.#held) return hasRoom
-    if (hasRoom) workQueue.later(() => this.#resumeHeld())
-    else this.#stalled = true
-    return false
-  }
+interface ReadingHandle extends AcceptedHandle {
+  reading?: boolean
+  readStop?(): void
+}
 
-  #pushChunk(piece: Buffer): boolean {
-    const startMs = performance.now()
-    const hasRoom = this.push(piece)
-    this.#chunkBytes = nextChunkBytes(this.#chunkBytes, startMs)
-    return hasRoom && !this.isPaused()
-  }
+/**
+ * Replaces a socket that another process has sent by one from `make`, on the same connection.
+ * Returns the given socket if it has read bytes already, or if node:net lacks the undocumented handle.
+ */
+export const replaceSocket = (socket: Socket, make: (handle: AcceptedHandle) => Socket | undefined): Socket => {
+  const owner = socket as unknown as { _handle?: ReadingHandle | null }
+  const handle = owner._handle
+  const made = handle?.readStop && socket.bytesRead === 0 && make(handle)
+  if (!made) return socket
+  handle.readStop?.()
+  handle.reading = false
+  owner._handle = null
+  socket.destroy()
+  return made
 }

@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import type { Verdict } from '../../../src/protocols/tryton/session-cache.js'
+import type { Verdict } from '../../../src/protocols/tryton/session-check.js'
 import { SessionCheck } from '../../../src/protocols/tryton/session-check.js'
 import { Trytond } from '../../../src/protocols/tryton/trytond-client.js'
 import { until } from '../../support/until.js'

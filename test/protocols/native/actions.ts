@@ -1,34 +1,40 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Action, ApiRequest, PollCommand, PublishCommand } from '../../../src/api/request.js'
-import { anonymous } from '../../../src/http/access/authenticator.js'
+import type { Connection } from '../../../src/http/connections/connection.js'
 import { httpDefaults as options } from '../../../src/http/limits.js'
+import {
+  BusRequest,
+  type HttpRequest,
+  type PollCommand,
+  type PublishCommand,
+  type RequestContext,
+  type Route,
+} from '../../../src/http/request.js'
 import { JsonReader } from '../../../src/json/reader.js'
 
-/** A request that keeps what its action hands to the core. */
-class KeptRequest implements ApiRequest {
-  readonly context = { options }
-  readonly database = 'main'
-  readonly identity = anonymous
+/** A request that keeps what its handler hands to the core. */
+class KeptRequest extends BusRequest {
   command: PollCommand | PublishCommand | undefined
 
-  constructor(readonly headers: IncomingHttpHeaders) {}
-
-  publish(command: PublishCommand): void {
+  override publish(command: PublishCommand): void {
     this.command = command
   }
 
   poll(command: PollCommand): void {
     this.command = command
   }
+
+  protected succeed(): void {}
+
+  refuse(): void {}
 }
 
-/** Returns what the action hands to the core for a request with this body. Throws BusError if it refuses the request. */
+/** Returns what the handler hands to the core for a request with this body. Throws BusError if it refuses the request. */
 export const commandOf = <Command extends PollCommand | PublishCommand>(
-  action: Action,
+  handle: Route['handle'],
   body: string | Uint8Array,
   headers: IncomingHttpHeaders = {},
 ): Command => {
-  const request = new KeptRequest(headers)
-  action(request, new JsonReader(Buffer.from(body as string), options))
+  const request = new KeptRequest({ options } as RequestContext, {} as Connection, headers, 'main')
+  handle(request as unknown as HttpRequest, new JsonReader(Buffer.from(body as string), options))
   return request.command as Command
 }

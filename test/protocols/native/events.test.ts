@@ -127,21 +127,17 @@ test('errors before the start of a stream are normal answers', async (t) => {
   t.same([full.status, await codeOf(full)], [503, 'overloaded'])
 })
 
-test('requests behind a stream are not read, and many of them end the connection', async (t) => {
-  const stage = await StreamingNode.set(t, { limits: { http: { streamInputBytes: 16_384 } } })
+test('requests behind a stream are not read', async (t) => {
+  const stage = await StreamingNode.set(t)
   const reader = stage.events('channel=a')
   await reader.events.first(1)
   const requests = await stage.count('http_requests')
   const request = 'GET /livez HTTP/1.1\r\nHost: a\r\n\r\n'
-  reader.socket.write(request.repeat(10))
+  reader.socket.write(request.repeat(750))
   await stage.publish('a', { n: 1 })
   t.match((await reader.events.nth(1)).data, '"n":1', 'the stream goes on')
-  reader.socket.write(request.repeat(750))
-  t.match((await reader.events.find(({ type }) => type === 'end')).data, '"limit":"stream_input"')
-  await reader.closed
   // One publish, and two requests for this number.
   t.ok((await stage.count('http_requests')) <= requests + 3)
-  t.equal(await stage.count('limit_stream_input'), 1)
 })
 
 test('a stream that has ended is closed even if its client does not close it', async (t) => {

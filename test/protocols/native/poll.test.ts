@@ -1,13 +1,14 @@
 import { test } from 'tap'
-import { poll, pollForTryton } from '../../../src/api/poll.js'
-import type { Action, PollCommand } from '../../../src/api/request.js'
 import { BusError } from '../../../src/core/errors.js'
+import type { PollCommand, Route } from '../../../src/http/request.js'
+import { poll } from '../../../src/protocols/native/poll.js'
+import { pollForTryton } from '../../../src/protocols/tryton/routes.js'
 import { commandOf } from './actions.js'
 
-const read = (action: Action, body: string, prefer?: string): PollCommand =>
+const read = (action: Route['handle'], body: string, prefer?: string): PollCommand =>
   commandOf(action, body, prefer === undefined ? {} : { prefer })
 
-const refused = (action: Action, body: string): string => {
+const refused = (action: Route['handle'], body: string): string => {
   try {
     read(action, body)
     return 'accepted'
@@ -20,14 +21,13 @@ const refused = (action: Action, body: string): string => {
 const names = (count: number): string => JSON.stringify(Array.from({ length: count }, (_, i) => `c${i}`))
 
 test('a native poll, in full and with its defaults', (t) => {
-  t.strictSame(read(poll, '{"channels":["a","b","a"],"cursor":"1.x","limit":7,"timeout":2.5,"other":0}'), {
+  t.hasStrict(read(poll, '{"channels":["a","b","a"],"cursor":"1.x","limit":7,"timeout":2.5,"other":0}'), {
     database: 'main',
     channels: ['a', 'b'],
     from: { cursor: '1.x' },
     limit: 7,
     waitMs: 2500,
     lenientMs: undefined,
-    format: 'page',
   })
   t.match(read(poll, '{"channels":["a"]}'), { from: 'now', limit: 100, waitMs: 30_000 })
   t.equal(read(poll, '{"channels":["a"],"cursor":null}').from, 'now')
@@ -52,14 +52,13 @@ test('Prefer: wait applies if the body has no timeout', (t) => {
 
 test('a Tryton poll treats an invalid id as none', (t) => {
   const recent = { recentMs: 5000 }
-  t.strictSame(read(pollForTryton, '{"channels":["client:1"],"last_message":"x"}'), {
+  t.hasStrict(read(pollForTryton, '{"channels":["client:1"],"last_message":"x"}'), {
     database: 'main',
     channels: ['client:1'],
     from: { cursor: 'x' },
     limit: 1,
     waitMs: 300_000,
     lenientMs: 5000,
-    format: 'bus',
   })
   for (const id of ['null', '7', '{}', '[""]', 'true', '1e400']) {
     t.same(read(pollForTryton, `{"channels":["a"],"last_message":${id}}`).from, recent, id)

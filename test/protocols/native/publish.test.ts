@@ -1,12 +1,12 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import fc from 'fast-check'
 import { test } from 'tap'
-import { notify } from '../../../src/api/notify.js'
-import { publish } from '../../../src/api/publish.js'
-import type { Action, PublishCommand } from '../../../src/api/request.js'
 import { BusError } from '../../../src/core/errors.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { detachMessage } from '../../../src/core/log/record-store.js'
+import type { PublishCommand, Route } from '../../../src/http/request.js'
+import { publish } from '../../../src/protocols/native/publish.js'
+import { notify } from '../../../src/protocols/tryton/routes.js'
 import { messageText } from '../../support/single-node.js'
 import { commandOf } from './actions.js'
 
@@ -24,7 +24,7 @@ const parsed = (body: string, key?: string): NewMessage => {
 const filled = (accepted: NewMessage, id: string): string =>
   Buffer.from(messageText({ ...detachMessage(accepted), id, late: false }), 'latin1').toString()
 
-const refused = (action: Action, body: string, headers?: IncomingHttpHeaders): string => {
+const refused = (action: Route['handle'], body: string, headers?: IncomingHttpHeaders): string => {
   try {
     commandOf(action, body, headers)
     return 'accepted'
@@ -95,10 +95,10 @@ test('the digest differs for another body or channel only', (t) => {
 
 test('terms of one publish and of many', (t) => {
   const plain = read(one('{}'))
-  t.match(plain, { ack: 'all', minCopies: 1, format: 'one' })
+  t.match(plain, { ack: 'all', minCopies: 1 })
   t.match(read(one('{}', ',"ack":"local","min_copies":2,"unknown":[{}]')), { ack: 'local', minCopies: 2 })
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_copies":2}`)
-  t.match(many, { ack: 'all', minCopies: 2, format: 'many' })
+  t.match(many, { ack: 'all', minCopies: 2 })
   t.same(
     many.messages.map((each) => each.key),
     ['k1', undefined],
@@ -107,7 +107,8 @@ test('terms of one publish and of many', (t) => {
     many.messages.map((each) => filled(each, 'i')),
     ['{"message_id":"i","n":1}', '{"message_id":"i","n":2}'],
   )
-  t.equal(read(`{"messages":[${one('{}')}]}`).format, 'many')
+  const outcome = { ok: true, ids: ['a'], copies: 1, duplicates: [false] } as const
+  t.equal(read(`{"messages":[${one('{}')}]}`).format(outcome), '{"message_ids":["a"],"copies":1}')
   t.end()
 })
 

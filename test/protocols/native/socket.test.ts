@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { test } from 'tap'
-import { Streams } from '../../../src/http/streaming/streams.js'
+import { Streams } from '../../../src/http/stream.js'
 import { frame, RawSocket } from '../../support/raw-socket.js'
 import { SocketReader } from '../../support/stream-clients.js'
 import { StreamingNode } from '../../support/streaming-node.js'

@@ -1,12 +1,15 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { test } from 'tap'
 import { parse } from 'yaml'
-import { notifyFields } from '../../../src/api/notify.js'
-import { pollFields, trytonFields } from '../../../src/api/poll.js'
-import { itemFields, publishFields } from '../../../src/api/publish.js'
-import { routes, unknownPath } from '../../../src/api/routes.js'
 import { statuses } from '../../../src/http/errors.js'
-import { channelFields, requestFields } from '../../../src/http/streaming/websocket-requests.js'
+import { httpDefaults } from '../../../src/http/limits.js'
+import { ClientPort } from '../../../src/node/client-port.js'
+import { pollFields } from '../../../src/protocols/native/poll.js'
+import { publishFields } from '../../../src/protocols/native/publish.js'
+import { channelFields, requestFields } from '../../../src/protocols/native/websocket.js'
+import { itemFields } from '../../../src/protocols/publishing.js'
+import { notifyFields, trytonFields } from '../../../src/protocols/tryton/routes.js'
+import { FakeBus } from '../../support/fake-bus.js'
 import { readText } from '../../support/paths.js'
 import { ask } from '../../support/request.js'
 import { StreamingNode } from '../../support/streaming-node.js'
@@ -53,9 +56,14 @@ const responseErrors = (path: string, method: string, status: number, body: stri
 const streamErrors = (kind: 'Event' | 'Frame', type: string, value: unknown): unknown =>
   schemaErrors(`#/components/schemas/${type.charAt(0).toUpperCase()}${type.slice(1)}${kind}`, value)
 
+const { router } = new ClientPort({ bus: new FakeBus(), options: httpDefaults }).server.context
+
 test('every route is described, and nothing else', (t) => {
   const described = keysAt('paths').flatMap((path) => keysAt('paths', path).map((method) => `${method} ${path}`))
-  const served = routes.map(({ path, methods }) => `${methods[0]?.toLowerCase()} ${path}`)
+  // Only trial clusters stop nodes.
+  const served = router.routes
+    .filter(({ path }) => path !== '/example/stop')
+    .map(({ path, methods }) => `${methods[0]?.toLowerCase()} ${path}`)
   t.same(described.sort(), served.sort())
   t.end()
 })
@@ -99,7 +107,7 @@ test('an unknown path that ends like a known one names it', (t) => {
     ['/nowhere', /^there is nothing at this path$/],
     ['/', /^there is nothing at this path$/],
   ] as const)
-    t.match(unknownPath(target), words, target)
+    t.match(router.describeUnknown(target), words, target)
   t.end()
 })
 

@@ -1,0 +1,114 @@
+import type { Socket } from 'node:net'
+import { createServer, type Server } from 'node:tls'
+import { Queue } from '../../runtime/queue.js'
+import { clientPort, endsOf, type Tls } from '../../runtime/tls.js'
+import { customerOf } from '../access/client-address.js'
+
+/** An accepted connection that has not finished its handshake. Exactly one of the two methods is called. */
+export interface Handshake {
+  readonly socket: Socket
+  readonly address: string
+  secured(socket: Socket): void
+  /** The connection has closed. */
+  abandoned(): void
+}
+
+interface Waiting {
+  readonly customer: string
+  readonly starts: Queue<() => void>
+}
+
+const ignore = (): void => {}
+
+/**
+ * Begins one TLS handshake in each turn of the event loop. One takes about a millisecond, so hundreds at once would
+ * stall other clients. Addresses take turns. A connection that sends nothing gets no TLS state.
+ */
+export class Handshakes {
+  /** Never listens: it gets its connections from `add`. */
+  readonly #server: Server
+  readonly #open = new Map<string, Handshake>()
+  readonly #byCustomer = new Map<string, Waiting>()
+  readonly #turns = new Queue<Waiting>()
+
+  /** A client has `timeoutMs` to begin its handshake, and as long again to finish it. */
+  constructor(
+    tls: Tls,
+    private readonly timeoutMs: number,
+    private readonly failed: (address: string) => void,
+  ) {
+    this.#server = createServer({ ...clientPort(tls), handshakeTimeout: timeoutMs, ALPNProtocols: ['http/1.1'] })
+    this.#server.on('secureConnection', (socket) => this.#secured(socket))
+    this.#server.on('tlsClientError', (_, socket) => {
+      failed(socket.remoteAddress ?? '')
+      socket.destroy()
+    })
+  }
+
+  add(handshake: Handshake): void {
+    const { socket, address } = handshake
+    const name = endsOf(socket)
+    const timer = setTimeout(() => {
+      this.failed(address)
+      socket.destroy()
+    }, this.timeoutMs).unref()
+    this.#open.get(name)?.abandoned()
+    this.#open.set(name, handshake)
+    // A client may half-close only after its handshake. One that left earlier would count until the timeout.
+    socket.allowHalfOpen = false
+    socket.on('error', ignore).once('close', () => {
+      clearTimeout(timer)
+      if (this.#open.get(name) !== handshake) return
+      this.#open.delete(name)
+      handshake.abandoned()
+    })
+    socket.once('readable', () => {
+      // The client has closed the connection without a byte.
+      if (socket.readableLength === 0) return void socket.destroy()
+      this.#enqueue(customerOf(address), () => {
+        clearTimeout(timer)
+        if (!socket.destroyed) this.#server.emit('connection', socket)
+      })
+    })
+  }
+
+  /** New connections use this certificate. */
+  renew(tls: Tls): void {
+    this.#server.setSecureContext(clientPort(tls))
+  }
+
+  /** Closes all connections that have not finished their handshake. */
+  close(): void {
+    for (const { socket } of this.#open.values()) socket.destroy()
+  }
+
+  #secured(socket: Socket): void {
+    const name = endsOf(socket)
+    const handshake = this.#open.get(name)
+    this.#open.delete(name)
+    socket.allowHalfOpen = true
+    if (handshake) handshake.secured(socket)
+    else socket.destroy()
+  }
+
+  #enqueue(customer: string, start: () => void): void {
+    if (this.#turns.length === 0) setImmediate(this.#next)
+    let waiting = this.#byCustomer.get(customer)
+    if (!waiting) {
+      waiting = { customer, starts: new Queue() }
+      this.#byCustomer.set(customer, waiting)
+      this.#turns.add(waiting)
+    }
+    waiting.starts.add(start)
+  }
+
+  readonly #next = (): void => {
+    const waiting = this.#turns.take()
+    if (!waiting) return
+    const start = waiting.starts.take()
+    if (waiting.starts.length > 0) this.#turns.add(waiting)
+    else this.#byCustomer.delete(waiting.customer)
+    if (this.#turns.length > 0) setImmediate(this.#next)
+    start?.()
+  }
+}

@@ -1,0 +1,202 @@
+import type { Server } from 'node:http'
+import { performance } from 'node:perf_hooks'
+import type { Connection, Protocol } from './connections/connection.js'
+import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
+import { type FastPath, headEnd, type KnownHead, maxHeadLength } from './fast-path.js'
+import { carriageReturn, lineFeed, notHttp, type RequestHead, RequestParser } from './parser.js'
+import { HttpRequest, type RequestContext } from './request.js'
+
+/** What all sessions of a port share. */
+export interface SessionContext {
+  readonly requests: RequestContext
+  readonly fastPath: FastPath
+  readonly parserServer: Server
+}
+
+/** Input up to this size is converted to a string, so that it can be compared with the last polls. */
+const maxTextLength = 4096
+
+/** Stands for a head that could not be read. */
+const unreadableHead: RequestHead = {
+  method: '',
+  url: '',
+  headers: {},
+  isHttp10: false,
+  isLast: true,
+  length: 0,
+  size: 0,
+}
+
+const timedOut = errorResponseOf('timeout', 'the request did not arrive in time')
+const incomplete = errorResponseOf('bad_request', notHttp)
+
+/**
+ * Reads the HTTP requests of one connection. The next request is read when the previous one has its response, so
+ * pipelined requests are answered in order and cost no memory while they wait. The fast path recognises frequent heads,
+ * and node:http parses all others.
+ */
+export class HttpSession implements Protocol {
+  /** The open request. */
+  request: HttpRequest | undefined
+  /** Set while node:http reads a head, or a body in chunks. */
+  #parser: RequestParser | undefined
+  /** The last head that the fast path recognised. */
+  #lastHead: KnownHead | undefined
+  /** When the connection opened, an incomplete request began, or the last response was sent. Whole, to save memory. */
+  #sinceMs = Math.ceil(performance.now())
+  #isNew = true
+
+  constructor(
+    private readonly context: SessionContext,
+    readonly connection: Connection,
+  ) {}
+
+  get isBusy(): boolean {
+    return this.request?.missingBytes === 0
+  }
+
+  get isIdle(): boolean {
+    return !this.request && !this.#parser && !this.connection.hasInput
+  }
+
+  get deadlineMs(): number {
+    const { headerTimeoutMs, bodyTimeoutMs, keepAliveMs } = this.context.requests.options
+    if (this.isBusy || this.connection.hasInput) return Number.POSITIVE_INFINITY
+    if (this.request) return this.#sinceMs + bodyTimeoutMs
+    return this.#sinceMs + (this.#parser || this.#isNew ? headerTimeoutMs : keepAliveMs)
+  }
+
+  read(bytes: Buffer, at: number, size: number): number {
+    if (this.#parser) return this.#parse(this.#parser, bytes, at, size)
+    if (this.request) return this.#receive(this.request, bytes, at, size)
+    const { fastPath } = this.context
+    const text = at > 0 || size > maxTextLength ? '' : bytes.toString('latin1', 0, size)
+    const repeated = fastPath.repeatedPoll(text)
+    if (repeated) {
+      this.#open(repeated.head, true).repeat(repeated.command)
+      return size
+    }
+    const head = text === '' ? this.#recogniseIn(bytes, at, size) : this.#recognise(text)
+    if (!head) return this.#beginToParse(bytes, at, size)
+    const request = this.#open(head, true)
+    const end = at + head.size + head.length
+    if (end > size) this.#sinceMs = Math.ceil(performance.now())
+    request.begin(head.target)
+    const poll = request.receive(bytes, at + head.size, Math.min(end, size), text)
+    // The next input may be the same if it holds nothing else.
+    if (poll && text !== '' && end === size) fastPath.rememberPoll(text, head, poll)
+    return Math.min(end, size)
+  }
+
+  /** Finds the head in input that was not converted to a string as a whole. */
+  #recogniseIn(bytes: Buffer, at: number, size: number): KnownHead | undefined {
+    const last = this.#lastHead
+    if (last && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text)
+      return this.#recognise(last.text)
+    return this.#recognise(bytes.toString('latin1', at, Math.min(size, at + maxHeadLength)))
+  }
+
+  /** Clients send the same head again and again, so the last one is compared first. */
+  #recognise(text: string): KnownHead | undefined {
+    const last = this.#lastHead
+    if (last?.isValid && text.startsWith(last.text)) return last
+    const end = text.indexOf(headEnd)
+    const head = end < 0 ? undefined : this.context.fastPath.headOf(text.slice(0, end + headEnd.length))
+    this.#lastHead = head?.text === '' ? undefined : head
+    return head
+  }
+
+  #beginToParse(bytes: Buffer, at: number, size: number): number {
+    // Some clients send a line end after a body (RFC 9112, section 2.2).
+    let start = at
+    while (start < size && (bytes[start] === carriageReturn || bytes[start] === lineFeed)) start++
+    if (start > at) return start
+    const { workQueue } = this.context.requests
+    const mustWait = this.#isNew && workQueue.isOver(workQueue.untilMs())
+    this.#isNew = false
+    this.#sinceMs = Math.ceil(performance.now())
+    if (mustWait) {
+      // Hundreds of new connections may need node:http in the same moment.
+      this.connection.pause()
+      workQueue.begin(() => this.connection.resume())
+      return at
+    }
+    this.#parser = new RequestParser(this.context.parserServer)
+    return this.#parse(this.#parser, bytes, at, size)
+  }
+
+  #parse(parser: RequestParser, bytes: Buffer, at: number, size: number): number {
+    const end = parser.feed(bytes, at, size)
+    const { head, fault, request: message } = parser
+    if (fault) this.#breakOff(errorResponseFor(fault))
+    else if (this.request && message) {
+      const chunk: Buffer = message.read() ?? Buffer.alloc(0)
+      if (message.complete) {
+        this.#dropParser()
+        this.request.missingBytes = chunk.length
+      }
+      this.request.receive(chunk, 0, chunk.length)
+    } else if (head) {
+      const isChunked = head.length === Number.POSITIVE_INFINITY
+      if (!isChunked) this.#dropParser()
+      const request = this.#open(head, false)
+      request.begin()
+      // A body often arrives with its head. A request without one may be finished already.
+      if (!isChunked && this.request === request) return this.#receive(request, bytes, end, size)
+    }
+    return end
+  }
+
+  #receive(request: HttpRequest, bytes: Buffer, at: number, size: number): number {
+    const end = Math.min(size, at + request.missingBytes)
+    if (end > at || request.missingBytes === 0) request.receive(bytes, at, end)
+    return end
+  }
+
+  #open(head: RequestHead, isFast: boolean): HttpRequest {
+    const { requests } = this.context
+    requests.counters.requests++
+    if (isFast) requests.counters.fastPath++
+    this.#isNew = false
+    this.request = new HttpRequest(requests, this, head)
+    return this.request
+  }
+
+  #dropParser(): void {
+    this.#parser?.destroy()
+    this.#parser = undefined
+  }
+
+  /** Refuses a request whose end is unknown, and reads nothing more. */
+  #breakOff(refusal: ErrorResponse): void {
+    this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? unreadableHead)
+    this.#dropParser()
+    this.connection.pause()
+    this.request.breakOff(refusal)
+  }
+
+  finished(nowMs: number): void {
+    this.request = undefined
+    this.#sinceMs = Math.ceil(nowMs)
+    this.connection.holdHeap(0)
+    this.connection.proceed()
+  }
+
+  /** Most clients that close their sending side have left, so nothing waits for messages any longer. */
+  inputEnded(): void {
+    const { request, connection } = this
+    if (request ? request.missingBytes > 0 : this.#parser) this.#breakOff(incomplete)
+    else if (request?.isPolling && connection.hasInput) request.stopWaiting()
+    else if (!request || request.isPolling || (request.stream && !request.answered)) connection.close()
+  }
+
+  expire(): void {
+    if (this.isIdle && !this.#isNew) this.connection.close()
+    else this.#breakOff(timedOut)
+  }
+
+  closed(): void {
+    this.#dropParser()
+    this.request?.abandon()
+  }
+}

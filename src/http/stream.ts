@@ -1,0 +1,435 @@
+import type { Socket } from 'node:net'
+import type { Bus, ResultHandler } from '../core/bus.js'
+import { Quota } from '../core/channels/usage.js'
+import { BusError, shareHint } from '../core/errors.js'
+import type { Answer, Effect, From } from '../core/protocol.js'
+import { isClear, isFull, put } from '../runtime/node-internals/write-socket.js'
+import type { Body } from '../runtime/rope.js'
+import type { Identity } from './access/authenticator.js'
+import { readingMs } from './connections/connection.js'
+import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
+import type { HttpOptions } from './limits.js'
+import type { HttpRequest, RequestContext } from './request.js'
+
+/** Why the node ends a stream: an error, or a client that reads too slowly. */
+export type End = ErrorResponse | 'slow'
+
+/** Text format of a stream. The text of a result is the same for all subscribers, so it is built once. */
+export interface Format {
+  /** Returns the gap, if any, and the messages. `at`: the previous cursor of the subscriber. */
+  answer(answer: Answer, at: string): Body
+  /** Returns a heartbeat. `moved`: the subscriber does not have this cursor yet. */
+  heartbeat(cursor: string, moved: boolean): Body
+}
+
+/** What the streams of one transport have done, for the metrics. */
+export interface TransportCounts {
+  open: number
+  delivered: number
+}
+
+/** The side of a stream that a front end provides. */
+export interface StreamTransport {
+  readonly format: Format
+  /** From `Streams.countsOf`. */
+  readonly counts: TransportCounts
+  /** False when nothing more can be written. */
+  readonly isOpen: boolean
+  /** The stream has these new channels, from this cursor on. */
+  started(cursor: string, channels: readonly string[]): void
+  end(why: End): void
+  /** Checks the client again. Throws or rejects with a BusError if it may not stay. */
+  recheck(): Promise<void> | undefined
+  /** Checks whether the client is still connected. */
+  checkClient?(): void
+}
+
+const sizeOf = ({ messages }: Answer): number =>
+  messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
+
+const textOf = (from: From): string => (typeof from === 'string' ? from : 'cursor' in from ? from.cursor : 'earliest')
+
+/**
+ * One subscriber that stays connected, and its socket.
+ * 1. Every message up to `cursor` was written to the socket, and none after it.
+ * 2. Nothing is written to a full socket. Missed messages are read from the channels when it has drained, so a slow
+ * client never has more than one batch in memory.
+ */
+export class Stream implements ResultHandler {
+  // The fields that each message needs come first and are copied from others. With thousands of streams, each
+  // object is loaded into the CPU cache again.
+  readonly socket: Socket
+  readonly #format: Format
+  readonly #streams: Streams
+  readonly #counts: TransportCounts
+  #cursor = ''
+  #isBehind = false
+  isClosed = false
+  /** Time of the last write. A whole number takes no memory of its own. */
+  writtenMs: number
+  subscription?: object | undefined
+  channels: readonly string[] = []
+  checkedMs: number
+  /** Since when the socket has had unsent bytes. Infinity if it has none. */
+  unsentSinceMs = Number.POSITIVE_INFINITY
+  /** Bytes of messages that were skipped because the socket was full. */
+  skippedBytes = 0
+  /** True while it has to read missed messages, and `Streams` has not called `resume` yet. */
+  isDue = false
+  /** The client as it was admitted. Its quotas depend on it. */
+  readonly identity: Identity
+  readonly request: HttpRequest
+  readonly owner: StreamTransport
+  #from: From = 'now'
+  #hasStarted = false
+  /** New channels that the client does not know of yet. */
+  #added: readonly string[] = []
+  #isSubscribed = false
+
+  /** `request` has opened the stream. */
+  constructor(streams: Streams, request: HttpRequest, owner: StreamTransport) {
+    this.socket = request.connection.socket
+    this.#format = owner.format
+    this.#counts = owner.counts
+    this.#streams = streams
+    this.identity = request.identity
+    this.request = request
+    this.owner = owner
+    this.writtenMs = streams.nowMs
+    this.checkedMs = streams.nowMs
+  }
+
+  get headBytes(): number {
+    return this.request.headBytes
+  }
+
+  /** True if the client has received all messages so far. */
+  get isCurrent(): boolean {
+    return this.#isSubscribed && !this.#isBehind
+  }
+
+  /**
+   * Subscribes to these channels in place of the current ones. Without `from` the position stays the same. `added`: the
+   * new channels.
+   */
+  follow(channels: readonly string[], from?: From, added = channels): void {
+    const before = this.channels
+    this.channels = channels
+    if (this.#hasStarted || added.length > 0) this.#added = added
+    this.#hasStarted = false
+    // A current stream continues with the messages after this step.
+    this.#from = from ?? (before.length === 0 || this.isCurrent ? 'now' : { cursor: this.#cursor })
+    this.#isSubscribed = false
+    if (channels.length > 0) this.#poll(this.#from)
+    else this.#streams.bus.step({ type: 'cancel', subscriber: this })
+  }
+
+  /** Adds channels at the current position. */
+  add(channels: readonly string[]): void {
+    if (this.isCurrent) this.#resubscribe(channels, [])
+    else {
+      const added = channels.filter((channel) => !this.channels.includes(channel))
+      this.follow([...this.channels, ...added], undefined, added)
+    }
+  }
+
+  /** Returns the channels that the stream had. */
+  remove(channels: readonly string[]): readonly string[] {
+    const unwanted = new Set(channels)
+    const removed = this.channels.filter((channel) => unwanted.has(channel))
+    const left = this.channels.filter((channel) => !unwanted.has(channel))
+    if (!this.isCurrent || left.length === 0) this.follow(left, undefined, [])
+    else {
+      this.channels = left
+      this.#resubscribe([], removed)
+    }
+    return removed
+  }
+
+  #resubscribe(add: readonly string[], remove: readonly string[]): void {
+    this.#streams.bus.step({ type: 'resubscribe', subscriber: this, add, remove })
+  }
+
+  settle(effect: Effect): void {
+    if (this.isClosed) return
+    switch (effect.type) {
+      case 'subscribed':
+        this.#isSubscribed = true
+        this.channels = effect.channels
+        this.#start(this.#isBehind ? this.#cursor : effect.cursor)
+        break
+      case 'catching_up':
+        this.channels = effect.channels
+        break
+      case 'resubscribed':
+        this.channels = [...this.channels, ...effect.added]
+        this.owner.started(effect.cursor, effect.added)
+        break
+      case 'answer':
+        this.#isSubscribed = false
+        this.#start(textOf(this.#from))
+        if (!this.#isBehind) this.#deliver(effect.answer)
+        this.#streams.resumeSoon(this)
+        break
+      case 'push':
+        if (isFull(this.socket)) this.#skip(effect.answer)
+        else if (!this.#isBehind) this.#deliver(effect.answer)
+        break
+      case 'refuse':
+        this.owner.end(errorResponseOf(effect.code, effect.reason, effect))
+        break
+    }
+  }
+
+  /** Reads missed messages if the socket has room for them. */
+  resume(): void {
+    if (this.isClosed || this.isCurrent || this.channels.length === 0) return
+    this.#isBehind = isFull(this.socket)
+    if (this.#isBehind) return
+    this.#isSubscribed = false
+    this.#poll({ cursor: this.#cursor })
+  }
+
+  /** The socket has sent everything. */
+  drained(): void {
+    this.unsentSinceMs = Number.POSITIVE_INFINITY
+    this.skippedBytes = 0
+    this.request.connection.countUnsent(0)
+    // Messages are skipped until it has read the missed ones.
+    if (this.#isBehind) this.#streams.resumeSoon(this)
+  }
+
+  /** Sends a heartbeat. The core provides a fresh cursor for current streams. */
+  heartbeat(cursor = this.#cursor): void {
+    if (!this.#hasStarted || this.#isBehind || isFull(this.socket)) return
+    this.write(this.#format.heartbeat(cursor, cursor !== this.#cursor))
+    this.#cursor = cursor
+  }
+
+  write(body: Body): void {
+    const { socket } = this
+    // A closed transport makes the socket unclear, so the slower check is needed only then.
+    if (!isClear(socket) && !this.owner.isOpen) return
+    this.writtenMs = this.#streams.nowMs
+    put(socket, body)
+    if (isFull(socket)) this.request.connection.countUnsent(socket.writableLength)
+  }
+
+  close(): void {
+    if (this.isClosed) return
+    this.isClosed = true
+    this.#streams.remove(this)
+    this.#streams.bus.step({ type: 'cancel', subscriber: this })
+  }
+
+  #poll(from: From): void {
+    const { bus, options } = this.#streams
+    bus.step({
+      type: 'poll',
+      subscriber: this,
+      database: this.request.database,
+      channels: this.channels,
+      from,
+      limit: options.pollLimitMax,
+      bytes: options.pageBytes,
+      waitMs: options.heartbeatMs,
+      isStream: true,
+    })
+  }
+
+  /** Reports the first position only. Later the cursor follows with the next heartbeat. */
+  #start(cursor: string): void {
+    if (this.#hasStarted) return
+    this.#hasStarted = true
+    this.#cursor = cursor
+    if (this.#added.length > 0) this.owner.started(cursor, this.#added)
+    this.#added = []
+  }
+
+  #deliver(answer: Answer): void {
+    if (answer.messages.length === 0 && !answer.gap) this.heartbeat(answer.cursor)
+    else {
+      this.write(this.#format.answer(answer, this.#cursor))
+      this.#counts.delivered += answer.messages.length
+      this.#cursor = answer.cursor
+    }
+  }
+
+  #skip(answer: Answer): void {
+    this.#isBehind = true
+    this.skippedBytes += sizeOf(answer)
+  }
+}
+
+type StreamsContext = Pick<
+  RequestContext,
+  'bus' | 'options' | 'connections' | 'counters' | 'workQueue' | 'authenticator'
+>
+
+const expired = errorResponseOf('unauthorized', 'the token has expired')
+
+/** Streams that are checked or ended without a pause. Thousands of tokens may expire in the same second. */
+const checkedMax = 32
+
+/** All streams of a node, with their limits, heartbeats and access checks. */
+export class Streams {
+  readonly bus: Bus
+  readonly options: HttpOptions
+  /** Time of the last check. It is precise enough for limits in seconds. */
+  nowMs = Math.floor(performance.now())
+  /** By the name of the transport. */
+  readonly counts = new Map<string, TransportCounts>()
+  #opened = 0
+  #slow = 0
+  readonly #all = new Set<Stream>()
+  readonly #quota: Quota
+  /** Streams that may not read missed messages while clients leave too much unread. */
+  readonly #postponed = new Set<Stream>()
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(private readonly context: StreamsContext) {
+    this.bus = context.bus
+    this.options = context.options
+    this.#quota = new Quota(context.options.streamsMax, context.options)
+  }
+
+  get all(): Iterable<Stream> {
+    return this.#all
+  }
+
+  /** Returns the counters of a transport, such as `sse`. Metrics list it from the first call on. */
+  countsOf(transport: string): TransportCounts {
+    const counts = this.counts.get(transport) ?? { open: 0, delivered: 0 }
+    this.counts.set(transport, counts)
+    return counts
+  }
+
+  /** Throws BusError if this database or this subject has too many streams. */
+  checkRoom({ database, identity: { subject } }: HttpRequest): void {
+    if (this.#quota.roomFor(database, subject) < 1)
+      throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
+  }
+
+  /** Throws BusError if there are too many streams. */
+  add(stream: Stream): void {
+    this.checkRoom(stream.request)
+    this.#all.add(stream)
+    this.#quota.add(stream.request.database, stream.identity.subject, 1)
+    this.#opened++
+    stream.owner.counts.open++
+    // Spread the heartbeats of streams that got the same message.
+    stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatMs * 0.2)
+    this.#timer ??= setInterval(() => this.check(performance.now()), this.options.streamCheckMs).unref()
+  }
+
+  remove(stream: Stream): void {
+    this.#postponed.delete(stream)
+    if (!this.#all.delete(stream)) return
+    this.#quota.add(stream.request.database, stream.identity.subject, -1)
+    stream.owner.counts.open--
+    if (this.#all.size > 0) return
+    clearInterval(this.#timer)
+    this.#timer = undefined
+  }
+
+  /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
+  resumeSoon(stream: Stream): void {
+    if (stream.isDue) return
+    stream.isDue = true
+    this.context.workQueue.later(() => {
+      stream.isDue = false
+      if (!this.context.connections.isBacklogged) stream.resume()
+      else if (!stream.isClosed) this.#postponed.add(stream)
+    })
+  }
+
+  check(ms: number): void {
+    const { workQueue } = this.context
+    this.nowMs = Math.floor(ms)
+    const due: Stream[] = []
+    for (const stream of this.#all) {
+      if (this.#isSlow(stream)) workQueue.later(() => this.#endSlow(stream))
+      else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream)) due.push(stream)
+    }
+    this.#attend(due.slice(0, checkedMax))
+    for (let at = checkedMax; at < due.length; at += checkedMax)
+      workQueue.later(() => this.#attend(due.slice(at, at + checkedMax)))
+    for (const stream of this.#postponed) this.resumeSoon(stream)
+    this.#postponed.clear()
+  }
+
+  /** Asks each stream again, because an earlier check may have dealt with it since. */
+  #attend(streams: readonly Stream[]): void {
+    const current: Stream[] = []
+    for (const stream of streams) {
+      if (stream.isClosed) continue
+      if (this.#hasExpired(stream)) stream.owner.end(expired)
+      else if (this.#isStale(stream)) this.#recheck(stream)
+      else if (this.#isIdle(stream)) {
+        stream.owner.checkClient?.()
+        if (stream.isCurrent) current.push(stream)
+        else stream.heartbeat()
+      }
+    }
+    if (current.length > 0) this.bus.step({ type: 'refreshCursors', subscribers: current })
+  }
+
+  /** Ends all streams, also those without a subscription. */
+  drain(): void {
+    for (const { owner } of this.#all) owner.end(errorResponseOf('draining', 'the node is stopping'))
+  }
+
+  /** Ends the streams on connections that are leaving. Their clients then connect again. */
+  move(): void {
+    for (const { owner, request } of this.#all)
+      if (request.connection.isLeaving)
+        owner.end(errorResponseOf('draining', 'another process of this node has fewer clients'))
+  }
+
+  counters(): { readonly [name: string]: number } {
+    return { streams_opened: this.#opened, streams_slow: this.#slow }
+  }
+
+  /** True if the client reads too slowly, or misses too much while its socket is full. */
+  #isSlow(stream: Stream): boolean {
+    const { options, nowMs } = this
+    const { writableLength } = stream.socket
+    stream.unsentSinceMs = writableLength === 0 ? Number.POSITIVE_INFINITY : Math.min(stream.unsentSinceMs, nowMs)
+    const lateMs = nowMs - stream.unsentSinceMs
+    if (lateMs > 0 && stream.skippedBytes > options.slowBytes) return true
+    return lateMs >= options.slowMs + readingMs(writableLength, options)
+  }
+
+  /** The stream may have ended since the check. */
+  #endSlow(stream: Stream): void {
+    if (stream.isClosed) return
+    this.#slow++
+    this.context.counters.cutOff('slow_subscriber', stream.request.clientAddress)
+    stream.owner.end('slow')
+  }
+
+  #hasExpired({ identity: { untilMs } }: Stream): boolean {
+    return untilMs !== undefined && this.nowMs >= untilMs
+  }
+
+  #isIdle({ writtenMs }: Stream): boolean {
+    return writtenMs <= this.nowMs - this.options.heartbeatMs + this.options.streamCheckMs
+  }
+
+  #isStale({ checkedMs }: Stream): boolean {
+    const { authenticator } = this.context
+    return authenticator !== undefined && this.nowMs - checkedMs >= authenticator.validMs
+  }
+
+  #recheck(stream: Stream): void {
+    stream.checkedMs = this.nowMs
+    const fail = (error: unknown): void => {
+      if (!stream.isClosed) stream.owner.end(errorResponseFor(error))
+    }
+    try {
+      stream.owner.recheck()?.catch(fail)
+    } catch (error) {
+      fail(error)
+    }
+  }
+}

@@ -1,0 +1,122 @@
+import type { Metrics, Numbers, Snapshot } from '../admin/metrics.js'
+import { Admin } from '../admin/routes.js'
+import type { Bus } from '../core/bus.js'
+import { BusError } from '../core/errors.js'
+import type { Authenticator } from '../http/access/authenticator.js'
+import type { HttpOptions } from '../http/limits.js'
+import { HttpServer } from '../http/server.js'
+import type { TransportCounts } from '../http/stream.js'
+import { nativeRoutes } from '../protocols/native/routes.js'
+import { trytonRoutes } from '../protocols/tryton/routes.js'
+import { type Address, isLoopback } from '../runtime/address.js'
+import { addressesOf, canSharePort, sharedPort } from '../runtime/listening.js'
+import type { Tls } from '../runtime/tls.js'
+import { version } from '../runtime/version.js'
+
+/** `shared`: other processes of this node use the port, too. `none`: this process serves no clients. */
+export type PortUse = 'alone' | 'shared' | 'none'
+
+export interface ClientPortOptions {
+  readonly bus: Bus
+  readonly options: HttpOptions
+  readonly authenticator?: Authenticator | undefined
+  readonly adminListen?: Address | undefined
+  readonly tls?: Tls | undefined
+}
+
+/** Only a few operators connect to the admin port, and no page of another origin may use it. */
+const adminLimits: Partial<HttpOptions> = { connectionsMax: 64, corsOrigins: [] }
+
+/** The client port with all its front ends, and the admin port beside it. */
+export class ClientPort {
+  readonly server: HttpServer
+  readonly admin: Admin
+  /** The state that clients are shown, if the node has several processes. */
+  wholeNode: Snapshot | undefined
+  readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
+  #timer: NodeJS.Timeout | undefined
+
+  constructor({ bus, options, authenticator, adminListen, tls }: ClientPortOptions) {
+    this.server = new HttpServer({ bus, options, authenticator, tls })
+    const { context, streams } = this.server
+    this.admin = new Admin(context, () => this.wholeNode ?? this.snapshot())
+    context.router.add([...nativeRoutes(streams), ...trytonRoutes, ...this.admin.clientPortRoutes])
+    if (!adminListen) return
+    const server = new HttpServer({
+      bus,
+      options: { ...options, ...adminLimits },
+      // On the same machine, TLS would only be in the way of scripts.
+      tls: isLoopback(adminListen.host) ? undefined : tls,
+      privateCounters: context.counters,
+    })
+    server.context.router.add(this.admin.adminPortRoutes)
+    this.#adminPort = { server, address: adminListen }
+  }
+
+  get metrics(): Metrics {
+    return this.admin.metrics
+  }
+
+  /** Listens on all addresses with the same port. */
+  async listen(addresses: readonly string[], port: number, use: PortUse = 'alone'): Promise<{ readonly port: number }> {
+    const isListening = use === 'alone' || (use === 'shared' && canSharePort)
+    const bound = isListening
+      ? await this.server.listen(addresses, { port, ...(use === 'shared' && sharedPort) })
+      : port
+    if (this.#adminPort) {
+      const { server, address } = this.#adminPort
+      await server.listen(await addressesOf(address.host), { port: address.port })
+    }
+    this.#timer = setInterval(() => this.#sample(), this.server.context.options.checkMs).unref()
+    return { port: bound }
+  }
+
+  renew(options: HttpOptions, tls: Tls | undefined): void {
+    this.server.renew(options, tls)
+    this.#adminPort?.server.renew({ ...options, ...adminLimits }, tls)
+  }
+
+  /** Accepts no more connections, and closes each one after its last response. After `graceMs` all are closed. */
+  async close(graceMs: number): Promise<void> {
+    clearInterval(this.#timer)
+    this.server.context.authenticator?.close()
+    await Promise.all([this.server.close(graceMs), this.#adminPort?.server.close(0)])
+  }
+
+  counters(): Numbers {
+    const { context, connections, streams } = this.server
+    const open = { http_connections: connections.size }
+    return { ...context.counters.counters(), ...open, ...streams.counters(), ...context.authenticator?.counters() }
+  }
+
+  /** Returns the state of this process. Throws BusError while the node is starting. */
+  snapshot(): Snapshot {
+    const { context, connections, streams } = this.server
+    const { requests, refusals, cuts, limits } = context.counters
+    const status = context.bus.status()
+    const byTransport = (name: keyof TransportCounts): Numbers =>
+      Object.fromEntries([...streams.counts].map(([transport, counts]) => [transport, counts[name]]))
+    return {
+      version,
+      status: { ...status, counters: { ...status.counters, ...this.counters() } },
+      traffic: {
+        requests,
+        refusals,
+        cuts,
+        limits,
+        connections: connections.size,
+        streams: byTransport('open'),
+        delivered: byTransport('delivered'),
+      },
+    }
+  }
+
+  #sample(): void {
+    try {
+      this.admin.sample(performance.now())
+    } catch (error) {
+      // A node that is starting has no status to give yet.
+      if (!(error instanceof BusError)) this.server.context.counters.internalError(error)
+    }
+  }
+}

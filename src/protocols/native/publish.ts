@@ -1,0 +1,80 @@
+import type { IncomingHttpHeaders } from 'node:http'
+import { BusError } from '../../core/errors.js'
+import type { NewMessage } from '../../core/log/record.js'
+import type { BusRequest, PublishFormat } from '../../http/request.js'
+import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
+import type { JsonReader } from '../../json/reader.js'
+import {
+  headerKey,
+  type Item,
+  itemFields,
+  itemReaders,
+  publishedOne,
+  type Source,
+  sourceOf,
+  toNewMessage,
+} from '../publishing.js'
+
+const copiesMax = 1024
+
+const toNewMessages = (reader: JsonReader, source: Source): readonly NewMessage[] => {
+  const { messagesPerRequest } = source.options
+  if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
+  const messages: NewMessage[] = []
+  const item: Item = {}
+  reader.open()
+  while (reader.nextItem()) {
+    if (messages.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
+    item.channel = undefined
+    item.message = undefined
+    item.key = undefined
+    item.traceparent = undefined
+    itemFields.read(reader, 'each of messages', source, item)
+    messages.push(toNewMessage(item, source))
+  }
+  return messages.length > 0 ? messages : refuse('messages must hold at least one message')
+}
+
+const ackOf = (reader: JsonReader): 'all' | 'local' => {
+  const ack = textOf(reader, 'ack')
+  return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
+}
+
+export const publishFields = new Fields({
+  ...itemReaders,
+  messages: toNewMessages,
+  ack: ackOf,
+  min_copies: (reader: JsonReader) => wholeOf(reader, 'min_copies', { min: 1, max: copiesMax }),
+})
+
+const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
+  const known = `"message_ids":["${ids.join('","')}"],"copies":${copies}`
+  if (!duplicates.includes(true)) return `{${known}}`
+  return `{${known},"duplicates":[${duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))}]}`
+}
+
+/** `POST /{database}/bus/publish`, and `publish` on a WebSocket. The response follows when the core has an outcome. */
+export const publish = (
+  request: BusRequest,
+  body: JsonReader,
+  headers: IncomingHttpHeaders = request.headers,
+): void => {
+  const source = sourceOf(request, headers)
+  const item = publishFields.readBody(body, source)
+  const { messages, ack = 'all', min_copies: minCopies = 1 } = item
+  const header = headerKey(headers)
+  if (messages) {
+    if (item.channel !== undefined || item.message || item.key !== undefined)
+      refuse('either messages, or channel and message')
+    if (header !== undefined) {
+      throw new BusError('bad_key', 'an Idempotency-Key stands for one message: give each of messages its own key')
+    }
+    request.publish({ messages: messages, ack, minCopies, format: publishedMany })
+    return
+  }
+  if (header !== undefined && item.key !== undefined && item.key !== header) {
+    throw new BusError('bad_key', 'key and the Idempotency-Key header differ')
+  }
+  item.key ??= header
+  request.publish({ messages: [toNewMessage(item, source)], ack, minCopies, format: publishedOne })
+}

@@ -1,0 +1,33 @@
+import { BusError } from '../../core/errors.js'
+import type { HttpRequest, Route } from '../../http/request.js'
+import { json } from '../../http/response.js'
+import type { Streams } from '../../http/stream.js'
+import { poll } from './poll.js'
+import { publish } from './publish.js'
+import { eventsRoute } from './sse.js'
+import { socketRoute } from './websocket.js'
+
+/** Exchanges the token of the request for a ticket, which may go into a URL. */
+const issueTicket = async (request: HttpRequest): Promise<void> => {
+  const { authenticator } = request.context
+  if (!authenticator?.ticketFor) throw new BusError('not_found', 'this node takes no tokens, so it has no tickets')
+  await request.authenticate('ticket')
+  const ticket = await authenticator.ticketFor(request.identity)
+  request.reportAccess('ticket')
+  request.respond(200, json, JSON.stringify(ticket))
+}
+
+const methods = ['POST']
+
+/** Carillon's own front end: publish, long poll, event stream and WebSocket. */
+export const nativeRoutes = (streams: Streams): readonly Route[] => [
+  { path: '/{database}/bus/publish', methods, right: 'publish', bodyLimit: 'batchBytes', handle: publish },
+  { path: '/{database}/bus/poll', methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: poll },
+  {
+    path: '/{database}/bus/ticket',
+    methods,
+    handle: (request) => void issueTicket(request).catch((error) => request.fail(error)),
+  },
+  eventsRoute(streams),
+  socketRoute(streams),
+]

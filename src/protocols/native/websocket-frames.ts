@@ -1,0 +1,233 @@
+import { Duplex } from 'node:stream'
+import type { WebSocket } from 'ws'
+import { BusError } from '../../core/errors.js'
+import type { Answer } from '../../core/protocol.js'
+import { mustWait } from '../../http/connections/body.js'
+import type { Protocol } from '../../http/connections/connection.js'
+import { excessOf, type HttpRequest } from '../../http/request.js'
+import { LastResult } from '../../http/response.js'
+import type { Format } from '../../http/stream.js'
+import { bodyOf } from '../../json/latin1.js'
+import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
+import { endText, headText } from '../subscribing.js'
+
+const shortMax = 125
+const mediumMax = 0xffff
+
+/** Returns the head of a text frame of this length. Servers send no mask (RFC 6455, section 5.2). */
+const headOf = (bytes: number): string => {
+  if (bytes <= shortMax) return String.fromCharCode(0x81, bytes)
+  if (bytes <= mediumMax) return String.fromCharCode(0x81, 126, bytes >> 8, bytes & 0xff)
+  const head = Buffer.alloc(10)
+  head.set([0x81, 127])
+  head.writeBigUInt64BE(BigInt(bytes), 2)
+  return head.toString('latin1')
+}
+
+/** Returns a text frame. `text` is latin1. */
+export const frameOf = (text: string): string => headOf(text.length) + text
+
+/** Returns a frame with this object as JSON. */
+export const jsonFrame = (members: object): string => frameOf(bodyOf(JSON.stringify(members)))
+
+const framesOf = ({ messages }: Answer): Body => {
+  const builder = new RopeBuilder()
+  for (const message of messages) {
+    const { tail } = message
+    const before = `{"type":"message",${headText(message)}`
+    const after = endText(message)
+    builder.add(headOf(before.length + tail.length + after.length) + before)
+    builder.add(tail)
+    builder.add(after)
+  }
+  return builder.end()
+}
+
+const messageFrames = new LastResult(framesOf)
+
+/** WebSocket frames. */
+export const frames: Format = {
+  answer(answer, at) {
+    const { gap, messages, cursor } = answer
+    const all = messageFrames.of(answer)
+    if (!gap) return all
+    // Before messages, the gap carries the old cursor. A client that loses the connection there hears of it again.
+    return framed(jsonFrame({ type: 'gap', ...gap, cursor: messages.length > 0 ? at : cursor }), all)
+  },
+  heartbeat: (cursor) => jsonFrame({ type: 'heartbeat', cursor }),
+}
+
+/** Heap of one Buffer, whatever its length. `ws` keeps one for each part of an incomplete message. */
+const bufferBytes = 256
+/** The limit for streams covers this many on each WebSocket. */
+const freeBuffers = 4
+
+/** Returns the bytes of a frame that follow its length (RFC 6455, section 5.2), or undefined if that is incomplete. */
+const restOf = (head: readonly number[]): number | undefined => {
+  const [, second] = head
+  if (second === undefined) return undefined
+  const short = second & 0x7f
+  const lengthBytes = short === 127 ? 8 : short === 126 ? 2 : 0
+  if (head.length < 2 + lengthBytes) return undefined
+  const length = lengthBytes === 0 ? short : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
+  return length + (second & 0x80 ? 4 : 0)
+}
+
+/** What a frame reader passes to its WebSocket session. */
+export interface FrameListener {
+  received(data: Buffer, isBinary: boolean): void
+  /** The client has exceeded a limit. The connection ends after this call. */
+  overrun(error: unknown): void
+  drained(): void
+  closed(): void
+}
+
+/**
+ * The socket as `ws` sees it. The library gets one frame at a time, so a connection can pause between any two, and the
+ * memory of an incomplete message is known. Its writes go straight to the real socket, in order with those of the stream.
+ */
+export class WebSocketLink extends Duplex {
+  readonly #request: HttpRequest
+
+  constructor(request: HttpRequest) {
+    super()
+    this.#request = request
+  }
+
+  override _read(): void {}
+
+  override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
+    const { connection } = this.#request
+    if (!connection.ended) connection.socket.write(chunk)
+    done()
+  }
+
+  override _final(done: () => void): void {
+    this.#request.connection.end()
+    done()
+  }
+
+  override _destroy(_error: Error | null, done: () => void): void {
+    const { connection } = this.#request
+    if (!connection.ended) connection.destroy()
+    done()
+  }
+}
+
+/** Reads the frames of a WebSocket, and passes its messages on, large ones in turns. */
+export class FrameReader implements Protocol {
+  readonly isBusy = false
+  readonly isIdle = false
+  /** When the incomplete message must have arrived. */
+  deadlineMs: number | undefined
+  /** The beginning of the current frame, up to its length. */
+  #head: number[] = []
+  /** Bytes of the current frame that are still to come. Undefined while its length is incomplete. */
+  #missing: number | undefined
+  /** True between the first and the last fragment of a message. */
+  #isFragmented = false
+  /** Size and number of the parts that `ws` keeps. */
+  #keptBytes = 0
+  #keptParts = 0
+  #hold: ((bytes: number) => void) | undefined
+  /** Bytes of a complete message that waits for its turn. */
+  #waitingBytes = 0
+
+  constructor(
+    private readonly request: HttpRequest,
+    private readonly link: WebSocketLink,
+    ws: WebSocket,
+    private readonly listener: FrameListener,
+  ) {
+    ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
+  }
+
+  read(bytes: Buffer, at: number, size: number): number {
+    let end = at
+    while (this.#missing === undefined && end < size) {
+      this.#head.push(bytes[end++] ?? 0)
+      this.#missing = restOf(this.#head)
+    }
+    const taken = Math.min(this.#missing ?? 0, size - end)
+    end += taken
+    if (this.#missing !== undefined) this.#missing -= taken
+    if (this.#missing === 0) this.#endFrame()
+    const isComplete = !this.#isFragmented && this.#head.length === 0
+    this.#keptBytes = isComplete ? 0 : this.#keptBytes + end - at
+    this.#keptParts = isComplete ? 0 : this.#keptParts + 1
+    this.deadlineMs = isComplete ? undefined : (this.deadlineMs ?? this.#timeLimit())
+    this.link.emit('data', Buffer.from(bytes.subarray(at, end)))
+    this.#count()
+    return end
+  }
+
+  #endFrame(): void {
+    const [first = 0] = this.#head
+    const isControl = (first & 0x08) !== 0
+    if (!isControl) this.#isFragmented = (first & 0x80) === 0
+    this.#head = []
+    this.#missing = undefined
+  }
+
+  #timeLimit(): number {
+    return performance.now() + this.request.context.options.bodyTimeoutMs
+  }
+
+  #pass(data: Buffer, isBinary: boolean): void {
+    const { connection, context } = this.request
+    if (!mustWait(data.length, context.workQueue)) {
+      this.listener.received(data, isBinary)
+      return
+    }
+    this.#waitingBytes = data.length
+    connection.pause()
+    context.workQueue.later(() => {
+      // A message that has exceeded a limit is dropped.
+      if (this.#waitingBytes > 0) this.listener.received(data, isBinary)
+      this.#waitingBytes = 0
+      this.#count()
+      connection.resume()
+    })
+  }
+
+  /** Charges the client for its incomplete or waiting message. */
+  #count(): void {
+    const { request } = this
+    const bytes = this.#keptBytes + this.#waitingBytes
+    if (request.connection.ended || (bytes === 0 && !this.#hold)) return
+    try {
+      this.#hold ??= request.context.inbound.accountOf(request)
+      this.#hold(bytes)
+      const heapBytes = Math.max(0, this.#keptParts - freeBuffers) * bufferBytes
+      if (!request.connection.holdHeap(excessOf(request.head) + heapBytes))
+        throw new BusError('overloaded', 'too many parts of messages are being received', { limit: 'request_memory' })
+    } catch (error) {
+      this.#stop(error)
+    }
+  }
+
+  expire(): void {
+    this.#stop(new BusError('timeout', 'a message did not arrive in time'))
+  }
+
+  /** Frees the memory at once: `ws` would keep it until the client answers the close frame. */
+  #stop(error: unknown): void {
+    this.#waitingBytes = 0
+    this.listener.overrun(error)
+    this.request.connection.end()
+  }
+
+  inputEnded(): void {
+    this.link.push(null)
+  }
+
+  drained(): void {
+    this.listener.drained()
+  }
+
+  closed(): void {
+    this.#hold?.(0)
+    this.link.destroy()
+    this.listener.closed()
+  }
+}

@@ -1,0 +1,365 @@
+import type { IncomingMessage } from 'node:http'
+import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
+import { BusError, type Code } from '../../core/errors.js'
+import type { From } from '../../core/protocol.js'
+import { isSameOrigin } from '../../http/access/cors.js'
+import { type ErrorResponse, errorResponseFor } from '../../http/errors.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { BusRequest, type HttpRequest, type Route } from '../../http/request.js'
+import { type End, Stream, type Streams, type StreamTransport, type TransportCounts } from '../../http/stream.js'
+import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
+import { bodyOf } from '../../json/latin1.js'
+import { JsonReader } from '../../json/reader.js'
+import { channelsOf } from '../subscribing.js'
+import { fromOf, readQuery } from './poll.js'
+import { publish } from './publish.js'
+import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
+
+export const subprotocol = 'carillon.v1'
+
+/**
+ * Close codes of WebSockets. After 4400 to 4403 a client should not reconnect unchanged. After the others it should.
+ */
+export const closeCodes = {
+  goingAway: 1001,
+  unsupported: 1003,
+  tryLater: 1013,
+  malformed: 4400,
+  unauthorized: 4401,
+  forbidden: 4403,
+  slow: 4408,
+  tooMany: 4429,
+} as const
+
+const codes: { readonly [code in Code]?: number } = {
+  draining: closeCodes.goingAway,
+  not_ready: closeCodes.tryLater,
+  overloaded: closeCodes.tryLater,
+  auth_unavailable: closeCodes.tryLater,
+  unauthorized: closeCodes.unauthorized,
+  forbidden: closeCodes.forbidden,
+  timeout: closeCodes.slow,
+  too_many_requests: closeCodes.tooMany,
+}
+
+/** Returns the close code for an error. Permanent errors count as malformed requests. */
+const closeCodeOf = (code: string): number => codes[code as Code] ?? closeCodes.malformed
+
+const idMax = 256
+
+/** Chosen by the client. The response carries the same id. */
+type RequestId = string | number
+
+const idOf = (reader: JsonReader): RequestId => {
+  if (reader.kind === 'string') {
+    const id = reader.string()
+    return id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
+  }
+  if (reader.kind !== 'number') wrongType(reader, 'id must be a string or a whole number')
+  return wholeOf(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
+}
+
+const typeOf = (reader: JsonReader): 'subscribe' | 'unsubscribe' | 'publish' => {
+  const type = textOf(reader, 'type')
+  return type === 'subscribe' || type === 'unsubscribe' || type === 'publish'
+    ? type
+    : refuse('type must be subscribe, unsubscribe or publish')
+}
+
+/** The fields of every request. Further ones depend on the type. */
+export const requestFields = new Fields({ id: idOf, type: typeOf })
+
+/** The other fields of `subscribe` and `unsubscribe`. */
+export const channelFields = new Fields({ channels: channelsOf, from: fromOf })
+
+/** Throws BusError if a socket would have too many channels. Duplicates matter near the limit only. */
+const checkCount = (current: readonly string[], more: readonly string[], max: number): void => {
+  if (current.length + more.length <= max || new Set([...current, ...more]).size <= max) return
+  throw new BusError('bad_request', `at most ${max} channels on a socket`)
+}
+
+/** Returns a frame with these members before those of the body. */
+const withHead = (head: string, body: string): string => frameOf(`{${head},${body.slice(1)}`)
+
+const idText = (id: RequestId | undefined): string => (id === undefined ? '' : `,"id":${bodyOf(JSON.stringify(id))}`)
+
+/** A reason has at most 123 bytes (RFC 6455, section 5.5). The error frame before it has the whole message. */
+const closeReasonOf = (body: ErrorResponse['body']): string =>
+  (JSON.parse(String(body) || '{}').error?.message ?? '').replace(/[^ -~]/g, '?').slice(0, 100)
+
+/** One publish on a WebSocket. */
+class WebSocketPublish extends BusRequest {
+  constructor(
+    private readonly session: WebSocketSession,
+    private readonly id: RequestId,
+  ) {
+    const { context, connection, headers, database } = session.request
+    super(context, connection, headers, database)
+  }
+
+  begin(data: Buffer): void {
+    const { counters, options } = this.context
+    // The headers of the upgrade do not apply. An idempotency key there would make all later messages duplicates.
+    const handle = (): void => publish(this, new JsonReader(data, options), {})
+    counters.requests++
+    try {
+      const pending = this.authenticate('publish', { known: this.session.request.identity })
+      if (pending) pending.then(handle).catch((error) => this.fail(error))
+      else handle()
+    } catch (error) {
+      this.fail(error)
+    }
+  }
+
+  protected succeed(body: string): void {
+    this.session.published(this.id, body)
+  }
+
+  refuse(response: ErrorResponse): void {
+    this.session.notPublished(this.id, response)
+  }
+}
+
+/** One WebSocket, with its subscription and its requests. Responses carry the id of their request. */
+class WebSocketSession implements StreamTransport, FrameListener {
+  readonly format = frames
+  readonly #stream: Stream
+  /** Publishes without a response. */
+  #publishing = 0
+  /** The request whose channels the stream does not follow yet. */
+  #subscribing: RequestId | undefined
+  /** False if nothing has arrived since the last ping. */
+  #isResponsive = true
+
+  /** `request` has opened the WebSocket. */
+  constructor(
+    readonly request: HttpRequest,
+    private readonly ws: WebSocket,
+    private readonly streams: Streams,
+    readonly counts: TransportCounts,
+  ) {
+    this.#stream = new Stream(streams, request, this)
+    ws.on('error', ignore).on('pong', () => {
+      this.#isResponsive = true
+    })
+  }
+
+  get isOpen(): boolean {
+    return this.ws.readyState === this.ws.OPEN && !this.request.connection.ended
+  }
+
+  get #options(): HttpOptions {
+    return this.request.context.options
+  }
+
+  /** Starts with the channels in the query, if there are any. */
+  begin(channels: readonly string[], from: From | undefined): void {
+    try {
+      this.streams.add(this.#stream)
+      if (channels.length > 0) this.#stream.follow(this.request.authorizeChannels(channels), from)
+    } catch (error) {
+      this.end(errorResponseFor(error))
+    }
+  }
+
+  started(cursor: string, channels: readonly string[]): void {
+    const id = this.#subscribing
+    const named = id === undefined ? {} : { id }
+    this.#subscribing = undefined
+    this.#stream.write(jsonFrame({ type: 'subscribed', ...named, channels, cursor }))
+  }
+
+  end(why: End): void {
+    if (why === 'slow') {
+      this.#stream.close()
+      this.ws.close(closeCodes.slow, 'too slow: continue with the last cursor')
+      return
+    }
+    const id = this.#subscribing
+    this.#refuse(why, id)
+    // The stream keeps its other channels.
+    if (id !== undefined && this.#stream.isCurrent) return
+    // Without a subscription there is nothing to lose, so the client may try another cursor.
+    if (id !== undefined && why.code === 'bad_cursor') this.#stream.follow([])
+    else this.#close(closeCodeOf(why.code), why)
+  }
+
+  overrun(error: unknown): void {
+    this.#endWith(this.#refusalFor(error))
+  }
+
+  recheck(): Promise<void> | undefined {
+    return this.request.authenticate('connect', { known: this.request.identity })
+  }
+
+  /** Closes the WebSocket if nothing has arrived since the last ping, and sends the next one. */
+  checkClient(): void {
+    if (!this.#isResponsive) this.ws.terminate()
+    this.#isResponsive = false
+    this.ws.ping()
+    // A stream without channels writes no heartbeat, so its next check would follow within a second.
+    this.#stream.writtenMs = this.streams.nowMs
+  }
+
+  published(id: RequestId, body: string): void {
+    this.#publishing--
+    this.#stream.write(withHead(`"type":"published"${idText(id)}`, body))
+  }
+
+  notPublished(id: RequestId, response: ErrorResponse): void {
+    this.#publishing--
+    this.#refuse(response, id)
+  }
+
+  /** A message may have waited for its turn while its client closed the WebSocket. A publish then still counts. */
+  received(data: Buffer, isBinary: boolean): void {
+    if (isBinary) {
+      this.ws.close(closeCodes.unsupported, 'frames are JSON, as text')
+      return
+    }
+    this.#isResponsive = true
+    const fields: Partial<ReturnType<typeof requestFields.readBody>> = {}
+    try {
+      requestFields.readBody(this.#read(data), undefined, fields)
+      if (fields.type === undefined) refuse('type is missing')
+      if (fields.id === undefined) refuse('id is missing')
+    } catch (error) {
+      // A client that sends malformed requests would repeat them.
+      this.#endWith(this.#refusalFor(error), fields.id, closeCodes.malformed)
+      return
+    }
+    const { type, id } = fields
+    if (type === undefined || id === undefined || (type !== 'publish' && !this.isOpen)) return
+    try {
+      if (type === 'publish') this.#publish(id, data)
+      else if (type === 'subscribe') this.#subscribe(id, data)
+      else this.#unsubscribe(id, data)
+    } catch (error) {
+      this.#refuse(this.#refusalFor(error), id)
+    }
+  }
+
+  #refusalFor(error: unknown): ErrorResponse {
+    if (!(error instanceof BusError)) this.request.context.counters.internalError(error)
+    return errorResponseFor(error)
+  }
+
+  #read(data: Buffer): JsonReader {
+    return new JsonReader(data, this.#options)
+  }
+
+  #subscribe(id: RequestId, data: Buffer): void {
+    const { channels = [], from } = channelFields.readBody(this.#read(data), this.#options)
+    const current = this.#stream.channels
+    if (from !== undefined && current.length > 0) {
+      throw new BusError('bad_request', 'a socket has one position: from can be given with the first channels only')
+    }
+    const wanted = this.request.authorizeChannels(channels)
+    checkCount(current, wanted, this.#options.channelsPerRequest)
+    this.#subscribing = id
+    if (current.length > 0) this.#stream.add(wanted)
+    else this.#stream.follow(wanted, from)
+  }
+
+  #unsubscribe(id: RequestId, data: Buffer): void {
+    const { channels = [] } = channelFields.readBody(this.#read(data), this.#options)
+    if (channels.length === 0) refuse('channels must name at least one channel')
+    this.#stream.write(jsonFrame({ type: 'unsubscribed', id, channels: this.#stream.remove(channels) }))
+  }
+
+  #publish(id: RequestId, data: Buffer): void {
+    if (this.#publishing >= this.#options.pipelineMax) {
+      const message = 'too many publishes on this socket wait for their responses'
+      throw new BusError('too_many_requests', message, { limit: 'pipeline' })
+    }
+    this.#publishing++
+    new WebSocketPublish(this, id).begin(data)
+  }
+
+  #refuse(refusal: ErrorResponse, id: RequestId | undefined): void {
+    const { context, connection, clientAddress } = this.request
+    context.counters.refuse(refusal, clientAddress)
+    const pauseMs = context.publishRate.pauseMs(refusal, connection.address)
+    if (pauseMs > 0) {
+      connection.pause()
+      setTimeout(() => connection.resume(), pauseMs).unref()
+    }
+    if (id === this.#subscribing) this.#subscribing = undefined
+    this.#stream.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
+  }
+
+  #endWith(refusal: ErrorResponse, id?: RequestId, code = closeCodeOf(refusal.code)): void {
+    this.#refuse(refusal, id)
+    this.#close(code, refusal)
+  }
+
+  #close(code: number, { body }: ErrorResponse): void {
+    this.#stream.close()
+    this.ws.close(code, closeReasonOf(body))
+  }
+
+  drained(): void {
+    this.#stream.drained()
+  }
+
+  closed(): void {
+    this.#stream.close()
+  }
+}
+
+const ignore = (): void => {}
+
+/**
+ * True if the client asks for a WebSocket. A list of protocols counts with a WebSocket key only: a client that would
+ * also take plain HTTP sends none.
+ */
+const asksForWebSocket = ({ headers }: HttpRequest): boolean => {
+  const protocols = (headers.upgrade ?? '').toLowerCase().split(/[\t ]*,[\t ]*/)
+  if (!/\bupgrade\b/i.test(headers.connection ?? '') || !protocols.includes('websocket')) return false
+  return protocols.length === 1 || headers['sec-websocket-key'] !== undefined
+}
+
+/** Refuses pages of other origins. Browsers send no preflight before they open a WebSocket. */
+const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
+  const { origin } = headers
+  if (origin === undefined || context.cors.allows(origin)) return
+  if (isSameOrigin(origin, headers, context.trustedProxies.has(connection.address))) return
+  const advice = 'allow them with --cors-origin, or have the proxy pass on the Host header'
+  throw new BusError('forbidden', `pages of this origin may not connect here: ${advice}`)
+}
+
+/** How long a client may take to confirm that the WebSocket closes. */
+const closeMs = 2000
+
+/** Compression is never used, because it takes memory for each client and time for each message. */
+export const socketRoute = (streams: Streams): Route => {
+  const counts = streams.countsOf('ws')
+  const options: ServerOptions & { readonly closeTimeout: number } = {
+    noServer: true,
+    clientTracking: false,
+    perMessageDeflate: false,
+    maxPayload: streams.options.frameBytes,
+    maxFragments: streams.options.fragmentsMax,
+    closeTimeout: closeMs,
+    handleProtocols: (offered) => (offered.has(subprotocol) ? subprotocol : false),
+  }
+  // The library emits this during `handleUpgrade`, so an invalid upgrade is refused like any other request.
+  const server = new WebSocketServer(options).on('wsClientError', ({ message }) => refuse(message))
+
+  const handle = (request: HttpRequest): void => {
+    if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path speaks WebSocket only')
+    checkOrigin(request)
+    streams.checkRoom(request)
+    const { channels, from } = readQuery(request.query, streams.options)
+    // The library does not accept a list of protocols, although RFC 6455, section 4.2.1, allows one.
+    request.headers.upgrade = 'websocket'
+    const link = new WebSocketLink(request)
+    server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
+      const session = new WebSocketSession(request, ws, streams, counts)
+      request.connection.protocol = new FrameReader(request, link, ws, session)
+      session.begin(channels, from)
+      request.connection.proceed()
+    })
+  }
+  return { path: '/{database}/bus/socket', methods: ['GET'], right: 'connect', handle }
+}

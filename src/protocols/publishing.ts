@@ -1,0 +1,133 @@
+import { isUtf8 } from 'node:buffer'
+import { createHash } from 'node:crypto'
+import type { IncomingHttpHeaders } from 'node:http'
+import { BusError } from '../core/errors.js'
+import type { NewMessage, Unfinished } from '../core/log/record.js'
+import { detachString } from '../core/log/record-store.js'
+import { traceparentOf } from '../core/log/traceparent.js'
+import type { HttpOptions } from '../http/limits.js'
+import type { BusRequest, PublishFormat } from '../http/request.js'
+import { checkChannel, checkKey, Fields, isNull, refuse, textOf, textOrNone, wrongType } from '../json/fields.js'
+import type { JsonReader } from '../json/reader.js'
+
+/** A message, and the id that its publisher gave it. */
+export interface Message extends Pick<NewMessage, 'head' | 'tail'> {
+  readonly ownId: string | undefined
+}
+
+const ownIdOf = (reader: JsonReader): string | undefined => {
+  if (isNull(reader)) return undefined
+  if (reader.kind === 'string') return reader.string()
+  reader.skip()
+  throw new BusError('bad_key', 'message_id is an idempotency key, so it must be a string')
+}
+
+/**
+ * Reads a message. Its bytes stay unchanged, except for the member `message_id`. The bytes are valid during the
+ * current step only; `detachMessage` copies them.
+ */
+export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
+  if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
+  const { at: start } = reader
+  let ownId: string | undefined
+  let cut: readonly [from: number, to: number] | undefined
+  reader.open()
+  let members = 0
+  for (; reader.nextMember(); members++) {
+    if (!reader.keyIs('message_id')) {
+      reader.skip()
+      continue
+    }
+    if (cut) refuse('message has message_id twice')
+    const { from } = reader
+    ownId = ownIdOf(reader)
+    cut = [from, reader.at]
+  }
+  const end = reader.at
+  if (end - start > bytesMax) throw new BusError('too_large', `a message is at most ${bytesMax} bytes`)
+  if (!cut) return { head: members > 0 ? '' : '{"message_id":', tail: reader.piece(start + 1, end), ownId }
+  const head = `${reader.own(start, cut[0])}"message_id":`
+  return { head, tail: reader.piece(cut[1], end), ownId }
+}
+
+const digestOf = (channel: string, { head, tail }: Message): string => {
+  const hash = createHash('sha256').update(channel).update('\0').update(head, 'latin1')
+  const whole = typeof tail === 'string' ? hash.update(tail, 'latin1') : hash.update(tail.bytes)
+  return whole.digest('base64url').slice(0, 16)
+}
+
+/** What all messages of a request have in common. */
+export interface Source {
+  readonly options: HttpOptions
+  readonly database: string
+  /** Counts for messages without their own. */
+  readonly traceparent?: string | undefined
+  /** The subject of the publisher's token. */
+  readonly subject?: string | undefined
+}
+
+export const sourceOf = ({ context, database, identity }: BusRequest, headers: IncomingHttpHeaders): Source => ({
+  options: context.options,
+  database,
+  traceparent: traceparentOf(headers.traceparent),
+  subject: identity.subject,
+})
+
+/** No client can send a key that begins with this character. */
+const ownMark = '\u0001'
+
+/**
+ * Gives each subject idempotency keys of its own, the same on every node. Otherwise a client could block the keys of
+ * others, or find out that they are in use. Clients without a subject share theirs.
+ */
+const ownKeyOf = (key: string, subject: string | undefined): string =>
+  subject === undefined
+    ? key
+    : ownMark + createHash('sha256').update(subject).update('\0').update(key).digest('base64url')
+
+export interface Item {
+  channel?: string | undefined
+  message?: Message | undefined
+  /** Has priority over the id in the message. */
+  key?: string | undefined
+  traceparent?: string | undefined
+}
+
+/** Creates a message for the core. Throws BusError if a part is missing. */
+export const toNewMessage = ({ channel, message, key, traceparent }: Item, source: Source): NewMessage => {
+  if (channel === undefined || message === undefined) return refuse('channel and message are needed')
+  const { database, options, subject } = source
+  const { head, tail, ownId } = message
+  const newMessage: Unfinished<NewMessage> = { database, channel, head, tail }
+  const givenKey = key ?? ownId
+  if (givenKey !== undefined) {
+    newMessage.key = ownKeyOf(detachString(checkKey(givenKey, options)), subject)
+    newMessage.digest = digestOf(channel, message)
+  }
+  const trace = traceparent ?? source.traceparent
+  if (trace !== undefined) newMessage.traceparent = trace
+  return newMessage
+}
+
+export const itemReaders = {
+  channel: (reader: JsonReader, { options }: Source) => checkChannel(textOf(reader, 'channel'), options),
+  message: (reader: JsonReader, { options }: Source) => readMessage(reader, options.bodyBytes),
+  key: (reader: JsonReader): string | undefined => textOf(reader, 'key'),
+  // An invalid value is ignored, as in a header.
+  traceparent: (reader: JsonReader) => traceparentOf(textOrNone(reader)),
+}
+
+export const itemFields = new Fields<Required<Item>, Source>(itemReaders)
+
+/** Returns the header `Idempotency-Key`. node:http decodes headers as latin1, but keys are UTF-8, as in a body. */
+export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
+  const given = headers['idempotency-key']
+  if (given === undefined) return undefined
+  const bytes = Buffer.from(String(given), 'latin1')
+  if (!isUtf8(bytes)) throw new BusError('bad_key', 'the Idempotency-Key is not UTF-8')
+  return bytes.toString()
+}
+
+/** The response to a publish of one message. Ids are ASCII, so its characters are bytes. */
+export const publishedOne: PublishFormat = ({ ids, copies, duplicates }) =>
+  `{"message_id":"${ids[0]}","copies":${copies}${duplicates[0] ? ',"duplicate":true' : ''}}`

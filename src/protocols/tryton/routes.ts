@@ -1,0 +1,98 @@
+import type { Answer } from '../../core/protocol.js'
+import type { HttpOptions } from '../../http/limits.js'
+import type { PollCommand, Route } from '../../http/request.js'
+import { checkChannel, Fields, isNull, refuse, textOf, textOrNone, wholeOf, wrongType } from '../../json/fields.js'
+import type { JsonReader } from '../../json/reader.js'
+import { type Body, RopeBuilder } from '../../runtime/rope.js'
+import { headerKey, publishedOne, sourceOf, toNewMessage } from '../publishing.js'
+import { channelsOf, headText, waitWithin } from '../subscribing.js'
+
+export const trytonFields = new Fields({
+  // trytond also accepts a string.
+  channels: (reader: JsonReader, options: HttpOptions) =>
+    reader.kind === 'string' ? [checkChannel(reader.string(), options)] : channelsOf(reader, options),
+  last_message: textOrNone,
+})
+
+const trytonBody = ({ messages, gap }: Answer): Body => {
+  const [message] = messages
+  if (!message) return '{"channel":null,"message":null}'
+  const body = new RopeBuilder()
+  body.add(`{${headText(message)}`)
+  body.add(message.tail)
+  body.add(gap ? ',"gap":true}' : '}')
+  return body.end()
+}
+
+/**
+ * `POST /{database}/bus`, for Tryton's clients. An invalid id counts as none, because these clients cannot show an error.
+ * A poll without channels is refused: after an empty answer, these clients would poll again at once.
+ */
+export const pollForTryton: Route['handle'] = (request, body) => {
+  const { context, database, identity } = request
+  const { longPollTimeoutMs, firstPollWindowMs: recentMs } = context.options
+  const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
+  const command: PollCommand = {
+    database,
+    channels: request.authorizeChannels(channels),
+    from: cursor === undefined ? { recentMs } : { cursor },
+    limit: 1,
+    waitMs: waitWithin(longPollTimeoutMs, identity),
+    lenientMs: recentMs,
+    format: trytonBody,
+  }
+  request.poll(command)
+  return command
+}
+
+/** Returns the string as it was sent, including quotes and escapes, as latin1. */
+const spanOf = (reader: JsonReader, name: string): string => {
+  const from = reader.at
+  textOf(reader, name)
+  return reader.own(from, reader.at)
+}
+
+/** Reads an id. Users of Tryton have numbers. */
+const idOf = (reader: JsonReader, name: string): string => {
+  if (reader.kind === 'string') return reader.string()
+  if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or a whole number`)
+  return String(wholeOf(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER }))
+}
+
+/** Python clients send null for missing values, so null counts as missing. */
+export const notifyFields = new Fields({
+  title: (reader: JsonReader) => spanOf(reader, 'title'),
+  body: (reader: JsonReader) => (isNull(reader) ? 'null' : spanOf(reader, 'body')),
+  priority: (reader: JsonReader) => (isNull(reader) ? 1 : wholeOf(reader, 'priority', { min: 0, max: 3 })),
+  user: (reader: JsonReader) => (isNull(reader) ? undefined : idOf(reader, 'user')),
+  client: (reader: JsonReader) => (isNull(reader) ? undefined : idOf(reader, 'client')),
+})
+
+/** `POST /{database}/bus/notify`: the notification that Tryton's clients show. */
+export const notify: Route['handle'] = (request, body) => {
+  const source = sourceOf(request, request.headers)
+  const { title, body: text = 'null', priority = 1, user, client } = notifyFields.readBody(body, source)
+  if (title === undefined) return refuse('title is needed')
+  if (client === undefined && user === undefined) return refuse('user or client is needed')
+  const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
+  const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
+  const message = { head: '', tail, ownId: undefined }
+  const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source)
+  request.publish({ messages: [newMessage], ack: 'all', minCopies: 1, format: publishedOne })
+}
+
+export const busPath = '/{database}/bus'
+
+/**
+ * The path of the bus as trytond accepts it: with repeated slashes and percent-encoded letters. Tryton's desktop
+ * clients 6.6 to 7.6 request `/tryton//bus`.
+ */
+const busAlias = /^\/+([^/]+)\/+(?:b|%62)(?:u|%75)(?:s|%73)$/
+
+const methods = ['POST']
+
+/** The front end for Tryton's clients and servers. */
+export const trytonRoutes: readonly Route[] = [
+  { path: busPath, alias: busAlias, methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: pollForTryton },
+  { path: '/{database}/bus/notify', methods, right: 'publish', bodyLimit: 'bodyBytes', handle: notify },
+]

@@ -1,0 +1,28 @@
+import { test } from 'tap'
+import type { Answer } from '../../src/core/protocol.js'
+import { TestServer } from '../support/test-server.js'
+
+const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
+const large: Answer = { messages: [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }], cursor: 'i' }
+const poll = '{"channels":["a"],"timeout":1}'
+
+for (const fastPath of [true, false]) {
+  test(`large answers take turns, ${fastPath ? 'recognised' : 'by node:http'}`, async (t) => {
+    const stage = await TestServer.set(t, { fastPath })
+    stage.bus.onStep = (input) => {
+      if (input.type === 'poll') stage.bus.answer(large)
+    }
+    const wires = await Promise.all(Array.from({ length: 8 }, () => stage.open()))
+    for (const wire of wires) wire.send('POST', '/main/bus/poll', poll)
+    for (const wire of wires) t.ok((await wire.reply()).body.endsWith(`${tail}}],"cursor":"i"}`))
+  })
+}
+
+test('a poll that has waited for its turn is refused while clients leave too much unread', async (t) => {
+  const stage = await TestServer.set(t)
+  const { connections, context } = stage.server.server
+  Object.defineProperty(context.workQueue, 'isSpent', { value: true })
+  connections.unsentBytes = context.options.outboundTotalBytes + 1
+  t.match(await stage.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
+  t.equal(stage.bus.polls.length, 0)
+})

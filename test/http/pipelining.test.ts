@@ -1,0 +1,117 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { test } from 'tap'
+import { upgrade } from '../node/raw-requests.js'
+import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
+import { frame } from '../support/raw-socket.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { TestServer } from '../support/test-server.js'
+import { until } from '../support/until.js'
+import { message, post, waits } from './compare-paths.js'
+
+const poll = post('/main/bus/poll', waits)
+const publish = post('/main/bus/publish', message)
+const chunked = post(
+  '/main/bus/publish',
+  `${message.length.toString(16)}\r\n${message}\r\n0\r\n\r\n`,
+  'Transfer-Encoding: chunked',
+)
+const get = (path: string): string => `GET ${path} HTTP/1.1\r\nHost: h\r\n\r\n`
+
+const answerPoll = async ({ bus }: TestServer, cursor: string): Promise<void> => {
+  await until('a poll waits', () => bus.waiting.size === 1)
+  bus.answer({ messages: [], cursor })
+}
+
+for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
+  const way = JSON.stringify(options)
+
+  test(`requests are handled one after the other, and none is dropped: ${way}`, async (t) => {
+    const stage = await TestServer.set(t, options)
+    const wire = await stage.open()
+    wire.write(poll + publish + get('/livez') + poll + chunked + post('/main/bus/publish', '{}') + publish)
+    await until('a poll waits', () => stage.bus.waiting.size === 1)
+    await stage.ask('GET', '/livez')
+    t.equal(stage.bus.publishes.length, 0, 'a publish does not pass the poll before it')
+    await answerPoll(stage, 'first')
+    await answerPoll(stage, 'second')
+    const bodies = []
+    for (let i = 0; i < 7; i++) bodies.push(jsonOf(await wire.reply()))
+    const published = { message_id: 'id-0' }
+    const refused = { error: { code: 'bad_request' } }
+    t.match(bodies, [
+      { cursor: 'first' },
+      published,
+      { status: 'ok' },
+      { cursor: 'second' },
+      published,
+      refused,
+      published,
+    ])
+  })
+
+  test(`a client that closes its sending side gets all responses, and its polls end at once: ${way}`, async (t) => {
+    const wire = await (await TestServer.set(t, options)).open()
+    wire.write(poll + publish + poll + chunked).socket.end()
+    for (let i = 0; i < 4; i++) t.equal((await wire.reply()).status, 200)
+    await wire.closed
+  })
+
+  test(`thousands of requests in one write are all answered: ${way}`, async (t) => {
+    const stage = await TestServer.set(t, options)
+    const wire = (await stage.open()).write((publish + chunked + get('/nowhere')).repeat(700))
+    const statuses = []
+    for (let i = 0; i < 2100; i++) statuses.push((await wire.reply()).status)
+    t.equal(statuses.join(''), '200200404'.repeat(700))
+  })
+
+  test(`requests behind a waiting poll stay with their sender, and are not parsed: ${way}`, async (t) => {
+    const stage = await TestServer.set(t, options)
+    const wire = (await stage.open()).write(poll)
+    await until('a poll waits', () => stage.bus.waiting.size === 1)
+    const parsed = (): boolean => t.fail('node:http has parsed a request')
+    subscribe('http.server.request.start', parsed)
+    const much = Buffer.from(get('/livez').repeat(1_000_000))
+    wire.write(much)
+    for (let turn = 0; turn < 1500; turn++) await new Promise(setImmediate)
+    unsubscribe('http.server.request.start', parsed)
+    t.ok(wire.socket.writableLength > much.length / 2)
+    t.equal(stage.server.counters().http_refused, 0)
+  })
+}
+
+test('a bad request behind a waiting poll is refused after that poll has its response', async (t) => {
+  const stage = await TestServer.set(t, { bodyBytes: 100, dropBytes: 10 })
+  for (const [bad, code] of [
+    ['garbage\r\n\r\n', 'bad_request'],
+    [post('/main/bus/poll', 'x'.repeat(101)), 'too_large'],
+  ]) {
+    const wire = (await stage.open()).write(poll + bad)
+    await answerPoll(stage, 'first')
+    t.equal((await wire.reply()).status, 200)
+    t.equal(codeOf(await wire.reply()), code)
+    await wire.closed
+  }
+})
+
+test('a stream behind a poll begins when that poll has its response', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const request = JSON.stringify({ type: 'publish', id: 7, channel: 'b', message: {} })
+  const socket = upgrade(['Sec-WebSocket-Version: 13'], 'GET /main/bus/socket?channel=a HTTP/1.1')
+  const rows = [
+    [Buffer.from(get('/main/bus/events?channel=a')), 200, 'event: position'],
+    [Buffer.concat([Buffer.from(socket), frame(9, 'PING'), frame(1, request)]), 101, '"published"'],
+  ] as const
+  for (const [opening, status, sign] of rows) {
+    const wire = await RawConnection.open(stage.port)
+    t.teardown(() => wire.close())
+    wire.write(Buffer.concat([Buffer.from(poll), opening]))
+    await until('a poll waits', async () => (await stage.count('subscribers')) === 1)
+    await stage.publish('a', { n: 1 })
+    t.match(jsonOf(await wire.reply()), { messages: [{ message: { n: 1 } }] })
+    t.equal((await wire.reply()).status, status)
+    await until('it has begun', () => wire.rest.includes(sign))
+    await stage.publish('a', { n: 2 })
+    await until('it gets the message', () => wire.rest.includes('"n":2'))
+    t.notMatch(wire.rest, /HTTP/)
+  }
+})
