@@ -1,24 +1,25 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { readText } from '../support/paths.js'
 
-/** A required Debian package and a file that it installs. install.sh reads the same list. */
-const needs = readText('test/interop/packages')
-  .trim()
-  .split('\n')
-  .map((line) => line.split(' ') as [name: string, path: string])
+/** Debian packages, each with a file that it installs. install.sh reads the same list. */
+const files = new Map(
+  Array.from(readText('test/interop/packages').matchAll(/^([a-z]\S*) (\S+)$/gm), ([, name, file]) => [name, file]),
+)
 
-export const python = '/usr/bin/python3'
+/** Returns the path if it exists. Otherwise it throws an error that says what to install. */
+export const requireFile = (path: string, name: string): string => {
+  if (existsSync(path)) return path
+  throw new Error(`${name} is not installed: install it, or run test/interop/install.sh as root`)
+}
+
+/** Returns the file of this Debian package, which is usually its program. Throws if it is not installed. */
+export const requirePackage = (name: string): string => {
+  const file = files.get(name)
+  if (file === undefined) throw new Error(`add ${name} to test/interop/packages`)
+  return requireFile(file, name)
+}
 
 export const isRoot = process.getuid?.() === 0
-
-/** The reason why these tests can't run here. Some need only a few of the packages. */
-export const whyNot = (
-  isThere: (path: string) => boolean = existsSync,
-  wanted: readonly string[] = needs.map(([name]) => name),
-): string | false => {
-  const missing = needs.filter(([name, path]) => wanted.includes(name) && !isThere(path)).map(([name]) => name)
-  return missing.length === 0 ? false : `not installed: ${missing.join(' ')}`
-}
 
 /** The programs of the newest installed PostgreSQL server. */
 export const postgresBin = (): string => {

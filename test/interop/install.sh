@@ -1,62 +1,46 @@
 #!/usr/bin/env bash
-# Installs what the tests end to end need, as far as this machine and its user allow, within eleven minutes at the most.
-# It always succeeds: tests that miss something are skipped, and say what.
-set -uo pipefail
-here=${1:-${BASH_SOURCE[0]%/*}}
+# Installs what the process, interop and soak suites need: the Debian packages in the file `packages`, and the npm
+# packages of other people's clients. It needs root if a Debian package is missing. It fails if it can't install one.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
 
-tell() { printf 'end to end: %s\n' "$*" >&2; }
+fail() {
+  printf 'install.sh: %s\n' "$*" >&2
+  exit 1
+}
 
 missing() {
-  local name path
-  while read -r name path; do [ -e "$path" ] || printf '%s\n' "$name"; done <"$here/packages"
+  grep '^[a-z]' packages | while read -r name path; do [ -e "$path" ] || echo "$name"; done
 }
 
 apt() {
-  local seconds=$1
-  shift
-  DEBIAN_FRONTEND=noninteractive timeout --kill-after=10 "$seconds" apt-get -q -o Acquire::Retries=1 \
-    -o Acquire::http::Timeout=20 -o DPkg::Lock::Timeout=60 "$@" >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120 "$@" >/dev/null
 }
 
-# Packages ask this file whether they may start their services; 101 is no. What the tests need they start themselves.
+# Packages ask this file whether they may start their services, and 101 means no. The tests start their own.
 policy=/usr/sbin/policy-rc.d
 forbid_services() {
-  [ -e "$policy" ] && return
+  if [ -e "$policy" ]; then return; fi
   trap 'rm -f "$policy"' EXIT
-  printf '#!/bin/sh\nexit 101\n' >"$policy" && chmod 755 "$policy"
-}
-
-# To be cut short while it loads does no harm, so that has a time of its own.
-install() {
-  forbid_services
-  apt 60 update
-  apt 240 install -y --no-install-recommends --download-only "$@" &&
-    apt 240 install -y --no-install-recommends --no-download "$@"
+  printf '#!/bin/sh\nexit 101\n' >"$policy"
+  chmod 755 "$policy"
 }
 
 mapfile -t names < <(missing)
-if [ ${#names[@]} -eq 0 ]; then
-  tell 'all of the packages are installed'
-elif ! command -v apt-get >/dev/null; then
-  tell "skipped: there is no apt-get here to install ${names[*]}"
-elif [ "$(id -u)" -ne 0 ]; then
-  tell "skipped: only root may install ${names[*]}"
-else
-  tell "installing ${names[*]}"
-  install "${names[@]}" || tell 'apt-get failed'
+if [ ${#names[@]} -gt 0 ]; then
+  command -v apt-get >/dev/null || fail "there is no apt-get to install ${names[*]}"
+  [ "$(id -u)" -eq 0 ] || fail "only root may install ${names[*]}"
+  echo "installing ${names[*]}"
+  forbid_services
+  apt update
+  apt install -y --no-install-recommends "${names[@]}"
   mapfile -t names < <(missing)
-  if [ ${#names[@]} -eq 0 ]; then tell 'installed'; else tell "skipped: could not install ${names[*]}"; fi
+  [ ${#names[@]} -eq 0 ] || fail "still missing: ${names[*]}"
 fi
 
-# Packages of npm: other people's clients, or the web client of Tryton 8, of which Debian has 6.0.
-for folder in "$here" "$here/tryton/sao8"; do
-  lock=$folder/package-lock.json
-  if [ ! -e "$lock" ] || [ "$folder/node_modules/.package-lock.json" -nt "$lock" ]; then continue; fi
-  if timeout --kill-after=10 120 npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund >/dev/null 2>&1; then
-    tell "installed the packages of npm in $folder"
-  else
-    tell "skipped: npm could not install the packages in $folder"
-  fi
+# Debian has the web client of Tryton 6.0. The one of Tryton 8 comes from npm.
+for folder in client-programs tryton/sao8; do
+  if [ "$folder/node_modules/.package-lock.json" -nt "$folder/package-lock.json" ]; then continue; fi
+  npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel error
 done
-exit 0

@@ -6,6 +6,7 @@ import tap, { test } from 'tap'
 import { readSecrets } from '../../src/config/secrets.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import type { Options } from '../../src/index.js'
+import { requirePackage } from '../interop/debian.js'
 import { Authority, type Certificate } from '../support/certificates.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -17,7 +18,7 @@ const optionsOf = ({ cert, key }: Certificate): Partial<Options> => ({ tlsCert: 
 test('an expired certificate is named on both sides, with its date', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
   const peerCa = authority.file
-  const [good, expired] = [authority.issue('good'), authority.issue('expired', '127.0.0.1', -1)]
+  const [good, expired] = [authority.issue('good'), authority.issue('expired', ['127.0.0.1'], -1)]
   const one = await startNode(t, { name: 'one', ...optionsOf(good), peerCa })
   const told: unknown[] = []
   one.report = ({ event, detail }) => {
@@ -69,9 +70,9 @@ test('empty and wrong files are refused', async (t) => {
   for (const [wrong, rule] of cases)
     await t.rejects(read(wrong), { code: 'bad_option', message: new RegExp(`^${rule}`) }, rule)
   // A CA certificate of version 1 has no mark.
-  const request = ['req', '-new', '-key', `${authority.name}.key`, '-subj', '/CN=old', '-out', 'old.csr']
-  const signed = ['x509', '-req', '-in', 'old.csr', '-signkey', `${authority.name}.key`, '-out', 'old.pem']
-  for (const args of [request, signed]) execFileSync('openssl', args, { cwd: folder, stdio: 'ignore' })
+  const request = ['req', '-new', '-key', one.key, '-subj', '/CN=old', '-out', 'old.csr']
+  const signed = ['x509', '-req', '-in', 'old.csr', '-signkey', one.key, '-out', 'old.pem']
+  for (const args of [request, signed]) execFileSync(requirePackage('openssl'), args, { cwd: folder, stdio: 'ignore' })
   t.ok(await read({ peerCa: join(folder, 'old.pem') }), 'an old CA certificate')
   t.throws(() => resolveOptions({ tlsCert: one.cert }), /tlsCert and tlsKey need each other/)
   t.throws(() => resolveOptions({ peerCa }), /peerCa needs tlsCert and tlsKey/)

@@ -1,40 +1,17 @@
-import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer } from 'node:net'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { test } from 'tap'
+import tap, { test } from 'tap'
 import { compare, good, pair, publishing, smuggled } from '../http/compare-paths.js'
+import { Authority } from '../support/certificates.js'
 import { codeOf, RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
-/** A certificate for 127.0.0.1 that signs itself. */
-const selfSigned = (): { readonly cert: string; readonly key: string } => {
-  const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
-  const [cert, key] = [join(folder, 'cert.pem'), join(folder, 'key.pem')]
-  const made = [
-    '-newkey',
-    'ec',
-    '-pkeyopt',
-    'ec_paramgen_curve:prime256v1',
-    '-nodes',
-    '-days',
-    '2',
-    '-subj',
-    '/CN=node',
-  ]
-  const names = ['-addext', 'subjectAltName=IP:127.0.0.1']
-  try {
-    execFileSync('openssl', ['req', '-x509', ...made, ...names, '-keyout', key, '-out', cert], { stdio: 'pipe' })
-    return { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') }
-  } finally {
-    rmSync(folder, { recursive: true })
-  }
-}
-
-RawConnection.tls = selfSigned()
+const authority = new Authority(tap.testdir(), 'ca')
+const { cert, key } = authority.issue('node')
+// Clients trust all certificates in this chain.
+RawConnection.tls = { cert: readFileSync(cert, 'utf8') + authority.pem, key: readFileSync(key, 'utf8') }
 
 const livez = 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'
 

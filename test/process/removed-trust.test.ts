@@ -11,7 +11,7 @@ import { addressOf } from '../../src/config/validate.js'
 import type { Node, Options } from '../../src/index.js'
 import { closeOf, greet, handshakeOf, peerHeaders } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
-import { Authority, withoutOpenssl as skip } from '../support/certificates.js'
+import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { agreed, reload, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -46,12 +46,12 @@ const mutualTls = (authority: Authority): Pick<Options, 'tlsCert' | 'tlsKey' | '
   return { tlsCert: cert, tlsKey: key, peerCa: authority.file }
 }
 
-test('a member and an observer lose their links when their CA is removed', { skip }, (t) => {
+test('a member and an observer lose their links when their CA is removed', (t) => {
   const folder = t.testdir()
   return checkExclusion(t, mutualTls(new Authority(folder, 'old')), mutualTls(new Authority(folder, 'young')))
 })
 
-test('a connection from before the removal of a CA gives no lasting link', { skip }, async (t) => {
+test('a connection from before the removal of a CA gives no lasting link', async (t) => {
   const folder = t.testdir()
   const [before, after] = [mutualTls(new Authority(folder, 'old')), mutualTls(new Authority(folder, 'young'))]
   const node = await startNode(t, { ...before, cluster: 'test' })
@@ -71,7 +71,7 @@ test('a connection from before the removal of a CA gives no lasting link', { ski
   t.equal(await closed, closeCodes.tryLater)
 })
 
-test('a worker links again when a secret is removed, and its publishes succeed', { skip }, async (t) => {
+test('a worker links again when a secret is removed, and its publishes succeed', async (t) => {
   const folder = t.testdir({ secret: `${young}\n${old}` })
   const [authority, secretFile] = [new Authority(folder, 'ca'), join(folder, 'secret')]
   // The worker does not trust this certificate: no --peer-ca names its CA.

@@ -6,7 +6,7 @@ import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
 import type { Status } from '../../src/core/protocol.js'
 import type { Node } from '../../src/index.js'
-import { Authority, type Certificate, withoutOpenssl as skip } from '../support/certificates.js'
+import { Authority, type Certificate } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import type { TestOptions } from '../support/test-nodes.js'
 import { agreed, namesInView, reload, secret, startNode } from '../support/test-nodes.js'
@@ -55,7 +55,7 @@ const shownAt = (address: string, ca: string, own?: Certificate): Promise<string
 
 const shownBy = (node: Node, ca: string): Promise<string> => shownAt(new URL(node.url).host, ca)
 
-test('clients by TLS: requests, polls, sockets; another certificate without dropping anyone', { skip }, async (t) => {
+test('clients by TLS: requests, polls, sockets; another certificate without dropping anyone', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
   const ca = authority.pem
   const [one, two] = [authority.issue('one'), authority.issue('two')]
@@ -87,9 +87,7 @@ test('clients by TLS: requests, polls, sockets; another certificate without drop
   )
 })
 
-test('peers with certificates of one CA need no secret; others are refused', {
-  skip,
-}, async (t) => {
+test('peers with certificates of one CA need no secret; others are refused', async (t) => {
   const folder = t.testdir()
   const [authority, foreign] = [new Authority(folder, 'ca'), new Authority(folder, 'foreign')]
   const peerCa = authority.file
@@ -111,9 +109,7 @@ test('peers with certificates of one CA need no secret; others are refused', {
   t.same(namesInView(one), ['one', 'two'])
 })
 
-test('a node with TLS and one without name the remedy and do not serve alone', {
-  skip,
-}, async (t) => {
+test('a node with TLS and one without name the remedy and do not serve alone', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
   const secure = optionsOf(authority.issue('secure'))
   const withCa = { ...secure, peerCa: authority.file }
@@ -147,7 +143,7 @@ test('a node with TLS and one without name the remedy and do not serve alone', {
   }
 })
 
-test('peers take on other certificates, of another CA at last, and the view stays', { skip }, async (t) => {
+test('peers take on other certificates, of another CA at last, and the view stays', async (t) => {
   const folder = t.testdir()
   const [old, young] = [new Authority(folder, 'old'), new Authority(folder, 'young')]
   const peerCa = join(folder, 'peers.pem')
@@ -191,10 +187,10 @@ test('peers take on other certificates, of another CA at last, and the view stay
   t.same(namesInView(first), ['first', 'second', 'third'])
 })
 
-test('peers by certificates that machines trust, and a secret: names are checked', { skip }, async (t) => {
+test('peers by certificates that machines trust, and a secret: names are checked', async (t) => {
   const folder = t.testdir({ secret })
   const authority = new Authority(folder, 'ca')
-  const [good, misnamed] = [authority.issue('good'), authority.issue('misnamed', '127.0.0.9')]
+  const [good, misnamed] = [authority.issue('good'), authority.issue('misnamed', ['127.0.0.9'])]
   // Node.js reads the trusted CAs when a process starts, so this client is a process of its own.
   const launch = async (to: string) => {
     const files = ['--tls-cert', good.cert, '--tls-key', good.key, '--secret-file', `${folder}/secret`]

@@ -2,7 +2,7 @@ import { createReadStream } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { type Browser, chromium, type Page } from 'playwright-core'
+import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import type { TransportName } from '../../../src/client/options.js'
@@ -11,7 +11,7 @@ import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
+import { launch } from './view.js'
 
 tap.setTimeout(120_000)
 
@@ -66,20 +66,11 @@ const worldOf = (at: Page): Promise<World> =>
     return { seen, statuses, error }
   })
 
-const launch = async (t: Test): Promise<Browser> => {
-  // Chromium has no sandbox for root. It opens only the page of this test.
-  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
-  return browser
-}
-
 const leave = async (nodes: readonly Node[], url: string): Promise<void> => {
   await nodes.find((node) => node.url === url)?.close()
 }
 
-test('in a browser, on every transport, through the end of a node', {
-  skip: whyNot(undefined, ['chromium']),
-}, async (t) => {
+test('in a browser, on every transport, through the end of a node', async (t) => {
   const folder = fromRoot('dist/client')
   const browser = await launch(t)
   for (const transport of ['poll', 'sse', 'ws'] as const) {
@@ -108,9 +99,7 @@ test('in a browser, on every transport, through the end of a node', {
   }
 })
 
-test('in a browser, a WebSocket at nodes that ask for tokens: with a ticket, again at the next node', {
-  skip: whyNot(undefined, ['chromium']),
-}, async (t) => {
+test('in a browser, a WebSocket at nodes that ask for tokens: with a ticket, again at the next node', async (t) => {
   const nodes = await startNodes(t, 2, { corsOrigin: ['*'], auth: 'jwt', jwtSecret })
   const servers = nodes.map(({ url }) => url)
   const token = await mint({ subscribe: ['a'], publish: ['a'] })

@@ -1,20 +1,15 @@
-import type { Browser } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { mint, secret as signing } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { TestProcess } from '../../support/node-processes.js'
 import { namesInView, publish, secret, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { launch, View } from './view.js'
 
 tap.setTimeout(120_000)
 
 /** One browser for all tests. */
-let browser: Browser
-
-const withPage = (name: string, run: (t: Test) => Promise<void>): void =>
-  void test(name, { skip: whyNot(undefined, ['chromium']) }, run)
+const browser = await launch(tap)
 
 /** One node in a separate process, which can be killed, and two in this one. */
 const three = async (t: Test): Promise<TestProcess> => {
@@ -33,8 +28,7 @@ const three = async (t: Test): Promise<TestProcess> => {
   return node
 }
 
-withPage('publish in the page and see it come; kill the node that served it, and the page goes on', async (t) => {
-  browser = await launch(tap as unknown as Test)
+test('publish in the page and see it come; kill the node that served it, and the page goes on', async (t) => {
   const node = await three(t)
   const view = await View.open(browser, node.url)
   await view.shows('#sentence', /^All 3 nodes are ready\.$/)
@@ -71,7 +65,7 @@ withPage('publish in the page and see it come; kill the node that served it, and
   await view.close()
 })
 
-withPage('pages of members and of observers show observers as ready', async (t) => {
+test('pages of members and of observers show observers as ready', async (t) => {
   const first = await startNode(t, { name: 'node-1', secret })
   const second = await startNode(t, { name: 'node-2', secret, join: [first.address] })
   const observer = await startNode(t, { name: 'web-1', secret, observe: [second.address] })
@@ -86,7 +80,7 @@ withPage('pages of members and of observers show observers as ready', async (t) 
   }
 })
 
-withPage('with tokens it says why something is refused, and takes a token', async (t) => {
+test('with tokens it says why something is refused, and takes a token', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret: signing, name: 'node-1' })
   const view = await View.open(browser, node.url)
   await view.shows('#sentence', /needs a token/)
@@ -149,7 +143,7 @@ const hostile = [
   '__proto__',
 ]
 
-withPage('what clients call their channels and write into messages stays text', async (t) => {
+test('what clients call their channels and write into messages stays text', async (t) => {
   const node = await startNode(t, { name: `<b onclick=alert(1)>${'n'.repeat(100)}` })
   const view = await View.open(browser, node.url, { viewport: { width: 360, height: 740 } })
   for (const name of hostile)
@@ -183,7 +177,7 @@ withPage('what clients call their channels and write into messages stays text', 
   await view.close()
 })
 
-withPage('on a phone, in the dark, by the keyboard, and to a reader of screens', async (t) => {
+test('on a phone, in the dark, by the keyboard, and to a reader of screens', async (t) => {
   const node = await startNode(t, { name: 'node-1' })
   for (const [colorScheme, width] of [
     ['light', 1280],
@@ -219,7 +213,7 @@ withPage('on a phone, in the dark, by the keyboard, and to a reader of screens',
   }
 })
 
-withPage('at --admin-listen it shows the state, and says where the bus is', async (t) => {
+test('at --admin-listen it shows the state, and says where the bus is', async (t) => {
   const admin = `${host}:${await freePort()}`
   const node = await startNode(t, { name: 'node-1', adminListen: admin })
   const view = await View.open(browser, `http://${admin}`)
@@ -235,7 +229,7 @@ withPage('at --admin-listen it shows the state, and says where the bus is', asyn
   await view.close()
 })
 
-withPage('a page that is open finds the nodes that come later, and whom it listens to can be chosen', async (t) => {
+test('a page that is open finds the nodes that come later, and whom it listens to can be chosen', async (t) => {
   const founder = await startNode(t, { name: 'node-1', secret })
   const port = new URL(founder.url).port
   const view = await View.open(browser, `http://localhost:${port}`)

@@ -1,7 +1,6 @@
 import { spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { EventSource } from 'eventsource'
-import { chromium, type Locator, type Page } from 'playwright-core'
+import type { Locator, Page } from 'playwright-core'
 import { type Test, test } from 'tap'
 import type { Node } from '../../../src/index.js'
 import { host } from '../../support/free-port.js'
@@ -9,6 +8,8 @@ import { StreamingNode } from '../../support/streaming-node.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { requirePackage } from '../debian.js'
+import { launch } from './view.js'
 
 /** A node behind a connection that the test can cut. */
 const stageBehindProxy = async (t: Test): Promise<{ stage: StreamingNode; proxy: TcpProxy; url: string }> => {
@@ -38,9 +39,9 @@ test('eventsource from npm reconnects with the last id', async (t) => {
   t.same(positions, ['earliest', ids[0]], 'it came back with the id')
 })
 
-test('curl -N shows each event at once', { skip: !existsSync('/usr/bin/curl') && 'no curl here' }, async (t) => {
+test('curl -N shows each event at once', async (t) => {
   const stage = await StreamingNode.set(t)
-  const curl = spawn('curl', ['-sN', `${stage.node.url}/main/bus/events?channel=a`])
+  const curl = spawn(requirePackage('curl'), ['-sN', `${stage.node.url}/main/bus/events?channel=a`])
   t.teardown(() => curl.kill())
   let text = ''
   curl.stdout.on('data', (bytes: Buffer) => {
@@ -51,8 +52,6 @@ test('curl -N shows each event at once', { skip: !existsSync('/usr/bin/curl') &&
   const event = `data: {"channel":"a","message":{"message_id":"${id}","n":1}}\nid: ${id}\n\n`
   await until('the message', () => text.includes(event))
 })
-
-const chromiumPath = '/usr/bin/chromium'
 
 /** A script for a page. It subscribes with the browser's own classes and keeps the events for the test. */
 const pageScripts = {
@@ -75,9 +74,8 @@ const pageScripts = {
     follow()`,
 }
 
-test('a browser', { skip: !existsSync(chromiumPath) && `no ${chromiumPath} here`, timeout: 60_000 }, async (t) => {
-  const browser = await chromium.launch({ executablePath: chromiumPath, args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
+test('a browser', { timeout: 60_000 }, async (t) => {
+  const browser = await launch(t)
   for (const [name, script] of Object.entries(pageScripts)) {
     await t.test(`its ${name} reconnects after a cut`, async (t) => {
       const { stage, proxy, url } = await stageBehindProxy(t)
@@ -95,9 +93,8 @@ test('a browser', { skip: !existsSync(chromiumPath) && `no ${chromiumPath} here`
   }
 })
 
-test('the example', { skip: !existsSync(chromiumPath) && `no ${chromiumPath} here`, timeout: 60_000 }, async (t) => {
-  const browser = await chromium.launch({ executablePath: chromiumPath, args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
+test('the example', { timeout: 60_000 }, async (t) => {
+  const browser = await launch(t)
   const [one, two] = (await startNodes(t, 2)) as [Node, Node]
   const proxy = await TcpProxy.open(t)
   proxy.lay(Number(new URL(one.url).port))

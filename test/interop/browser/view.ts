@@ -1,8 +1,9 @@
 import axe from 'axe-core'
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
 import type { Test } from 'tap'
+import { requirePackage } from '../debian.js'
 
-/** Disables the browser's own network requests. */
+/** Chromium has no sandbox for root. The other flags disable its own network requests. */
 const flags = [
   '--no-sandbox',
   '--disable-gpu',
@@ -13,8 +14,12 @@ const flags = [
   '--disable-sync',
 ]
 
-export const launch = async (t: Test): Promise<Browser> => {
-  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: flags })
+export const openBrowser = (): Promise<Browser> =>
+  chromium.launch({ executablePath: requirePackage('chromium'), args: flags })
+
+/** Opens a browser that closes when the test ends. */
+export const launch = async (t: Pick<Test, 'teardown'>): Promise<Browser> => {
+  const browser = await openBrowser()
   t.teardown(() => browser.close())
   return browser
 }

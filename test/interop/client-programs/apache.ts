@@ -1,6 +1,6 @@
 import { freePort, host } from '../../support/free-port.js'
 import { readText } from '../../support/paths.js'
-import { isRoot } from '../debian.js'
+import { isRoot, requirePackage } from '../debian.js'
 import type { Site } from '../tryton/site.js'
 
 const modules = ['mpm_event', 'authz_core', 'proxy', 'proxy_http', 'proxy_balancer', 'lbmethod_byrequests']
@@ -30,6 +30,6 @@ export const startApache = async (site: Site, nodes: readonly string[]): Promise
     ...(isRoot ? ['User www-data', 'Group www-data'] : []),
   ]
   const file = site.write('apache.conf', [...load, ...own, text].join('\n'))
-  await site.start({ name: 'apache', file: '/usr/sbin/apache2', args: ['-DFOREGROUND', '-f', file] }, port)
+  await site.start({ name: 'apache', file: requirePackage('apache2-bin'), args: ['-DFOREGROUND', '-f', file] }, port)
   return `http://${host}:${port}`
 }

@@ -7,7 +7,7 @@ import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { startApache } from './apache.js'
 import { ClientProcess } from './client-process.js'
-import { build, missing, missingFor } from './installed.js'
+import { build, requireProgram } from './installed.js'
 import { programs, table } from './programs.js'
 
 // Some 50 programs at a time, on a machine that may be busy.
@@ -18,37 +18,26 @@ const read = (path: string): string => readText('test/interop/client-programs', 
 /** A documented configuration without its third node: there are two here. */
 const withTwoNodes = (name: string): string => read(`../proxies/${name}`).replace(/^.*:7402.*\n/gm, '')
 
-interface Route {
-  readonly needs: readonly string[]
-  /** Returns the URL for the clients: of the first node, or of a proxy before all nodes. */
-  open(t: Test, nodes: readonly string[]): Promise<string> | string
-}
+/** Returns the URL for the clients: of the first node, or of a proxy before all nodes. */
+type Route = (t: Test, nodes: readonly string[]) => Promise<string> | string
 
 const routes: { readonly [name: string]: Route } = {
-  directly: { needs: [], open: (_, [first = '']) => first },
-  nginx: {
-    needs: ['nginx-light'],
-    open: (t, nodes) => Site.bare(t).nginx(nodes, nodes[0] ?? '', withTwoNodes('nginx.conf')),
-  },
-  haproxy: {
-    needs: ['haproxy'],
-    open: (t, nodes) => Site.bare(t).haproxy(nodes, nodes[0] ?? '', withTwoNodes('haproxy.cfg')),
-  },
-  apache: { needs: ['apache2-bin'], open: (t, nodes) => startApache(Site.bare(t), nodes) },
+  directly: (_, [first = '']) => first,
+  nginx: (t, nodes) => Site.bare(t).nginx(nodes, nodes[0] ?? '', withTwoNodes('nginx.conf')),
+  haproxy: (t, nodes) => Site.bare(t).haproxy(nodes, nodes[0] ?? '', withTwoNodes('haproxy.cfg')),
+  apache: (t, nodes) => startApache(Site.bare(t), nodes),
 }
 
 /** CARILLON_CLIENTS is a regular expression: only these programs are tested. */
 const wanted = programs.filter(({ name }) => new RegExp(process.env['CARILLON_CLIENTS'] ?? '').test(name))
 
 const startAll = (t: Test, url: string, route: string, folder: string): readonly ClientProcess[] => {
-  const clients = wanted
-    .filter((program) => missingFor(program).length === 0)
-    .flatMap((program) =>
-      program.can.map((action) => {
-        const channel = action === 'publish' ? `${route}-${program.name.replace(/\W+/g, '-')}` : route
-        return new ClientProcess(program, action, `${url}/main/bus`, channel, folder)
-      }),
-    )
+  const clients = wanted.flatMap((program) =>
+    program.can.map((action) => {
+      const channel = action === 'publish' ? `${route}-${program.name.replace(/\W+/g, '-')}` : route
+      return new ClientProcess(program, action, `${url}/main/bus`, channel, folder)
+    }),
+  )
   t.teardown(() => Promise.all(clients.map((client) => client.end())))
   return clients
 }
@@ -68,10 +57,7 @@ test('the documents have the programs and the configuration of Apache as they ar
 })
 
 test("other people's clients get and publish each message once while a node restarts", async (t) => {
-  for (const program of wanted) {
-    const names = missingFor(program)
-    if (names.length > 0) t.comment(`skipped: ${program.name}, not installed: ${names.join(' ')}`)
-  }
+  wanted.forEach(requireProgram)
   const folder = build()
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const cluster = await TestProcesses.launch(2, ['--stream-heartbeat', '1'])
@@ -82,10 +68,8 @@ test("other people's clients get and publish each message once while a node rest
   const [first, second = first] = cluster.nodes
   if (!first || !second) throw new Error('there are no nodes')
 
-  for (const [route, { needs, open }] of Object.entries(routes)) {
-    const names = missing(needs)
-    const skip = names.length > 0 && `not installed: ${names.join(' ')}`
-    await t.test(route, { skip }, async (t) => {
+  for (const [route, open] of Object.entries(routes)) {
+    await t.test(route, async (t) => {
       const clients = startAll(t, await open(t, cluster.urls), route, folder)
       const expected: number[] = []
       const publish = async (): Promise<void> => {

@@ -3,15 +3,15 @@ import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
+import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, read, root } from './markdown.js'
 
 tap.setTimeout(300_000)
 
+for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
+
+/** Only root can create them. */
 const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
-const skip =
-  spawnSync('unshare', [...namespaces, 'ip', 'link', 'set', 'lo', 'up']).status === 0
-    ? false
-    : 'only root can make users and namespaces'
 
 /** A machine with a copy of `/etc`, the three addresses of the guide, and this package where every user can read it. */
 const machine = `
@@ -42,7 +42,7 @@ const commandOf = ({ language, code, line }: CodeBlock): string => {
   return `echo "== line ${line}"\n${/node=a|\ba\.pem/.test(command) && language === 'sh' ? forEachNode(command) : command}`
 }
 
-test('the guide for three machines works, up to TLS', { skip }, (t) => {
+test('the guide for three machines works, up to TLS', (t) => {
   const folder = t.testdir({})
   const program = (name: string, text: string): void =>
     writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })

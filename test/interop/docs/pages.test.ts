@@ -4,18 +4,16 @@ import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { chromium, type Page } from 'playwright-core'
+import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { run } from '../../support/cli.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
+import { launch } from '../browser/view.js'
 import { blockWith } from './markdown.js'
 
 tap.setTimeout(240_000)
-
-const skip = whyNot(undefined, ['chromium'])
 
 /** Returns a function that finds the first block with a text. The block then uses the given node. */
 const blocksOf =
@@ -24,12 +22,11 @@ const blocksOf =
     blockWith(document, text).replace(/http:\/\/127\.0\.0\.1:740\d/g, node)
 
 const newPage = async (t: Test): Promise<Page> => {
-  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
+  const browser = await launch(t)
   return browser.newPage()
 }
 
-test('the parts of pages in the documents receive messages', { skip }, async (t) => {
+test('the parts of pages in the documents receive messages', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const recipe = blocksOf('docs/recipes.md', urls)
   const parts = recipe("subscribe('user:17'") + recipe("subscribe('job:42'")
@@ -63,7 +60,7 @@ test('the parts of pages in the documents receive messages', { skip }, async (t)
   }
 })
 
-test('the tutorial works with tokens', { skip }, async (t) => {
+test('the tutorial works with tokens', async (t) => {
   const folder = t.testdir({ 'jwt-secret': 'a secret that is long enough to sign tokens\n' })
   const secret = join(folder, 'jwt-secret')
   const { urls } = await TestCluster.start(t, 1, undefined, ['--auth', 'jwt', '--jwt-secret-file', secret])

@@ -3,15 +3,15 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { carillon as built } from '../../support/paths.js'
+import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, read } from './markdown.js'
 
 tap.setTimeout(240_000)
 
+for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
+
+/** Only root can create them. */
 const namespaces = ['--net', '--pid', '--fork', '--kill-child']
-const skip =
-  spawnSync('unshare', [...namespaces, 'ip', 'link', 'set', 'lo', 'up']).status === 0
-    ? false
-    : 'only root can make namespaces'
 
 /** Readers end a server with Ctrl-C, and use a second terminal while the next one runs. So its variables end with it. */
 const commandOf = ({ code, line }: CodeBlock): string =>
@@ -24,7 +24,7 @@ until curl -sf http://127.0.0.1:7400/readyz || curl -skf https://127.0.0.1:7400/
 `
     : `echo "== line ${line}"\n(${code})\n`
 
-test('the commands for tokens, other origins and TLS work as they stand', { skip }, (t) => {
+test('the commands for tokens, other origins and TLS work as they stand', (t) => {
   const folder = t.testdir({})
   const program = (name: string, text: string): void =>
     writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })

@@ -1,5 +1,4 @@
 import { spawnSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
@@ -7,12 +6,11 @@ import { freePort, host } from '../../support/free-port.js'
 import { ask } from '../../support/request.js'
 import { secret, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { natsSkip, startNats, urlsOf } from '../jetstream/nats.js'
+import { requirePackage } from '../debian.js'
+import { startNats, urlsOf } from '../jetstream/nats.js'
 import { argumentsOf, codeBlocks, read } from './markdown.js'
 
 tap.setTimeout(400_000)
-
-const promtool = '/usr/bin/promtool'
 
 /** Starts a node by the command of a document, on free ports. Passes when the node accepts a message. */
 const serves = async (t: Test, document: string, text: string, values: Record<string, string> = {}): Promise<void> => {
@@ -42,19 +40,19 @@ test('the observer starts', async (t) => {
   await serves(t, 'docs/operate.md', '--observe', { '--observe': address, '--secret-file': file })
 })
 
-test('the node on JetStream starts', { skip: natsSkip }, async (t) => {
+test('the node on JetStream starts', async (t) => {
   const servers = urlsOf(await startNats(t))
   await serves(t, 'docs/jetstream.md', '--jetstream', { '--jetstream': servers, '--jetstream-replicas': '1' })
 })
 
-test('Prometheus accepts its configuration', { skip: !existsSync(promtool) && 'promtool is not installed' }, (t) => {
+test('Prometheus accepts its configuration', (t) => {
   const blocks = codeBlocks(read('docs/operate.md')).filter(({ language }) => language === 'yaml')
   const cwd = t.testdir({
     'prometheus.yml': blocks.map(({ code }) => code.replaceAll('/etc/prometheus/', '')).join(''),
     'carillon-alerts.yml': read('docs/deploy/alerts.yml'),
     'carillon-token': 'a-token',
   })
-  const { status, stdout, stderr } = spawnSync(promtool, ['check', 'config', 'prometheus.yml'], {
+  const { status, stdout, stderr } = spawnSync(requirePackage('prometheus'), ['check', 'config', 'prometheus.yml'], {
     cwd,
     encoding: 'utf8',
   })

@@ -1,16 +1,16 @@
 import { spawn } from 'node:child_process'
-import { copyFileSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { delimiter, join } from 'node:path'
-import { chromium } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { run as runCommand } from '../../support/cli.js'
 import { carillon as built, fromRoot } from '../../support/paths.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
+import { launch } from '../browser/view.js'
+import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js'
 
 tap.setTimeout(240_000)
@@ -23,18 +23,18 @@ const nowhere = 'http://127.0.0.1:2'
 interface Program {
   readonly extension: string
   readonly command: readonly string[]
-  /** Where Debian installs it. */
-  readonly path: string
+  /** The Debian package that it needs. */
+  readonly needs?: string
 }
 
 const programs: { readonly [language: string]: Program } = {
-  sh: { extension: 'sh', command: ['bash', '-euo', 'pipefail'], path: '/bin/bash' },
-  js: { extension: 'mjs', command: [process.execPath], path: process.execPath },
-  python: { extension: 'py', command: ['python3'], path: '/usr/bin/python3' },
-  php: { extension: 'php', command: ['php'], path: '/usr/bin/php' },
-  go: { extension: 'go', command: ['go', 'run'], path: '/usr/bin/go' },
-  java: { extension: 'java', command: ['java'], path: '/usr/bin/java' },
-  ruby: { extension: 'rb', command: ['ruby'], path: '/usr/bin/ruby' },
+  sh: { extension: 'sh', command: ['bash', '-euo', 'pipefail'], needs: 'curl' },
+  js: { extension: 'mjs', command: [process.execPath] },
+  python: { extension: 'py', command: ['python3'], needs: 'python3' },
+  php: { extension: 'php', command: ['php'], needs: 'php-cli' },
+  go: { extension: 'go', command: ['go', 'run'], needs: 'golang-go' },
+  java: { extension: 'java', command: ['java'], needs: 'openjdk-17-jdk-headless' },
+  ruby: { extension: 'rb', command: ['ruby'], needs: 'ruby' },
 }
 
 interface Result {
@@ -115,6 +115,7 @@ const run = (t: Test, document: string, block: CodeBlock, urls: readonly string[
 }
 
 test('the code in the documents runs', async (t) => {
+  for (const { needs } of Object.values(programs)) if (needs) requirePackage(needs)
   t.testdir({})
   commandsIn(t.testdirName)
   installIn(t.testdirName)
@@ -128,14 +129,12 @@ test('the code in the documents runs', async (t) => {
     const readers: Promise<void>[] = []
     for (const block of blocks) {
       const name = `${document}:${block.line}`
-      const { path } = programs[block.language] as Program
       const check = async (): Promise<void> => {
         const { code, output } = await run(t, document, block, urls)
         t.equal(code, 0, name, { output })
       }
-      if (!existsSync(path)) t.pass(name, { skip: `${path} is not installed` })
       // A reader waits for the publish in a later block.
-      else if (/carillon subscribe/.test(block.code)) readers.push(check())
+      if (/carillon subscribe/.test(block.code)) readers.push(check())
       else await check()
     }
     await Promise.all(readers)
@@ -151,11 +150,10 @@ test('the configuration for Tryton is valid', async (t) => {
   })
 })
 
-test('the pages in the documents update', { skip: whyNot(undefined, ['chromium']) }, async (t) => {
+test('the pages in the documents update', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const [node = ''] = urls
-  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
+  const browser = await launch(t)
   let html = ''
   const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -178,7 +176,7 @@ test('the pages in the documents update', { skip: whyNot(undefined, ['chromium']
   }
 })
 
-test('the tutorial works, also when nodes are down', { skip: whyNot(undefined, ['chromium']) }, async (t) => {
+test('the tutorial works, also when nodes are down', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const [script, page] = codeBlocks(read('docs/tutorial.md'))
   const folder = t.testdir({
@@ -193,8 +191,7 @@ test('the tutorial works, also when nodes are down', { skip: whyNot(undefined, [
   const port = await new Promise<string>((resolve) =>
     backend.stdout.once('data', (text) => resolve(String(text).trim())),
   )
-  const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
+  const browser = await launch(t)
   const [writer, reader] = [await browser.newPage(), await browser.newPage()]
   for (const tab of [writer, reader]) await tab.goto(`http://127.0.0.1:${port}`)
   for (const item of ['milk', 'bread']) {

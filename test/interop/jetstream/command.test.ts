@@ -3,12 +3,12 @@ import { connect } from '../../../src/client/index.js'
 import { run } from '../../support/cli.js'
 import { ask } from '../../support/request.js'
 import { TestCluster } from '../../support/test-cluster.js'
-import { natsSkip, startNats } from './nats.js'
+import { startNats } from './nats.js'
 
 // Several processes from source, on a machine that may be busy.
 tap.setTimeout(180_000)
 
-test('a cluster on JetStream, from the command line', { skip: natsSkip }, async (t) => {
+test('a cluster on JetStream, from the command line', async (t) => {
   const [server] = await startNats(t)
   const cluster = await TestCluster.start(t, 3, undefined, ['--jetstream', server?.url ?? ''])
   const servers = cluster.urls.join(',')

@@ -3,11 +3,11 @@ import { streamOf } from '../../../src/backend/jetstream/streams.js'
 import { conforms } from '../../backend/conformance/suite.js'
 import { until } from '../../support/until.js'
 import { manage, onJetStream } from './conformance.js'
-import { natsSkip, startNats } from './nats.js'
+import { startNats } from './nats.js'
 
 tap.setTimeout(180_000)
 
-test('three servers, each stream on all of them', { skip: natsSkip }, async (t) => {
+test('three servers, each stream on all of them', async (t) => {
   const servers = await startNats(t, 3)
   const manager = await manage(t, servers)
   await until(

@@ -1,11 +1,11 @@
 import tap, { test } from 'tap'
 import { conforms } from '../../backend/conformance/suite.js'
 import { onJetStream } from './conformance.js'
-import { natsSkip, startNats } from './nats.js'
+import { startNats } from './nats.js'
 
 tap.setTimeout(120_000)
 
-test('one server', { skip: natsSkip }, async (t) => {
+test('one server', async (t) => {
   const servers = await startNats(t)
   const [server] = servers
   const world = await onJetStream(t, servers, {}, async () => {

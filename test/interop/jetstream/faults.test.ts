@@ -11,7 +11,7 @@ import { ask } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
-import { type NatsServer, natsSkip, startNats, urlsOf } from './nats.js'
+import { type NatsServer, startNats, urlsOf } from './nats.js'
 
 tap.setTimeout(120_000)
 
@@ -67,7 +67,7 @@ test('the page of a replica that lacks messages does not end the history', (t) =
   t.end()
 })
 
-test('continues after the servers were away', { skip: natsSkip }, async (t) => {
+test('continues after the servers were away', async (t) => {
   const { server, node } = await begin(t)
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
@@ -84,7 +84,7 @@ test('continues after the servers were away', { skip: natsSkip }, async (t) => {
   t.same((await read(node, cursor)).texts, [2, 3], 'and all goes on')
 })
 
-test('a server that does not answer', { skip: natsSkip }, async (t) => {
+test('a server that does not answer', async (t) => {
   const { server, node } = await begin(t)
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
@@ -98,7 +98,7 @@ test('a server that does not answer', { skip: natsSkip }, async (t) => {
   t.same((await read(node, cursor)).texts, [2], 'it is there once')
 })
 
-test('continues after a stream was deleted and created again', { skip: natsSkip }, async (t) => {
+test('continues after a stream was deleted and created again', async (t) => {
   const { servers, node } = await begin(t)
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
@@ -110,7 +110,7 @@ test('continues after a stream was deleted and created again', { skip: natsSkip 
   t.match(await read(node, page.cursor), { texts: [], gap: undefined }, 'it is told once')
 })
 
-test('keys past the time in which the servers know them, and messages of others', { skip: natsSkip }, async (t) => {
+test('keys past the time in which the servers know them, and messages of others', async (t) => {
   const { servers, node } = await begin(t, { limits: { jetStream: { duplicateWindowMs: 100 } } })
   const first = await send(node, 1, 'k')
   const connection = await connect({ servers: `127.0.0.1:${servers[0]?.port}` })
@@ -126,14 +126,14 @@ test('keys past the time in which the servers know them, and messages of others'
   t.same((await read(other, 'earliest')).texts, [1, 3], 'what is none of ours is passed over')
 })
 
-test('more than the servers take at a time', { skip: natsSkip }, async (t) => {
+test('more than the servers take at a time', async (t) => {
   const { node } = await begin(t)
   const large = Array.from({ length: 3 }, (_, n) => ({ channel: 'a', text: `${n}`.repeat(500_000) }))
   t.match(await publishTo(node, 'main', large), { code: 'too_large', unknown: false })
   t.same((await read(node, 'earliest')).texts, [], 'none of it is stored')
 })
 
-test('three nodes begin a database at once on three servers', { skip: natsSkip }, async (t) => {
+test('three nodes begin a database at once on three servers', async (t) => {
   const options = { jetstream: urlsOf(await startNats(t, 3)), jetstreamReplicas: 3 }
   const nodes = await Promise.all(['a', 'b', 'c'].map((name) => startNode(t, { ...options, name })))
   await Promise.all(nodes.map(ready))

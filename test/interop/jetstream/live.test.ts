@@ -2,9 +2,9 @@ import { test } from 'tap'
 import { ask } from '../../support/request.js'
 import { poll, publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { natsSkip, startNats } from './nats.js'
+import { startNats } from './nats.js'
 
-test('two nodes on one server', { skip: natsSkip }, async (t) => {
+test('two nodes on one server', async (t) => {
   const [server] = await startNats(t)
   const log = server?.url ?? ''
   const [one, two] = [
@@ -36,7 +36,7 @@ test('two nodes on one server', { skip: natsSkip }, async (t) => {
   t.equal((await ask(one.url, 'GET', '/readyz')).status, 200)
 })
 
-test('nodes whose clocks are an hour ahead of the servers keep messages and keys', { skip: natsSkip }, async (t) => {
+test('nodes whose clocks are an hour ahead of the servers keep messages and keys', async (t) => {
   const [server] = await startNats(t)
   const log = server?.url ?? ''
   const systemNow = Date.now

@@ -1,4 +1,4 @@
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -6,24 +6,11 @@ import { join } from 'node:path'
 import { freePort, host } from '../../support/free-port.js'
 import { KillOnExit } from '../../support/kill-on-exit.js'
 import { until } from '../../support/until.js'
+import { requirePackage } from '../debian.js'
 
 interface Teardown {
   teardown(end: () => Promise<void>): void
 }
-
-const program = 'nats-server'
-
-/** The installed version of nats-server; undefined if it is missing. */
-export const natsVersion = ((): string | undefined => {
-  try {
-    return /v?(\d+\.\d+\.\d+)/.exec(execFileSync(program, ['--version'], { encoding: 'utf8' }))?.[1]
-  } catch {
-    return undefined
-  }
-})()
-
-/** For tests that need it: `skip` is what tap takes. */
-export const natsSkip = natsVersion === undefined ? 'skipped: nats-server is not installed' : false
 
 const listens = (port: number): Promise<boolean> =>
   new Promise((resolve) => {
@@ -86,7 +73,7 @@ export class NatsServer {
   }
 
   async start(): Promise<void> {
-    this.#process = spawn(program, ['-c', this.#config], { stdio: 'ignore' })
+    this.#process = spawn(requirePackage('nats-server'), ['-c', this.#config], { stdio: 'ignore' })
     this.#killOnExit.hold(this.#process.pid ?? 0)
     await until(`${this.place.name} listens`, () => listens(this.port))
   }

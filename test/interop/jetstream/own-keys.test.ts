@@ -4,7 +4,7 @@ import { mint, secret } from '../../support/auth-server.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { natsSkip, startNats, urlsOf } from './nats.js'
+import { startNats, urlsOf } from './nats.js'
 
 const options = { auth: 'jwt', jwtSecret: secret } as const
 
@@ -42,7 +42,7 @@ test('the same on WebSockets', async (t) => {
   t.equal(await publish('ann', { n: 3 }), 'error')
 })
 
-test('the same on JetStream', { skip: natsSkip }, async (t) => {
+test('the same on JetStream', async (t) => {
   const jetstream = urlsOf(await startNats(t))
   const nodes = [await startNode(t, { ...options, jetstream }), await startNode(t, { ...options, jetstream })]
   await until('both are ready', () => nodes.every(({ ready }) => ready))

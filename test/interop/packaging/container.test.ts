@@ -12,6 +12,7 @@ import { mint } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { until } from '../../support/until.js'
+import { requirePackage } from '../debian.js'
 import { type Instruction, stagesOf } from './dockerfile.js'
 import { manifest, optionsOf, root, textOf } from './repository.js'
 
@@ -235,11 +236,12 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
   t.end()
 })
 
-const hasCompose = spawnSync('docker', ['compose', 'version']).status === 0
-
-test('docker compose reads it', { skip: hasCompose ? false : 'docker compose is not installed' }, (t) => {
+test('docker compose reads it', (t) => {
   const folder = t.testdir({ 'peer-secret': '', 'jwt-secret': '', 'compose.yaml': textOf('compose.yaml') })
-  const { status, stderr } = spawnSync('docker', ['compose', 'config', '--quiet'], { cwd: folder, encoding: 'utf8' })
+  const { status, stderr } = spawnSync(requirePackage('docker-compose'), ['config', '--quiet'], {
+    cwd: folder,
+    encoding: 'utf8',
+  })
   t.match({ status, stderr }, { status: 0, stderr: '' })
   t.end()
 })

@@ -6,6 +6,7 @@ import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaultConfig } from '../../../src/cli/config.js'
 import { defaults } from '../../../src/config/options.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
+import { requirePackage } from '../debian.js'
 import { optionsOf, textOf } from './repository.js'
 
 const unit = textOf('docs/deploy/carillon.service')
@@ -39,13 +40,11 @@ test('it reloads by SIGHUP, has time to drain, and files for all connections', (
   t.end()
 })
 
-const missing = spawnSync('systemd-analyze', ['--version']).status === 0 ? false : 'systemd-analyze is not installed'
-
-test('systemd understands it, and finds little that it could do harm to', { skip: missing }, (t) => {
+test('systemd understands it, and finds little that it could do harm to', (t) => {
   const file = join(t.testdir(), 'carillon.service')
   // The program exists only where the package is installed.
   writeFileSync(file, unit.replace(/^ExecStart=carillon/m, `ExecStart=${process.execPath}`))
-  const analyze = (...args: string[]) => spawnSync('systemd-analyze', [...args, file], { encoding: 'utf8' })
+  const analyze = (...args: string[]) => spawnSync(requirePackage('systemd'), [...args, file], { encoding: 'utf8' })
   const verified = analyze('verify')
   t.match({ status: verified.status, stderr: verified.stderr }, { status: 0, stderr: '' })
   const secure = analyze('security', '--offline=true', '--threshold=15', '--no-pager')

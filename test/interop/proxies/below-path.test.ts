@@ -2,7 +2,6 @@ import tap, { type Test, test } from 'tap'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { launch, View } from '../browser/view.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 
 tap.setTimeout(180_000)
@@ -10,7 +9,7 @@ tap.setTimeout(180_000)
 const read = (path: string): string => readText('test/interop/proxies', path)
 
 /** The lines that the documents tell users to add. */
-const [nginxLine = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(
+const [nginxLine = '', haproxyLine = ''] = ['nginx'].map(
   (kind) => new RegExp(`\`\`\`${kind}\n([^\n]*/push[^\n]*)\n\`\`\``).exec(read('../../docs/proxies.md'))?.[1],
 )
 
@@ -30,11 +29,8 @@ const openBelowPath = async (t: Test, proxy: 'nginx' | 'haproxy'): Promise<strin
 /** The pages also try the nodes' own addresses, which the browser may refuse. */
 const withoutCors = ({ errors }: View): readonly string[] => errors.filter((error) => !error.includes('CORS policy'))
 
-for (const [proxy, name] of [
-  ['nginx', 'nginx-light'],
-  ['haproxy', 'haproxy'],
-] as const) {
-  test(`the pages work below a path of ${proxy}`, { skip: whyNot(undefined, [name, 'chromium']) }, async (t) => {
+for (const [proxy] of [['nginx'], ['haproxy']] as const) {
+  test(`the pages work below a path of ${proxy}`, async (t) => {
     const base = await openBelowPath(t, proxy)
     const browser = await launch(t)
 

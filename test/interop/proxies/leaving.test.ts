@@ -3,14 +3,13 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'tap'
 import { readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 
 const files = [
-  ['nginx', 'nginx-light', 'nginx.conf'],
-  ['haproxy', 'haproxy', 'haproxy.cfg'],
-  ['nginx', 'nginx-light', '../tryton/proxies/nginx.conf'],
-  ['haproxy', 'haproxy', '../tryton/proxies/haproxy.cfg'],
+  ['nginx', 'nginx.conf'],
+  ['haproxy', 'haproxy.cfg'],
+  ['nginx', '../tryton/proxies/nginx.conf'],
+  ['haproxy', '../tryton/proxies/haproxy.cfg'],
 ] as const
 
 /** Closes the sending side after the request, as `nc -N` does. */
@@ -23,8 +22,8 @@ const publishAndHalfClose = async (url: string): Promise<string> => {
   return text
 }
 
-for (const [proxy, name, file] of files) {
-  test(`${file}: the node is told when a client leaves`, { skip: whyNot(undefined, [name]) }, async (t) => {
+for (const [proxy, file] of files) {
+  test(`${file}: the node is told when a client leaves`, async (t) => {
     const waiting = new Set<string>()
     const node = createServer(({ url = '' }, response) => {
       if (url === '/readyz') {

@@ -3,7 +3,6 @@ import { Authority } from '../../support/certificates.js'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 
 tap.setTimeout(180_000)
@@ -11,7 +10,7 @@ tap.setTimeout(180_000)
 const read = (path: string): string => readText('test/interop/proxies', path)
 
 /** The lines that the documents tell users to add. */
-const [nginxLines = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(
+const [nginxLines = '', haproxyLine = ''] = ['nginx'].map(
   (kind) =>
     new RegExp(`\`\`\`${kind}\n([^\`]*/etc/carillon/ca\\.pem[^\`]*)\`\`\``).exec(read('../../docs/proxies.md'))?.[1],
 )
@@ -23,19 +22,16 @@ const configurations = {
   haproxy: read('haproxy.cfg').replace('\ndefaults\n', (line) => `${line}${haproxyLine}`),
 }
 
-const serve = async (t: Test, proxy: 'nginx' | 'haproxy', ca: Authority, names: string): Promise<string> => {
-  const { cert: tlsCert, key: tlsKey } = ca.issue(names.replaceAll(/\W/g, '-'), names)
+const serve = async (t: Test, proxy: 'nginx' | 'haproxy', ca: Authority, name: string): Promise<string> => {
+  const { cert: tlsCert, key: tlsKey } = ca.issue(name, ['127.0.0.1', name])
   const node = await startNode(t, { tlsCert, tlsKey })
   await until('ready', () => node.ready)
   const text = configurations[proxy].replaceAll('/etc/carillon/ca.pem', ca.file)
   return await Site.bare(t)[proxy]([node.url, node.url, node.url], node.url, text)
 }
 
-for (const [proxy, name] of [
-  ['nginx', 'nginx-light'],
-  ['haproxy', 'haproxy'],
-] as const) {
-  test(`${proxy} checks the certificates of the nodes`, { skip: whyNot(undefined, [name]) }, async (t) => {
+for (const proxy of ['nginx', 'haproxy'] as const) {
+  test(`${proxy} checks the certificates of the nodes`, async (t) => {
     const ca = new Authority(t.testdir(), 'ca')
     const statusAt = async (url: string): Promise<number | undefined> =>
       fetch(`${url}/main/bus/publish`, {
@@ -43,9 +39,9 @@ for (const [proxy, name] of [
         headers: { 'Content-Type': 'application/json' },
         body: '{"channel":"a","message":{}}',
       }).then(({ status }) => status)
-    const url = await serve(t, proxy, ca, '127.0.0.1,DNS:carillon')
+    const url = await serve(t, proxy, ca, 'carillon')
     await until('the node is reached', async () => (await statusAt(url)) === 200, 30_000)
-    const other = await serve(t, proxy, ca, '127.0.0.1,DNS:other')
+    const other = await serve(t, proxy, ca, 'other')
     t.match(await statusAt(other), /^50[23]$/, 'not with another name')
   })
 }

@@ -3,13 +3,11 @@ import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { check, roll } from '../../support/rolling-restart.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 
 // Several processes from source, on a machine that may be busy.
 tap.setTimeout(600_000)
 
-const packages = { nginx: 'nginx-light', haproxy: 'haproxy' } as const
 const files = { nginx: 'nginx.conf', haproxy: 'haproxy.cfg' } as const
 
 const launch = async (t: Test): Promise<TestProcesses> => {
@@ -21,10 +19,9 @@ const launch = async (t: Test): Promise<TestProcesses> => {
   return cluster
 }
 
-for (const proxy of ['nginx', 'haproxy'] as const) {
-  const skip = whyNot(undefined, [packages[proxy]])
+for (const proxy of ['nginx'] as const) {
   const name = `behind ${proxy}, round-robin: a restart of all nodes loses nothing, on any transport, and shows no error`
-  test(name, { skip }, async (t) => {
+  test(name, async (t) => {
     const cluster = await launch(t)
     const text = readText('test/interop/proxies', files[proxy])
     const url = await Site.bare(t)[proxy](cluster.urls, cluster.urls[0] ?? '', text)

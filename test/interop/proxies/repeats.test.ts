@@ -5,14 +5,13 @@ import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { ask, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 
 tap.setTimeout(180_000)
 
 const proxies = [
-  ['nginx', 'nginx-light', 'nginx.conf'],
-  ['haproxy', 'haproxy', 'haproxy.cfg'],
+  ['nginx', 'nginx.conf'],
+  ['haproxy', 'haproxy.cfg'],
 ] as const
 
 const open = (t: Test, proxy: 'nginx' | 'haproxy', file: string, urls: readonly string[]): Promise<string> => {
@@ -26,10 +25,9 @@ const failures: { readonly [name: string]: Answered | 'cut' } = {
   'answers 503': { status: 503, body: '{}' },
 }
 
-for (const [proxy, name, file] of proxies) {
-  const skip = whyNot(undefined, [name])
+for (const [proxy, file] of proxies) {
   for (const [failure, answer] of Object.entries(failures)) {
-    test(`${proxy}, and a node that ${failure}: only safe requests are repeated`, { skip }, async (t) => {
+    test(`${proxy}, and a node that ${failure}: only safe requests are repeated`, async (t) => {
       const paths: string[] = []
       const nodes = await Promise.all(
         [1, 2, 3].map(() =>
@@ -57,7 +55,7 @@ for (const [proxy, name, file] of proxies) {
     })
   }
 
-  test(`${proxy}: an EventSource reconnects after all nodes were away`, { skip }, async (t) => {
+  test(`${proxy}: an EventSource reconnects after all nodes were away`, async (t) => {
     const cluster = await TestProcesses.launch(1)
     t.teardown(async () => {
       hangUp()

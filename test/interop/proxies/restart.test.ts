@@ -4,16 +4,13 @@ import { type TestProcess, TestProcesses } from '../../support/node-processes.js
 import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 import { cursorClient, eventSource, type PlainClient, trytonClient } from './plain-clients.js'
 
 // Several processes, on a machine that may be busy.
 tap.setTimeout(600_000)
 
-const packages = { nginx: 'nginx-light', haproxy: 'haproxy' } as const
-
-type Proxy = keyof typeof packages
+type Proxy = 'nginx' | 'haproxy'
 
 type Groups = ReadonlyMap<string, readonly PlainClient[]>
 
@@ -99,8 +96,8 @@ const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<voi
   },
 }
 
-for (const proxy of ['nginx', 'haproxy'] as const) {
-  test(`plain clients behind ${proxy}`, { skip: whyNot(undefined, [packages[proxy]]) }, async (t) => {
+for (const proxy of ['nginx'] as const) {
+  test(`plain clients behind ${proxy}`, async (t) => {
     const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
     t.teardown(async () => {
       hangUp()

@@ -1,16 +1,14 @@
 import { readFileSync } from 'node:fs'
 import { request } from 'node:https'
-import { join } from 'node:path'
 import { test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { FakeServer } from '../../support/fake-server.js'
 import { readText } from '../../support/paths.js'
-import { whyNot } from '../debian.js'
 import { Site } from '../tryton/site.js'
 
 const proxies = [
-  ['nginx', 'nginx-light', 'nginx.conf'],
-  ['haproxy', 'haproxy', 'haproxy.cfg'],
+  ['nginx', 'nginx.conf'],
+  ['haproxy', 'haproxy.cfg'],
 ] as const
 
 /** The configuration with its lines for HTTPS, as its comments say. */
@@ -32,17 +30,17 @@ const status = (url: string): Promise<number | undefined> =>
     asked.end()
   })
 
-for (const [proxy, name, file] of proxies) {
+for (const [proxy, file] of proxies) {
   for (const [kind, folder] of Object.entries({ Carillon: '', Tryton: '../tryton/proxies/' })) {
-    test(`${kind} behind ${proxy} with TLS`, { skip: whyNot(undefined, [name]) }, async (t) => {
+    test(`${kind} behind ${proxy} with TLS`, async (t) => {
       const server = await FakeServer.listen(() => ({}))
       t.teardown(() => server.close())
       const site = Site.bare(t)
-      const authority = new Authority(site.folder, 'self-signed')
-      const key = readFileSync(join(site.folder, 'self-signed.key'), 'utf8')
-      site.write('proxy.crt', authority.pem)
+      const files = new Authority(site.folder, 'ca').issue('issued')
+      const [cert, key] = [readFileSync(files.cert, 'utf8'), readFileSync(files.key, 'utf8')]
+      site.write('proxy.crt', cert)
       site.write('proxy.key', key)
-      site.write('proxy.pem', authority.pem + key)
+      site.write('proxy.pem', cert + key)
       const text = readText('test/interop/proxies', folder + file)
       const urls = [server.url, server.url, server.url]
       const url = (await site[proxy](urls, server.url, withTls(text, site.folder))).replace('http:', 'https:')

@@ -1,14 +1,13 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import { type Test, test } from 'tap'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { until } from '../../support/until.js'
+import { requirePackage } from '../debian.js'
 
 const driver = fromRoot('test/interop/tryton/drive_bus.py')
 const folder = fromRoot('src/protocols/tryton')
-const hasPython = spawnSync('python3', ['--version']).status === 0
-const skip = hasPython ? false : 'there is no python3'
 
 interface Settings {
   readonly carillon_servers: string
@@ -30,7 +29,7 @@ class Python {
       PYTHONDONTWRITEBYTECODE: '1',
       BUS_SETTINGS: JSON.stringify(settings),
     }
-    this.process = spawn('python3', [driver], { env, stdio: 'pipe' })
+    this.process = spawn(requirePackage('python3'), [driver], { env, stdio: 'pipe' })
     this.process.stderr?.setEncoding('utf8').on('data', (text: string) => {
       this.stderr += text
     })
@@ -84,7 +83,7 @@ const launch = (t: Test, servers: readonly string[], more: Partial<Settings> = {
 const notices = (from: number, to: number): [string, object][] =>
   Array.from({ length: to - from }, (_, i) => [`user:${i % 3}`, { type: 'notification', title: `é ${from + i}` }])
 
-test('committed notifications are published in order with their keys', { skip }, async (t) => {
+test('committed notifications are published in order with their keys', async (t) => {
   const server = await serve(t)
   const python = launch(t, [`${server.url}/`])
   const ids: string[] = []
@@ -99,7 +98,7 @@ test('committed notifications are published in order with their keys', { skip },
   t.match(server.asked[0], { method: 'POST', path: '/tryton/bus/publish' })
 })
 
-test('notifications of a rollback are not published', { skip }, async (t) => {
+test('notifications of a rollback are not published', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])
   await python.publish(notices(0, 2), { rollback: true, again: true })
@@ -112,7 +111,7 @@ test('notifications of a rollback are not published', { skip }, async (t) => {
   )
 })
 
-test('databases are kept apart, and large messages are fine', { skip }, async (t) => {
+test('databases are kept apart, and large messages are fine', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])
   const title = 'x'.repeat(20_000)
@@ -126,7 +125,7 @@ test('databases are kept apart, and large messages are fine', { skip }, async (t
   t.equal(itemsOf(server.asked[0] as Asked)[0]?.message['title'], title)
 })
 
-test('a server that does not take it is left for the next, with the same keys', { skip }, async (t) => {
+test('a server that does not take it is left for the next, with the same keys', async (t) => {
   const deaf = await serve(t, (_, count) => (count % 2 ? 'cut' : { status: 503 }))
   const gone = await serve(t)
   const { url } = gone
@@ -147,7 +146,7 @@ test('a server that does not take it is left for the next, with the same keys', 
   t.equal(deaf.asked.length, 2, 'the one that took it is asked first')
 })
 
-test('a transaction never waits for the bus', { skip }, async (t) => {
+test('a transaction never waits for the bus', async (t) => {
   const server = await serve(t, () => 'hang')
   const python = launch(t, [server.url], { constants: { FAREWELL: 0 } })
   for (let i = 0; i < 20; i++) await python.publish(notices(i, i + 1))
@@ -155,7 +154,7 @@ test('a transaction never waits for the bus', { skip }, async (t) => {
   t.equal(await python.do('flush', { seconds: 0 }), false)
 })
 
-test('a message that all servers refuse delays no other', { skip }, async (t) => {
+test('a message that all servers refuse delays no other', async (t) => {
   const server = await serve(t, ({ body }) => (body.includes('"bad"') ? { status: 413 } : {}))
   const python = launch(t, [server.url])
   await python.publish([
@@ -174,7 +173,7 @@ test('a message that all servers refuse delays no other', { skip }, async (t) =>
   t.match(python.stderr, /a message is refused.*413/)
 })
 
-test('a message that can’t be delivered is dropped after a time limit', { skip }, async (t) => {
+test('a message that can’t be delivered is dropped after a time limit', async (t) => {
   const server = await serve(t, ({ path }) => (path.startsWith('/lost') ? { status: 401 } : {}))
   const python = launch(t, [server.url], { constants: { GIVE_UP: 0.2, WAITING_SIZE: 10_000 } })
   await python.publish(notices(0, 1), { database: 'lost' })
@@ -187,7 +186,7 @@ test('a message that can’t be delivered is dropped after a time limit', { skip
   t.match(python.stderr, /too much waits/)
 })
 
-test('an ending process delivers its pending messages', { skip }, async (t) => {
+test('an ending process delivers its pending messages', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])
   await python.publish(notices(0, 100))
@@ -195,7 +194,7 @@ test('an ending process delivers its pending messages', { skip }, async (t) => {
   t.equal(server.asked.flatMap(itemsOf).length, 100)
 })
 
-test('a fork publishes for itself', { skip }, async (t) => {
+test('a fork publishes for itself', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])
   t.equal(await python.do('fork', { messages: notices(0, 1), child: { messages: notices(1, 3) } }), 0)
@@ -204,7 +203,7 @@ test('a fork publishes for itself', { skip }, async (t) => {
   t.same(titles.sort(), ['é 0', 'é 1', 'é 2'], 'each once')
 })
 
-test('polls to trytond wait in the cluster', { skip }, async (t) => {
+test('polls to trytond wait in the cluster', async (t) => {
   const file = t.testdir({ token: 'the-token\n' })
   const answer = '{"channel":"a","message":{"message_id":"x","at":{"__class__":"datetime","year":2026}}}'
   const server = await serve(t, (_, count) => (count === 1 ? 'cut' : { body: answer }))

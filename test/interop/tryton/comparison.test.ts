@@ -5,7 +5,6 @@ import { TestProcesses } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { authorization, login } from './login.js'
 import { PythonScript } from './python-script.js'
 import { database, Site } from './site.js'
@@ -170,7 +169,7 @@ const writeTable = (t: Test, results: readonly Result[]): void => {
   for (const line of text.trimEnd().split('\n')) t.comment(line)
 }
 
-test('100 clients get bursts of notifications once, in the order of the commits', { skip: whyNot() }, async (t) => {
+test('100 clients get bursts of notifications once, in the order of the commits', async (t) => {
   const site = await Site.found(t)
   const own = await site.trytond('own', { allow_subscribe: true, long_polling_timeout: quietSeconds })
   const ownBus = { name: 'trytond', url: own.url, trytond: own, pids: [own.service.pid] }

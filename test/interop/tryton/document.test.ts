@@ -3,7 +3,6 @@ import tap, { test } from 'tap'
 import { run } from '../../support/cli.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { argumentsOf, blockWith } from '../docs/markdown.js'
 import { login } from './login.js'
 import { PythonScript } from './python-script.js'
@@ -13,7 +12,7 @@ tap.setTimeout(400_000)
 
 const document = 'docs/tryton.md'
 
-test('the commands of the five steps bring a notification to a client', { skip: whyNot() }, async (t) => {
+test('the commands of the five steps bring a notification to a client', async (t) => {
   const site = await Site.found(t)
   const trytond = await site.trytond('trytond', {})
   const places = { '--auth': `trytond=${trytond.url}`, '--tryton-listen': `${site.databaseUrl}/${database}` }

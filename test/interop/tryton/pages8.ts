@@ -4,12 +4,10 @@ import { extname } from 'node:path'
 import { keyIn } from '../../protocols/tryton/fake-trytond.js'
 import type { Answered, Asked } from '../../support/fake-server.js'
 import { fromRoot } from '../../support/paths.js'
+import { requireFile } from '../debian.js'
 import { database, password } from './site.js'
 
-const folder = fromRoot('test/interop/tryton/sao8/node_modules/')
-
-export const whyNo8 = (): string | false =>
-  !existsSync(`${folder}tryton-sao/dist/tryton-sao.js`) && 'not installed: tryton-sao 8'
+const folder = requireFile(fromRoot('test/interop/tryton/sao8/node_modules/'), 'tryton-sao 8')
 
 const types: { readonly [ending: string]: string } = {
   '.html': 'text/html',

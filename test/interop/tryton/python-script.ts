@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import { fromRoot } from '../../support/paths.js'
-import { python } from '../debian.js'
+import { requirePackage } from '../debian.js'
 
 /** A Python script beside this file. It talks in lines of JSON. */
 export class PythonScript {
@@ -13,7 +13,9 @@ export class PythonScript {
 
   constructor(script: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
     const file = fromRoot('test/interop/tryton', script)
-    this.process = spawn(python, [file, ...args], { env: { ...process.env, PYTHONDONTWRITEBYTECODE: '1', ...env } })
+    this.process = spawn(requirePackage('python3'), [file, ...args], {
+      env: { ...process.env, PYTHONDONTWRITEBYTECODE: '1', ...env },
+    })
     this.process.stderr?.setEncoding('utf8').on('data', (text: string) => {
       this.stderr += text
     })

@@ -4,8 +4,7 @@ import { Cli } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
-import { pages8, whyNo8 } from './pages8.js'
+import { pages8 } from './pages8.js'
 import { database, Site } from './site.js'
 import { WebClient } from './web.js'
 
@@ -23,7 +22,7 @@ const publisher = (t: Test, cluster: TestProcesses, channel: string): ((message:
 
 const notification = (title: string): object => ({ type: 'notification', title, body: 'to version 8', priority: 1 })
 
-test('the web client of Tryton 8, with its cookie', { skip: whyNot() || whyNo8() }, async (t) => {
+test('the web client of Tryton 8, with its cookie', async (t) => {
   const trytond = await FakeTrytond.start(t, 8, pages8)
   const site = Site.bare(t)
   const cluster = await TestProcesses.launch(3, [

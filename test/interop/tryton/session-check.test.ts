@@ -3,13 +3,12 @@ import type { Verdict } from '../../../src/protocols/tryton/session-check.js'
 import { SessionCheck } from '../../../src/protocols/tryton/session-check.js'
 import { Trytond } from '../../../src/protocols/tryton/trytond-client.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { login } from './login.js'
 import { database, Site } from './site.js'
 
 tap.setTimeout(300_000)
 
-test('a real trytond proves sessions, while it can', { skip: whyNot() }, async (t) => {
+test('a real trytond proves sessions, while it can', async (t) => {
   const site = await Site.found(t)
   const { url, service } = await site.trytond('trytond', {})
   const trytond = new Trytond(url)

@@ -2,7 +2,6 @@ import tap, { type Test, test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { whyNot } from '../debian.js'
 import { authorization, login, logout } from './login.js'
 import { PythonScript } from './python-script.js'
 import { classFolder, database, Site } from './site.js'
@@ -60,7 +59,7 @@ const shownOf = async (client: PythonScript, titles: readonly string[]): Promise
   return shown()
 }
 
-test('a site with Carillon beside its trytond', { skip: whyNot() }, async (t) => {
+test('a site with Carillon beside its trytond', async (t) => {
   const { site, cluster, trytond } = await stage(t)
   const nginx = await site.nginx(cluster.urls, trytond.url)
 

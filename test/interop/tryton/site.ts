@@ -5,7 +5,7 @@ import { freePort, host } from '../../support/free-port.js'
 import { KillOnExit } from '../../support/kill-on-exit.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
-import { isRoot, postgresBin } from '../debian.js'
+import { isRoot, postgresBin, requirePackage } from '../debian.js'
 import { run, Service, succeeds } from './service.js'
 
 export const database = 'tryton'
@@ -51,6 +51,8 @@ export class Site {
   }
 
   static async found(t: Teardown): Promise<Site> {
+    for (const name of ['postgresql', 'tryton-server', 'python3-psycopg2', 'tryton-client', 'tryton-sao'])
+      requirePackage(name)
     const site = Site.bare(t)
     await site.#startPostgres()
     site.#makeDatabase()
@@ -83,7 +85,7 @@ export class Site {
   async trytond(name: string, bus: BusSection): Promise<{ url: string; service: Service; file: string }> {
     const port = await freePort()
     const file = this.configuration(name, port, bus)
-    const command = { name, file: '/usr/bin/trytond', args: ['-c', file, '-d', database] }
+    const command = { name, file: requirePackage('tryton-server'), args: ['-c', file, '-d', database] }
     const service = await this.start({ ...command, env: { PYTHONPATH: classFolder } }, port)
     return { url: `http://${host}:${port}`, service, file }
   }
@@ -98,14 +100,17 @@ export class Site {
       .join('\n')
     const types = 'include /etc/nginx/mime.types;\naccess_log off;\n'
     const file = this.write('nginx.conf', `${events}http {\n${types}${temporary}\n${server}}\n`)
-    await this.start({ name: 'nginx', file: '/usr/sbin/nginx', args: ['-c', file, '-g', 'daemon off;'] }, port)
+    await this.start(
+      { name: 'nginx', file: requirePackage('nginx-light'), args: ['-c', file, '-g', 'daemon off;'] },
+      port,
+    )
     return `http://${host}:${port}`
   }
 
   async haproxy(nodes: readonly string[], trytond: string, text = proxyFile('haproxy.cfg')): Promise<string> {
     const port = await freePort()
     const file = this.write('haproxy.cfg', adapted(text, port, nodes, trytond))
-    await this.start({ name: 'haproxy', file: '/usr/sbin/haproxy', args: ['-db', '-f', file] }, port)
+    await this.start({ name: 'haproxy', file: requirePackage('haproxy'), args: ['-db', '-f', file] }, port)
     return `http://${host}:${port}`
   }
 

@@ -1,7 +1,8 @@
 import { mkdirSync } from 'node:fs'
-import { type Browser, chromium, type Page } from 'playwright-core'
+import type { Browser, Page } from 'playwright-core'
 import { fromRoot } from '../../support/paths.js'
 import { until } from '../../support/until.js'
+import { openBrowser } from '../browser/view.js'
 import { database, password } from './site.js'
 
 export interface Shown {
@@ -48,7 +49,7 @@ export class WebClient {
   }
 
   static async open(url: string): Promise<WebClient> {
-    const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] })
+    const browser = await openBrowser()
     const page = await browser.newPage({ viewport: { width: 1200, height: 700 } })
     await page.addInitScript(showNotifications)
     await page.goto(`${url}/#${database}`)

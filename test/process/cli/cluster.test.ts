@@ -1,23 +1,10 @@
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import type { Locator } from 'playwright-core'
-import tap, { type Test, test } from 'tap'
-import { launch, View } from '../../interop/browser/view.js'
-import { whyNot } from '../../interop/debian.js'
+import tap, { test } from 'tap'
 import { Cli, run } from '../../support/cli.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
 
 // Several processes from source, on a machine that may be busy.
 tap.setTimeout(120_000)
-
-/** Serves a page at another port of this machine. */
-const serve = async (t: Test, html: string): Promise<string> => {
-  const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  t.teardown(() => server.close())
-  return `http://localhost:${(server.address() as AddressInfo).port}`
-}
 
 const three = 'node-1, node-2, node-3'
 
@@ -115,44 +102,6 @@ test('a cluster of three, from the command line', async (t) => {
     t.match(heard, { code: 0, stderr: '' })
     t.match(JSON.parse(heard.stdout), { channel: 'user:7', message: { title: 'Done', priority: 1 } })
   })
-
-  await t.test(
-    'the example page stops a node, and its chat continues',
-    { skip: whyNot(undefined, ['chromium']) },
-    async (t) => {
-      const browser = await launch(t)
-      const view = await View.open(browser, `${one}/example`)
-      const person = (name: string): Locator => view.page.getByRole('region', { name, exact: true })
-      const say = async (name: string, text: string): Promise<void> => {
-        await view.page.getByLabel(`Message from ${name}`).fill(text)
-        await view.page.getByLabel(`Message from ${name}`).press('Enter')
-        for (const each of ['Ann', 'Ben']) await person(each).locator('li', { hasText: text }).waitFor()
-      }
-      await person('Ann').getByText('Connected to node-1').waitFor()
-      await say('Ann', 'before')
-      const stopped = (await person('Ben').locator('.stop').textContent())?.replace('Stop ', '')
-      t.match(stopped, /^node-[23]$/)
-      await person('Ben').locator('.stop').click()
-      await person('Ben')
-        .getByText(/^Continued at node-\d/)
-        .waitFor()
-      await cluster.cli.shows(new RegExp(`${stopped} is stopped .*; starting it again in 8 s`), 'stderr')
-      await say('Ben', 'after')
-      await view.shows('#summary', /^2 messages sent\. Ann and Ben have all of them, once and in the same order\.$/)
-      for (const colorScheme of ['light', 'dark'] as const) {
-        await view.page.emulateMedia({ colorScheme })
-        t.same(await view.flaws(), [], colorScheme)
-      }
-
-      const source = (await view.page.locator('#source').textContent()) ?? ''
-      const copy = await View.open(browser, await serve(t, source))
-      await copy.shows('li', /^before$/)
-      await copy.page.locator('input').fill('from a copy')
-      await copy.page.locator('input').press('Enter')
-      await person('Ann').locator('li', { hasText: 'from a copy' }).waitFor()
-      t.same([...view.errors, ...copy.errors], [])
-    },
-  )
 
   await t.test('Ctrl-C ends all of it, with 130', async (t) => {
     cluster.cli.interrupt()

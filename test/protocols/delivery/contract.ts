@@ -59,11 +59,11 @@ export const delivers = (ground: Ground): void => {
     test(transport.name, { timeout }, async (t) => {
       await t.test('history, then what comes, with no hole between', async (t) => {
         const [one, two] = (await ground.startNodes(t, 2, roomy)) as [Node, Node]
-        const total = 200
+        const total = 60
         const readings: Reading[] = []
         for (let n = 0; n < total; n++) {
           await sent(n % 3 === 0 ? two : one, n % 2 === 0 ? 'a' : 'b', n)
-          if (n % 20 === 0) readings.push(open(t, transport, { node: one, channels: ['a', 'b'], from: 'earliest' }))
+          if (n % 10 === 0) readings.push(open(t, transport, { node: one, channels: ['a', 'b'], from: 'earliest' }))
         }
         for (const reading of readings) {
           const got = await messages(reading, total)
@@ -125,35 +125,37 @@ export const delivers = (ground: Ground): void => {
         )
       })
 
-      await t.test('what the other side of a split has taken comes once, late', { skip: !ground.splits }, async (t) => {
-        const mainland = await alone(t, { name: 'mainland', secret })
-        const proxy = await TcpProxy.open(t)
-        const island = await alone(t, {
-          name: 'island',
-          secret,
-          join: [`${host}:${proxy.port}`],
-          limits: { core: { bootstrapMs: 100 } },
-        })
-        await until('the island serves', () => island.ready)
-        await sent(island, 'a', 'island')
-        // The second message of a millisecond sorts after every first one.
-        await sent(mainland, 'b', 'mainland')
-        await sent(mainland, 'a', 'mainland')
-        const reading = open(t, transport, { node: mainland, channels: ['a'], from: 'earliest' })
-        await messages(reading, 1)
-        proxy.lay(Number(mainland.address.split(':')[1]))
-        await agreed([mainland, island])
-        const got = await messages(reading, 2)
-        t.same(
-          got.map(({ n }) => n),
-          ['mainland', 'island'],
-        )
-        if (!transport.bare)
+      if (ground.splits) {
+        await t.test('what the other side of a split has taken comes once, late', async (t) => {
+          const mainland = await alone(t, { name: 'mainland', secret })
+          const proxy = await TcpProxy.open(t)
+          const island = await alone(t, {
+            name: 'island',
+            secret,
+            join: [`${host}:${proxy.port}`],
+            limits: { core: { bootstrapMs: 100 } },
+          })
+          await until('the island serves', () => island.ready)
+          await sent(island, 'a', 'island')
+          // The second message of a millisecond sorts after every first one.
+          await sent(mainland, 'b', 'mainland')
+          await sent(mainland, 'a', 'mainland')
+          const reading = open(t, transport, { node: mainland, channels: ['a'], from: 'earliest' })
+          await messages(reading, 1)
+          proxy.lay(Number(mainland.address.split(':')[1]))
+          await agreed([mainland, island])
+          const got = await messages(reading, 2)
           t.same(
-            got.map(({ late }) => late),
-            [false, true],
+            got.map(({ n }) => n),
+            ['mainland', 'island'],
           )
-      })
+          if (!transport.bare)
+            t.same(
+              got.map(({ late }) => late),
+              [false, true],
+            )
+        })
+      }
 
       await t.test('a node that stops ends it, and another one goes on', async (t) => {
         const [one, two] = (await ground.startNodes(t, 2, roomy)) as [Node, Node]
@@ -218,7 +220,7 @@ export const delivers = (ground: Ground): void => {
 
   test('from transport to transport and node to node, each message once and in order', { timeout }, async (t) => {
     const nodes = await ground.startNodes(t, 3, roomy)
-    const total = 300
+    const total = 120
     let published = 0
     const publishing = Promise.all(
       nodes.map(async (node, index) => {

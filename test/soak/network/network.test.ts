@@ -1,10 +1,11 @@
-import { spawn, spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import tap, { test } from 'tap'
 import { verdictLines } from '../../../src/cli/verify.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
+import { requirePackage } from '../../interop/debian.js'
 import { carillon as program } from '../../support/paths.js'
 import { foundIn } from '../../verify/story.js'
 import type { NetworkRun } from './run.js'
@@ -18,15 +19,7 @@ tap.setTimeout((2 * seconds + 300) * 1000)
 /** Users other than root get the rights that this needs within a user namespace, where the system allows that. */
 const isolate = ['unshare', ...(process.getuid?.() === 0 ? [] : ['--map-root-user']), '--net', '--mount']
 
-const missing = (): string | false => {
-  const probe = 'mkdir -p /run/netns && mount -t tmpfs none /run/netns && ip netns add probe && nft add table ip probe'
-  const [command = '', ...args] = isolate
-  const { status, stderr, error } = spawnSync(command, [...args, 'sh', '-c', probe], { encoding: 'utf8' })
-  if (status === 0) return false
-  return `needs network namespaces, iproute2 and nftables: ${error?.message ?? stderr.trim()}`
-}
-
-const skip = missing()
+for (const name of ['iproute2', 'nftables']) requirePackage(name)
 
 const verdictOf = async (run: NetworkRun): Promise<Verdict> => {
   const driver = fileURLToPath(new URL('./run.js', import.meta.url))
@@ -43,7 +36,7 @@ const runs = [
 ]
 
 for (const each of runs) {
-  test(`${each.nodes} hosts with cut links, kills, pauses and moving clocks (seed ${seed})`, { skip }, async (t) => {
+  test(`${each.nodes} hosts with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
     const dir = t.testdir()
     const verdict = await verdictOf({ ...each, program, seed, seconds, history: join(dir, 'history.ndjson') })
     const lines = verdictLines(verdict).join('\n')

@@ -1,0 +1,50 @@
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import type { Locator } from 'playwright-core'
+import { type Test, test } from 'tap'
+import { TestCluster } from '../../support/test-cluster.js'
+import { launch, View } from './view.js'
+
+/** Serves a page at another port of this machine. */
+const serve = async (t: Test, html: string): Promise<string> => {
+  const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => server.close())
+  return `http://localhost:${(server.address() as AddressInfo).port}`
+}
+
+test('the example page stops a node, and its chat continues', async (t) => {
+  const cluster = await TestCluster.start(t, 3)
+  const [one = ''] = cluster.urls
+  const browser = await launch(t)
+  const view = await View.open(browser, `${one}/example`)
+  const person = (name: string): Locator => view.page.getByRole('region', { name, exact: true })
+  const say = async (name: string, text: string): Promise<void> => {
+    await view.page.getByLabel(`Message from ${name}`).fill(text)
+    await view.page.getByLabel(`Message from ${name}`).press('Enter')
+    for (const each of ['Ann', 'Ben']) await person(each).locator('li', { hasText: text }).waitFor()
+  }
+  await person('Ann').getByText('Connected to node-1').waitFor()
+  await say('Ann', 'before')
+  const stopped = (await person('Ben').locator('.stop').textContent())?.replace('Stop ', '')
+  t.match(stopped, /^node-[23]$/)
+  await person('Ben').locator('.stop').click()
+  await person('Ben')
+    .getByText(/^Continued at node-\d/)
+    .waitFor()
+  await cluster.cli.shows(new RegExp(`${stopped} is stopped .*; starting it again in 8 s`), 'stderr')
+  await say('Ben', 'after')
+  await view.shows('#summary', /^2 messages sent\. Ann and Ben have all of them, once and in the same order\.$/)
+  for (const colorScheme of ['light', 'dark'] as const) {
+    await view.page.emulateMedia({ colorScheme })
+    t.same(await view.flaws(), [], colorScheme)
+  }
+
+  const source = (await view.page.locator('#source').textContent()) ?? ''
+  const copy = await View.open(browser, await serve(t, source))
+  await copy.shows('li', /^before$/)
+  await copy.page.locator('input').fill('from a copy')
+  await copy.page.locator('input').press('Enter')
+  await person('Ann').locator('li', { hasText: 'from a copy' }).waitFor()
+  t.same([...view.errors, ...copy.errors], [])
+})
