@@ -29,7 +29,7 @@ const longSuites = {
   interop: { files: filesIn('test/interop'), jobs: 2 },
   soak: { files: filesIn('test/soak'), jobs: 1 },
 }
-const unit = { files: allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1])), jobs: 3 }
+const unit = { files: allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1])), jobs: 4 }
 const suites = { unit, ...longSuites }
 
 const total = { passed: 0, failed: 0 }

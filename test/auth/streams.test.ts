@@ -1,7 +1,10 @@
-import { test } from 'tap'
+import tap, { test } from 'tap'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { until } from '../support/until.js'
+
+// Tokens and tickets expire in whole seconds, so the tests wait at the same time.
+tap.jobs = 4
 
 const options = { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 } as const
 

@@ -66,7 +66,8 @@ for (const [name, said] of Object.entries(strange)) {
 
 const message = '{"channel":"a","message":{"message_id":"c1","n":1}}'
 
-const wellPoll = (): Said => ({ body: `{"messages":[${message}],"cursor":"c1"}` })
+const wellPoll = ({ body }: Asked): Said | 'hang' =>
+  body.includes('"c1"') ? 'hang' : { body: `{"messages":[${message}],"cursor":"c1"}` }
 
 const wellEvents = (): Said => {
   const stream = new Stream()
@@ -80,14 +81,15 @@ other.push('id: 7\ndata: {"channel":"a","message":{"message_id":"7"}}\n\n')
 const endless = new Stream()
 endless.push(`data: ${'x'.repeat(32 * 2 ** 20)}`)
 
-const cases: readonly (readonly [TransportName, () => Said, { readonly [name: string]: Said }])[] = [
-  ['poll', wellPoll, strange],
+const cases: readonly (readonly [TransportName, (asked: Asked) => Said | 'hang', { readonly [name: string]: Said }])[] =
   [
-    'sse',
-    wellEvents,
-    { ...strange, 'the stream of another service': { body: other }, 'an event without end': { body: endless } },
-  ],
-]
+    ['poll', wellPoll, strange],
+    [
+      'sse',
+      wellEvents,
+      { ...strange, 'the stream of another service': { body: other }, 'an event without end': { body: endless } },
+    ],
+  ]
 
 for (const [transport, well, answers] of cases) {
   test(`subscribe by ${transport}: tries another server after any answer of a proxy`, async (t) => {

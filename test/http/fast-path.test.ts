@@ -79,7 +79,7 @@ test('long messages, in one piece or in many, one behind the other or behind oth
     await compare(stages, behind, [long.length + 1, 100, 2052, long.length + 101, long.length + 3000])
   }
   const { inputs } = await compare(stages, Buffer.from(texts.join('')), [])
-  t.ok(inputs.includes('x'.repeat(300_000)))
+  t.ok(inputs.match(/x+/g)?.some(({ length }) => length === 300_000))
 })
 
 test('the words of the last poll are not all that has come, if more stands behind them', async (t) => {

@@ -205,7 +205,7 @@ const compareTwins = async (stages: Pair, bytes: Buffer, prng: Prng): Promise<nu
 test('the fast path and node:http answer any request alike', async (t) => {
   const stages = await pair(t)
   let recognised = 0
-  await fuzz(t, 0.7, async (prng, n) => {
+  await fuzz(t, { short: 200, long: 1300 }, async (prng, n) => {
     const bytes = bytesOf(prng)
     recognised += await compareTwins(stages, bytes, prng)
     for (const { bus, server, port } of stages) {
@@ -228,7 +228,7 @@ test('the fast path and node:http answer any request alike', async (t) => {
 test('a node answers any input, and frees the connection', async (t) => {
   const node = await startNode(t, { retentionCount: 10, maxChannels: 200 })
   const port = Number(new URL(node.url).port)
-  await fuzz(t, 0.3, async (prng, n) => {
+  await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
     const bytes = bytesOf(prng)
     const wire = await RawConnection.open(port)
     for (const piece of pieces(bytes, prng)) {

@@ -41,7 +41,7 @@ class Scene {
     const files = authority?.issue('node')
     this.#ca = authority?.pem
     const tls = files && { cert: readFileSync(files.cert, 'utf8'), key: readFileSync(files.key, 'utf8') }
-    const options = { ...httpDefaults, fastPath: way.startsWith('fast path') }
+    const options = { ...httpDefaults, lingerMs: 20, fastPath: way.startsWith('fast path') }
     this.#server = new ClientPort({ bus: this.bus, options, tls, authenticator })
   }
 

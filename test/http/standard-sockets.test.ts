@@ -4,7 +4,9 @@ import { TestServer } from '../support/test-server.js'
 
 // The same tests as for other nodes, but without undocumented functions of Node.js.
 TestServer.options = { standardSockets: true }
-for (const name of ['publish', 'poll', 'bus']) await import(`./${name}.test.js`)
+await import('../protocols/native/publish.test.js')
+await import('../protocols/native/poll.test.js')
+await import('./bus.test.js')
 
 test('/cluster says whether undocumented functions of Node.js are in use', async (t) => {
   for (const standardSockets of [false, true]) {

@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm'
 import tap, { type Test } from 'tap'
 import { Prng } from '../../src/verify/prng.js'
 
-const { CARILLON_FUZZ_SEED: given, CARILLON_FUZZ_SECONDS: asked = '25' } = process.env
+const { CARILLON_FUZZ_SEED: given, CARILLON_FUZZ_LONG: long = '0' } = process.env
 
 /**
  * `seed`, or `seed/round` to run that round alone. `random` takes a new seed. Without one, the rounds are always the
@@ -11,11 +11,17 @@ const { CARILLON_FUZZ_SEED: given, CARILLON_FUZZ_SECONDS: asked = '25' } = proce
  */
 const [seed = '', round] = (given === 'random' ? String(Date.now() % 1_000_000_000) : (given ?? '20261125')).split('/')
 
-/** Time for all fuzzers of one file together. */
-const seconds = Number(asked)
+/** 0 runs the short number of rounds, 1 the long one, and 100 a hundred times that. */
+const factor = Number(long)
 
-// The limit for the whole file, with its start and end.
-tap.setTimeout((seconds + 120) * 1000)
+// The limit for the whole file.
+tap.setTimeout((factor + 2) * 90_000)
+
+/** The long rounds of one file take about 12 s together. */
+interface Rounds {
+  readonly short: number
+  readonly long: number
+}
 
 /** Lets timers and sockets run after this many synchronous rounds. */
 const stretch = 200
@@ -47,37 +53,30 @@ const failed = (name: string, n: number, error: unknown): Error => {
   return new Error(`${name}: CARILLON_FUZZ_SEED=${seed}/${n} repeats it: ${why}`, { cause: error })
 }
 
-/**
- * Runs rounds for `share` of the file's time. Each round has its own random numbers, so it can be repeated alone. A
- * round fails by throwing. Returns the number of rounds.
- */
+/** Runs rounds. Each has its own random numbers, so it can be repeated alone. A round fails by throwing. */
 export const fuzz = async (
   t: Test,
-  share: number,
+  rounds: Rounds,
   play: (prng: Prng, n: number) => void | Promise<void>,
-): Promise<number> => {
+): Promise<void> => {
   const { name } = t
   t.comment(`CARILLON_FUZZ_SEED=${seed}`)
-  const endMs = performance.now() + seconds * share * 1000
-  const warmMs = performance.now() + seconds * share * 250
-  const first = round === undefined ? 0 : Number(round)
+  const first = Number(round ?? 0)
+  const count = round === undefined ? rounds.long * factor || rounds.short : 1
   let heap: number | undefined
-  let n = first
-  do {
+  for (let n = first; n < first + count; n++) {
     try {
       const played = play(new Prng(`${seed}/${name}/${n}`), n)
       if (played) await inTime(played)
     } catch (error) {
       throw failed(name, n, error)
     }
-    n++
     if (n % stretch === 0) await new Promise(setImmediate)
-    if (heap === undefined && performance.now() > warmMs) heap = heapUsed()
-  } while (round === undefined && performance.now() < endMs)
+    if (n === Math.floor(count / 4)) heap = heapUsed()
+  }
   const grown = heapUsed() - (heap ?? Number.POSITIVE_INFINITY)
   if (grown > heapBytes) throw new Error(`${name}: ${grown} bytes more are in use than after a quarter of the rounds`)
-  t.pass(`${n - first} rounds`)
-  return n - first
+  t.pass(`${count} rounds`)
 }
 
 /** Throws with the details unless the condition holds. */

@@ -63,7 +63,7 @@ const frameOf = (prng: Prng, n: number): Uint8Array => {
 
 test('any bytes are a valid message or are refused', async (t) => {
   const counts = { taken: 0, refused: 0 }
-  await fuzz(t, 0.4, (prng, n) => {
+  await fuzz(t, { short: 200, long: 25_000 }, (prng, n) => {
     const whole = encode(sampleOf(prng, n))
     must(!(decode(whole) instanceof PeerError), 'a good one is refused', Buffer.from(whole).toString('hex'))
     const bytes = frameOf(prng, n)
@@ -95,7 +95,7 @@ const disturb = (net: SimulatedNetwork, prng: Prng, rate: number): void => {
 
 test('changed frames between nodes make none of them fail', async (t) => {
   let bad = 0
-  await fuzz(t, 0.4, (prng) => {
+  await fuzz(t, { short: 30, long: 150 }, (prng) => {
     const net = new SimulatedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
     a.publish(message('a', 'before'))
@@ -158,7 +158,7 @@ test('no stranger becomes a peer, and peers do not notice', async (t) => {
   side.links.dial(friend.id, friend.address)
   await side.linkedTo(friend)
   let told = 0
-  await fuzz(t, 0.2, async (prng) => {
+  await fuzz(t, { short: 3, long: 10 }, async (prng) => {
     await Promise.all(Array.from({ length: 24 }, (_, i) => knock(side, prng.fork(i))))
     friend.links.send([side.id], heartbeat)
     await side.had('message', friend.id, ++told)

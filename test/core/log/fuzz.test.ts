@@ -92,7 +92,7 @@ const forged = (text: string, prng: Prng): string => {
 
 test('every text is read as a cursor or refused, like the reference does', async (t) => {
   let [taken, refused] = [0, 0]
-  await fuzz(t, 0.5, (prng) => {
+  await fuzz(t, { short: 200, long: 40_000 }, (prng) => {
     const cursor = anyCursor(prng)
     const text = formatCursor(cursor)
     const kept = cursor.seqs.flatMap((seq, i) => (seq > 0 ? [i] : []))
@@ -169,7 +169,7 @@ const seqOf = (lone: SingleNode, text: string): number => {
 
 test('a made-up cursor gets existing messages only, each one once', async (t) => {
   let served = 0
-  await fuzz(t, 0.5, (prng) => {
+  await fuzz(t, { short: 200, long: 4000 }, (prng) => {
     const lone = nodeOf(prng)
     const text = prng.chance(0.6) ? forged(cursorFor(lone, prng), prng) : cursorFor(lone, prng)
     const all = textsOf(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })

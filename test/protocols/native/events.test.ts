@@ -87,7 +87,7 @@ test('the last event id may stand in the query, as common polyfills write it', a
 })
 
 test('a heartbeat is no message, not even an empty one', async (t) => {
-  const stage = await StreamingNode.set(t, { streamHeartbeat: 1 })
+  const stage = await StreamingNode.set(t, { limits: { http: { heartbeatMs: 100, streamCheckMs: 20 } } })
   for (const version of ['1.1', '1.0']) {
     const reader = stage.events('channel=a', [], version)
     await reader.comments.first(2)
@@ -141,8 +141,9 @@ test('requests behind a stream are not read', async (t) => {
 })
 
 test('a stream that has ended is closed even if its client does not close it', async (t) => {
-  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 })
-  const reader = stage.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 4 }))], '1.1', true)
+  const limits = { http: { checkMs: 50, streamCheckMs: 50, lingerMs: 50 } }
+  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits })
+  const reader = stage.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 3 }))], '1.1', true)
   await reader.events.find(({ type }) => type === 'end')
   const admin = await mint({ admin: true })
   await until(

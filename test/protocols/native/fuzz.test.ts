@@ -145,7 +145,7 @@ test('any input on a WebSocket is answered in order or closes it with the right 
   })
   const quiet = await quietOn(stage)
   let closed = 0
-  await fuzz(t, 0.6, async (prng, n) => {
+  await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
     const frames = Buffer.concat(Array.from({ length: prng.whole(1, 6) }, () => oddFrame(prng)))
     const bytes = prng.chance(0.6) ? mutated(frames, prng, words) : frames
     const socket = new RawSocket(stage.port)
@@ -214,7 +214,7 @@ const converse = async (stage: StreamingNode, prng: Prng, name: string): Promise
 test('valid requests in any pieces are each answered once, and their messages arrive once', async (t) => {
   const stage = await StreamingNode.set(t, { retentionCount: 20, maxChannels: 1_000_000 })
   const quiet = await quietOn(stage)
-  await fuzz(t, 0.4, async (prng, n) => {
+  await fuzz(t, { short: 15, long: 100 }, async (prng, n) => {
     const many = Array.from({ length: 12 }, (_, i) => converse(stage, prng.fork(i), `${n} ${i}`))
     await Promise.all(many)
     if (n % 5 === 0) await quiet.look()

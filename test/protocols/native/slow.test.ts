@@ -46,7 +46,7 @@ test('a client that does not read is disconnected, and can resume without loss',
 
 test('a client that reads too slowly is disconnected after a time limit', async (t) => {
   const stage = await StreamingNode.set(t, {
-    limits: { http: { slowMs: 100, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
+    limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
   })
   const slow = stage.events('channel=a')
   await slow.events.first(1)
@@ -79,7 +79,9 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
 })
 
 test('a WebSocket client that does not read its answers is not read either', async (t) => {
-  const stage = await StreamingNode.set(t, { limits: { http: { slowMs: 100, writeBytesPerSecond: 2 ** 30 } } })
+  const stage = await StreamingNode.set(t, {
+    limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30 } },
+  })
   const socket = stage.socket()
   await socket.opened
   socket.ws.pause()
