@@ -202,15 +202,15 @@ export const missingForProduction = (options: Options): readonly string[] => [
   ...expiring(options),
 ]
 
-/** Variables of commands and tests that are no node options. */
+/** Variables of commands and tests that are not node options. */
 const otherVariables = ['CARILLON_SERVER', 'CARILLON_DATABASE', 'CARILLON_CONFIG']
 
-/** Warns about unknown variables. They are no error, because users may have their own. */
+/** Warns about unknown variables. They are not an error, because users may have their own. */
 const warnOfVariables = (environment: Environment): void => {
   const known = [...optionNames.map(variableOf), ...otherVariables]
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('CARILLON_') || known.includes(name)) continue
-    say(`carillon: ${name} is no variable that means anything here${didYouMean(name, known)}`)
+    say(`carillon: ${name} is not a known variable${didYouMean(name, known)}`)
   }
 }
 

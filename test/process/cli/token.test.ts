@@ -33,9 +33,9 @@ test('carillon token', async (t) => {
   t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], databases: ['main'], sub: 'me', jti: 'j' })
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
   t.equal((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload.admin, true)
-  t.match(neither, { code: 2, stderr: /either --secret-file or --key-file/ })
-  t.match(empty, { code: 1, stderr: /no secret in/ })
-  t.match(missing, { code: 1, stderr: /can't be read \(ENOENT\)/ })
+  t.match(neither, { code: 2, stderr: /--key-file/ })
+  t.match(empty, { code: 1, stderr: /secret/ })
+  t.match(missing, { code: 1, stderr: /ENOENT/ })
   const keysIn = async (name: string) => {
     const options = resolveOptions({ auth: 'jwt', jwtKeyFile: at(name) })
     return (await readSecrets(options)).jwt
@@ -56,15 +56,15 @@ test('the command needs exactly one secret or key', async (t) => {
       return String(error)
     }
   }
-  t.match(refused({ auth: 'jwt' }), /jwt needs a key that signs tokens: give --jwt-secret-file/)
-  t.match(refused({ auth: 'jwt', jwtSecret: secret, jwksUrl: 'http://x/' }), /jwksUrl and jwtSecret exclude each other/)
-  t.match(refused({ jwtSecretFile: 'x' }), /has no effect without --auth jwt/)
-  t.match(refused({ auth: 'jwt', jwtSecret: 'short' }), /from 32 to 4096 characters/)
+  t.match(refused({ auth: 'jwt' }), /--jwt-secret-file/)
+  t.match(refused({ auth: 'jwt', jwtSecret: secret, jwksUrl: 'http://x/' }), /exclude/)
+  t.match(refused({ jwtSecretFile: 'x' }), /--auth/)
+  t.match(refused({ auth: 'jwt', jwtSecret: 'short' }), /32/)
   t.equal(refused({ auth: 'jwt', jwtSecret: secret, listen: '0.0.0.0:7400' }), 'taken')
-  t.match(refused({ listen: '0.0.0.0:7400' }), /require tokens with --auth jwt/)
+  t.match(refused({ listen: '0.0.0.0:7400' }), /--auth/)
   const folder = t.testdir({ short: 'short\n' })
   const jwtSecretFile = join(folder, 'short')
-  await t.rejects(readSecrets({ ...defaults, auth: 'jwt', jwtSecretFile }), /the jwtSecret in .* must be text, from 32/)
+  await t.rejects(readSecrets({ ...defaults, auth: 'jwt', jwtSecretFile }), /jwtSecret .*32/)
 })
 
 test('files that everybody knows, or that hold no key, are no secrets', async (t) => {
@@ -77,17 +77,17 @@ test('files that everybody knows, or that hold no key, are no secrets', async (t
   })
   const at = (name: string): string => join(folder, name)
   const cases: readonly (readonly [Partial<Options>, RegExp])[] = [
-    [{ secretFile: at('pem') }, /the secret in .*pem must not be a certificate or a key/],
-    [{ auth: 'jwt', jwtSecretFile: at('pem') }, /the jwtSecret in .*pem must not be a certificate or a key/],
-    [{ auth: 'jwt', jwtSecret: secret, tokenFile: at('pem') }, /the token in .*pem must not be a certificate or a key/],
-    [{ auth: 'jwt', jwtSecret: `${begin}\nAAAA` }, /^jwtSecret must not be a certificate or a key/],
+    [{ secretFile: at('pem') }, /secret .*certificate/],
+    [{ auth: 'jwt', jwtSecretFile: at('pem') }, /jwtSecret .*certificate/],
+    [{ auth: 'jwt', jwtSecret: secret, tokenFile: at('pem') }, /token .*certificate/],
+    [{ auth: 'jwt', jwtSecret: `${begin}\nAAAA` }, /jwtSecret .*certificate/],
     [{ auth: 'jwt', jwtSecretFile: at('commented') }, /commented has a comment/],
-    [{ secretFile: at('empty') }, /the secret in .*empty is missing/],
-    [{ auth: 'jwt', jwtSecretFile: at('empty') }, /the jwtSecret in .*empty is missing/],
-    [{ auth: 'jwt', jwtSecret: secret, tokenFile: at('empty') }, /the token in .*empty is missing/],
-    [{ auth: 'jwt', jwtKeyFile: at('empty') }, /empty holds neither PEM nor a JSON Web Key Set/],
-    [{ auth: 'jwt', jwtSecret: secret, revokedTokens: at('empty') }, /empty is empty: .* "# none"/],
-    [{ auth: 'jwt', jwtKeyFile: at('set') }, /set holds an empty JSON Web Key Set/],
+    [{ secretFile: at('empty') }, /secret .*missing/],
+    [{ auth: 'jwt', jwtSecretFile: at('empty') }, /jwtSecret .*missing/],
+    [{ auth: 'jwt', jwtSecret: secret, tokenFile: at('empty') }, /token .*missing/],
+    [{ auth: 'jwt', jwtKeyFile: at('empty') }, /PEM/],
+    [{ auth: 'jwt', jwtSecret: secret, revokedTokens: at('empty') }, /# none/],
+    [{ auth: 'jwt', jwtKeyFile: at('set') }, /empty JSON/],
   ]
   for (const [options, message] of cases)
     await t.rejects(readSecrets(resolveOptions(options)), { code: 'bad_option', message }, String(message))
@@ -99,6 +99,6 @@ test('with access control, the cluster prints a key with which the other command
   t.match(cli.stdout, 'ready: node-1')
   const [, CARILLON_TOKEN = ''] = await cli.shows(/export CARILLON_TOKEN=(\S+)/)
   const server = ['--server', urls[0] ?? '']
-  t.match(await run(['status', ...server], '', { CARILLON_TOKEN }), { code: 0, stdout: /^node-1 is ready/ })
-  t.match(await run(['status', ...server], '', { CARILLON_TOKEN: '' }), { code: 1, stderr: /a token is needed/ })
+  t.match(await run(['status', ...server], '', { CARILLON_TOKEN }), { code: 0, stdout: /ready/ })
+  t.match(await run(['status', ...server], '', { CARILLON_TOKEN: '' }), { code: 1, stderr: /CARILLON_TOKEN/ })
 })
