@@ -117,7 +117,10 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
       ]
     case 'ntp':
       return Array.from({ length: plan.hosts }, (_, i) => ({
-        ...{ kind, host: i, atMs: span.atMs + prng.scaled(1, 2000), forMs: 0 },
+        kind,
+        host: i,
+        atMs: span.atMs + prng.scaled(1, 2000),
+        forMs: 0,
       }))
     case 'leave':
       return [{ kind, host, drainMs: prng.scaled(1, 1000), ...span }]

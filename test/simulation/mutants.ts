@@ -1,4 +1,4 @@
-import type { Scenario } from '../core/scenarios.js'
+import type { Scenario } from '../core/mesh/scenarios.js'
 import type { scenarios } from './subject.js'
 
 type Scenarios = typeof scenarios
@@ -49,17 +49,27 @@ export const mutants = {
           .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
       ],
     ],
-    caughtBy: ['messages', 1],
+    caughtBy: ['messages', 8],
   },
   /** R3: a report of a member counts only once this node holds the member's own log up to it. */
   rowsNeedLog: {
     edits: [['if (have(id) < (pending[j] ?? 0)) continue', '']],
-    caughtBy: ['messages', 1],
+    caughtBy: ['messages', 6],
   },
   /** A batch is delivered once all members hold all of it. */
   wholeBatches: {
     edits: [['if (first) first.more = count - 1', '']],
     caughtBy: 'killInBatch',
+  },
+  /** R1: the clock of a new cluster starts after the messages that it took over from the old one. */
+  clockAfterMessages: {
+    edits: [['lamport.advanceClock(lamport.time / ticksPerMs, now.ms)', '']],
+    caughtBy: ['hours', 60],
+  },
+  /** R1: the first messages of a new cluster are accepted before its clock is known here. */
+  admitEarlyMessages: {
+    edits: [[' || lamport.admits(time, nowMs, this.#mesh.latestMs)', '']],
+    caughtBy: ['hours', 950144],
   },
 
   // Views
@@ -67,12 +77,12 @@ export const mutants = {
   /** R4: a node accepts nothing between its STATE message and the new view. */
   freeze: {
     edits: [alwaysOpen, ['viewChange.pausedTooLong || viewChange.frozen', 'viewChange.pausedTooLong']],
-    caughtBy: ['crashes', 1],
+    caughtBy: ['crashes', 2],
   },
   /** R4: publishes during a view change wait for the new view. */
   queueWhileFrozen: {
     edits: [alwaysOpen],
-    caughtBy: ['crashes', 1],
+    caughtBy: ['crashes', 2],
   },
   /** R6: the target of a view is the most that any member holds, not what the proposer holds. */
   targetOfAll: {
@@ -88,12 +98,12 @@ export const mutants = {
         if (from === this.#asked)`,
       ],
     ],
-    caughtBy: ['batches', 1],
+    caughtBy: ['batches', 17],
   },
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
     edits: [['if (this.#heldTarget) return', 'return']],
-    caughtBy: ['batches', 1],
+    caughtBy: ['batches', 4],
   },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
   keepTarget: {
@@ -129,12 +139,17 @@ export const mutants = {
   /** A node founds a cluster only if no other node answers, not even to refuse it. */
   oneCluster: {
     edits: [[' && this.#isAlone', '']],
-    caughtBy: ['names', 1],
+    caughtBy: ['names', 7],
   },
   /** A node that has always been alone stops serving when others start and refuse it. */
   refusedLater: {
     edits: [['mesh.isRefused = ', 'mesh.isRefused = false && ']],
     caughtBy: 'firstNodeIsRefused',
+  },
+  /** A restarted node replaces its former life, even if its clock was set back. */
+  livingOutranks: {
+    edits: [['if (aLives !== bLives) return aLives === true', '']],
+    caughtBy: ['clocksback', 4],
   },
 
   // Cursors and gaps
@@ -175,7 +190,17 @@ export const mutants = {
       ['channel.raise(entry.origin, entry.seq, this.#nowMs)', ''],
       ['channel.raise(origin, floor.seq, nowMs)\n    this.#count(channel)', ''],
     ],
-    caughtBy: ['tiny', 1],
+    caughtBy: ['tiny', 4],
+  },
+  /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
+  keepReported: {
+    edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== 1)"]],
+    caughtBy: ['swarm', 2],
+  },
+  /** A stream gets no new messages while it reads the ones that it has missed. */
+  catchUpFirst: {
+    edits: [['if (subscription.isBehind) continue', '']],
+    caughtBy: ['swarm', 58],
   },
 
   // Dead origins
@@ -208,6 +233,21 @@ export const mutants = {
     edits: [['[...end.after].some(([member, seq]) => reached(member) > seq)', 'false']],
     caughtBy: 'machineSleeps',
   },
+  /** R8: the messages of a forgotten origin leave the rings. */
+  evictForgotten: {
+    edits: [['entry && entry.seq <= seq; entry', 'false; entry']],
+    caughtBy: ['retention', 55],
+  },
+  /** R8: a joining node learns where dead origins end, or it would report false gaps. */
+  learnEnds: {
+    edits: [['tombstones.learnEnds([], ends)', '{}']],
+    caughtBy: 'lateLifeMeetsCursor',
+  },
+  /** R8: a node that drops its copies no longer claims that its subscribers have read them. */
+  discardEnds: {
+    edits: [['this.orderedLog.remove(id)\n    this.#ends.delete(id)', 'this.orderedLog.remove(id)']],
+    caughtBy: ['observers', 9821],
+  },
 
   // Idempotency keys
 
@@ -220,6 +260,11 @@ export const mutants = {
   keysAgreed: {
     edits: [[', seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs)', '']],
     caughtBy: 'useKeyAgain',
+  },
+  /** A record holds its key for whole milliseconds, because peers refuse other numbers. */
+  wholeHoldMs: {
+    edits: [['Math.ceil(options.retentionMs)', 'options.retentionMs']],
+    caughtBy: ['suspend', 1000],
   },
 
   // Observers
@@ -243,7 +288,7 @@ export const mutants = {
           };`,
       ],
     ],
-    caughtBy: ['observers', 1],
+    caughtBy: ['observers', 4],
   },
   /** An observer answers a publish once it has committed the message itself. */
   showBeforeAck: {
@@ -253,12 +298,12 @@ export const mutants = {
   /** An observer names its publishes, so that sending one again does not make it a duplicate. */
   namedForwards: {
     edits: [['return { ...own, forwardId }', 'return own']],
-    caughtBy: ['observers', 1],
+    caughtBy: ['observers', 33],
   },
   /** An observer leaves a source through which it hears no member. */
   leaveSilentSource: {
     edits: [['if (this.id) return this.#heardMs', 'if (this.id) return Infinity']],
-    caughtBy: ['observers', 1],
+    caughtBy: ['observers', 44],
   },
   /** An origin is forgotten only after a later message, because observers forget it later than members. */
   forgetAfterMessage: {

@@ -176,7 +176,9 @@ export const profiles: { readonly [name: string]: Tuning } = {
     faults: (hosts, prng) => manyLives(hosts, 70, prng),
     hosts: (prng) => prng.whole(2, 4),
     core: (prng) => ({
-      ...{ bootstrapMs: 300, suspectMs: 600, heartbeatMs: 100 },
+      bootstrapMs: 300,
+      suspectMs: 600,
+      heartbeatMs: 100,
       ...(prng.chance(0.7) ? { cursorOriginsMax: prng.whole(30, 120) } : {}),
     }),
     faultyMs: () => 100_000,

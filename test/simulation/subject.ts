@@ -1,7 +1,7 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
-import { killInBatch } from '../core/batch-scenarios.js'
-import { useKeyAgain } from '../core/key-scenarios.js'
-import * as viewScenarios from '../core/scenarios.js'
+import { killInBatch } from '../core/mesh/batch-scenarios.js'
+import { useKeyAgain } from '../core/mesh/key-scenarios.js'
+import * as viewScenarios from '../core/mesh/scenarios.js'
 
 export { Engine } from '../../src/core/engine.js'
 export { MeshLog } from '../../src/core/mesh/mesh-log.js'

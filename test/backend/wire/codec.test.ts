@@ -42,7 +42,10 @@ test('names keep a byte order mark, however long they are', (t) => {
     const channel = `\ufeff${'a'.repeat(length)}`
     const record = { time: 5, seq: 1, head: '', tail: '}', channel, database: channel, key: channel, digest: 'd' }
     const batch: Batch = {
-      ...{ type: 'batch', view: { ballot: 1, proposer: idOf(1) }, row: [], first: 1 },
+      type: 'batch',
+      view: { ballot: 1, proposer: idOf(1) },
+      row: [],
+      first: 1,
       records: [{ ...record, seen: 1, holdMs: 1 }],
     }
     t.match(decode(encode(batch)), { records: [{ channel, database: channel, key: channel }] }, `${length} letters`)

@@ -28,8 +28,26 @@ const words = [
 ]
 
 const odd: readonly unknown[] = [
-  ...[-1, 0, 1.5, 2 ** 31, 2 ** 53, 2 ** 53 - 1, -0, Number.NaN, Number.POSITIVE_INFINITY],
-  ...['', '\0', 'x'.repeat(300), '\ufeff', idOf(7), null, true, [], [[]], [[[[[[[[[]]]]]]]]], Buffer.alloc(3)],
+  -1,
+  0,
+  1.5,
+  2 ** 31,
+  2 ** 53,
+  2 ** 53 - 1,
+  -0,
+  Number.NaN,
+  Number.POSITIVE_INFINITY,
+  '',
+  '\0',
+  'x'.repeat(300),
+  '\ufeff',
+  idOf(7),
+  null,
+  true,
+  [],
+  [[]],
+  [[[[[[[[[]]]]]]]]],
+  Buffer.alloc(3),
 ]
 
 /** This many rounds use the same messages. Then new ones are made. */

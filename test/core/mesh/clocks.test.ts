@@ -135,7 +135,7 @@ test('two clusters whose clocks are hours apart become one', (t) => {
   t.end()
 })
 
-test('a reader loses nothing when all nodes restart with clocks that were set back', (t) => {
+test('a subscriber loses nothing when all nodes restart with clocks that were set back', (t) => {
   const net = new SimulatedNetwork()
   net.wallMs += 2 * hour
   const old = net.start(['a', 'b'])

@@ -88,3 +88,17 @@ test('if both sides of a split accepted a key, the later message holds it, in wh
   }
   t.end()
 })
+
+test('of two messages with one key and the same Lamport time, all nodes choose the same', (t) => {
+  const first = keyed(7, 'k')
+  const second = entry(new OriginLog(nodeId(2), origin.slabs), 1, 7, 'a', { key: 'k', digest: '' })
+  for (const order of [
+    [first, second],
+    [second, first],
+  ]) {
+    const { keys } = make()
+    for (const each of order) keys.hold(each)
+    t.ok(keys.holds(second))
+  }
+  t.end()
+})

@@ -34,7 +34,7 @@ test('a message published on one node is read on every other, in one order', (t)
   t.end()
 })
 
-test('unstableBytes limits publishes that wait for a stream, and they time out', (t) => {
+test('unacknowledgedBytes limits publishes that wait for a stream, and they time out', (t) => {
   const first = message('a', 1)
   const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
   const now = { ms: 1, wall: wallMs }

@@ -1,8 +1,8 @@
 import { test } from 'tap'
-import { costs } from '../../src/core/channels/usage.js'
-import { formatCursor } from '../../src/core/log/cursor.js'
-import type { Subscriber } from '../../src/core/protocol.js'
-import { message, nodeId, SingleNode } from '../support/single-node.js'
+import { costs } from '../../../src/core/channels/usage.js'
+import { formatCursor } from '../../../src/core/log/cursor.js'
+import type { Subscriber } from '../../../src/core/protocol.js'
+import { message, nodeId, SingleNode } from '../../support/single-node.js'
 
 const memoryBytes = 400 * costs.message
 

@@ -1,7 +1,7 @@
-import { parseCursor } from '../../src/core/log/cursor.js'
-import { ticksPerMs } from '../../src/core/log/lamport-order.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { message, textsOf } from '../support/single-node.js'
+import { parseCursor } from '../../../src/core/log/cursor.js'
+import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message, textsOf } from '../../support/single-node.js'
 
 /** Plays one scenario in virtual time. Returns what went wrong, in words; nothing if all went well. */
 export type Scenario = () => string | undefined
@@ -149,7 +149,7 @@ const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
   for (; net.ms < end; net.pass(500)) for (const box of talks ? [a, b] : [a]) box.publish(message('b', 'elsewhere'))
   if (talks && isGone && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
   const cursor = tipOf(a)
-  if (read(b, cursor).gap === undefined) return 'a reader that changes sides hears of no gap'
+  if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides hears of no gap'
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   for (const box of [a, b]) if (read(box, cursor).gap === undefined) return `no gap at ${box.name} after the split`
@@ -225,7 +225,7 @@ export const subscriberWaitsAhead: Scenario = () => {
   for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
   const c = net.add('c', { retentionMs })
   const told = read(c, tipOf(a))
-  if (!told.gap) return 'a reader from another cluster hears of no gap'
+  if (!told.gap) return 'a subscriber from another cluster hears of no gap'
   const waiting = c.poll({ cursor: told.cursor }, ['a'], { waitMs: 60_000 })
   net.link(a, c)
   net.until(() => a.view === 'ac' && c.view === 'ac')
@@ -288,7 +288,7 @@ export const diesOften: Scenario = () => {
   for (let life = 1; life <= lifeCount; life++) {
     b = liveOn(net, b, a)
     const { texts, gap, cursor: next } = read(a, cursor)
-    if (texts.length !== 1 || gap) return `life ${life}: the reader is given ${texts.length} messages, gap ${gap}`
+    if (texts.length !== 1 || gap) return `life ${life}: the subscriber is given ${texts.length} messages, gap ${gap}`
     cursor = next
   }
   a = liveOn(net, a, b)
@@ -311,7 +311,7 @@ export const lateLifeMeetsCursor: Scenario = () => {
     net.pass(200)
     b = liveOn(net, b, a)
     const { gap, texts } = read(c, cursor)
-    if (gap || texts.length < 2) return `life ${life}: the reader is given ${texts.length} messages, gap ${gap}`
+    if (gap || texts.length < 2) return `life ${life}: the subscriber is given ${texts.length} messages, gap ${gap}`
   }
   return undefined
 }

@@ -1,7 +1,8 @@
 import { type Test, test } from 'tap'
-import type { Subscription } from '../../src/core/channels/channel.js'
-import type { Answer, Subscriber } from '../../src/core/protocol.js'
-import { message, SingleNode, textsOf } from '../support/single-node.js'
+import { Subscription } from '../../../src/core/channels/channel.js'
+import { Timeouts } from '../../../src/core/channels/waiting-list.js'
+import type { Answer, Subscriber } from '../../../src/core/protocol.js'
+import { message, SingleNode, textsOf } from '../../support/single-node.js'
 
 const names = Array.from({ length: 300 }, (_, i) => `c${i}`)
 const batch = names.map((channel, i) => message(channel, i))
@@ -82,7 +83,7 @@ const startQuiet = (): { lone: SingleNode; last: Subscriber; publish: () => void
   }
 }
 
-test('a delivery does not look at the quiet channels of a reader, even if it is postponed', (t) => {
+test('a delivery does not look at the quiet channels of a subscriber, even if it is postponed', (t) => {
   const { lone, last, publish } = startQuiet()
   const { channels } = last.subscription as Subscription
   const [, quiet] = channels
@@ -103,5 +104,21 @@ test('a postponed stream gets the messages of an added channel, and none of a re
   lone.step({ type: 'resubscribe', subscriber: last, add: ['own0'], remove: ['own1999'] })
   lone.pass(100)
   t.same(answersOf(lone, last).flatMap(textsOf), ['own0'])
+  t.end()
+})
+
+test('any number of subscribers may be due at the same moment', (t) => {
+  const deadlines = new Timeouts()
+  const count = 200_000
+  for (let i = 0; i < count; i++) deadlines.add(new Subscription({}, [], 1, 1000, false, undefined))
+  t.equal(deadlines.due(999).length, 0)
+  t.ok(deadlines.due(1000).length < count / 100, 'a few in each step')
+  let ended = 0
+  for (let due = deadlines.due(1000); due.length > 0; due = deadlines.due(1000)) {
+    for (const poll of due) deadlines.remove(poll)
+    ended += due.length
+  }
+  t.equal(ended, count)
+  t.equal(deadlines.size, 0)
   t.end()
 })

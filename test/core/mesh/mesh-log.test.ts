@@ -169,7 +169,7 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   t.end()
 })
 
-test('unstableBytes and queueMax limit unconfirmed messages', (t) => {
+test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
@@ -395,7 +395,7 @@ test('messages that are kept for their key alone are copied, too', (t) => {
   t.end()
 })
 
-test('a lagging node reports no gap to a reader that comes from a faster one', (t) => {
+test('a lagging node reports no gap to a subscriber that comes from a faster one', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)

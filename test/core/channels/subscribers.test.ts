@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { message, SingleNode } from '../support/single-node.js'
+import { message, SingleNode } from '../../support/single-node.js'
 
 /** What a subscriber should get, said in the plainest way: all messages ever, and which of them are still kept. */
 class Twin {
@@ -63,7 +63,7 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
   { maxLength: 120 },
 )
 
-test('readers get each message once and in order, or a gap, like the model', (t) => {
+test('subscribers get each message once and in order, or a gap, like the model', (t) => {
   fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
       const lone = new SingleNode({ retentionCount: perChannel })
@@ -99,7 +99,7 @@ test('readers get each message once and in order, or a gap, like the model', (t)
   t.end()
 })
 
-test('a waiter is answered by the next message on any of its channels, and only once', (t) => {
+test('a subscriber is answered by the next message on any of its channels, and only once', (t) => {
   const lone = new SingleNode()
   const asked = lone.poll('now', ['a', 'b'])
   const other = lone.poll('now', ['c'])

@@ -1,8 +1,8 @@
 import { test } from 'tap'
-import { formatCursor } from '../../src/core/log/cursor.js'
-import { sizeOf } from '../../src/core/log/record-store.js'
-import type { From } from '../../src/core/protocol.js'
-import { message, nodeId, SingleNode, textsOf } from '../support/single-node.js'
+import { formatCursor } from '../../../src/core/log/cursor.js'
+import { sizeOf } from '../../../src/core/log/record-store.js'
+import type { From } from '../../../src/core/protocol.js'
+import { message, nodeId, SingleNode, textsOf } from '../../support/single-node.js'
 
 const limitOf = (outcome: ReturnType<SingleNode['publish']>): string | undefined =>
   outcome && !outcome.ok ? outcome.limit : undefined
@@ -10,7 +10,7 @@ const limitOf = (outcome: ReturnType<SingleNode['publish']>): string | undefined
 const failure = (outcome: ReturnType<SingleNode['publish']>): string | undefined =>
   outcome && !outcome.ok ? `${outcome.code} ${outcome.unknown}` : undefined
 
-test('retentionCount evicts the oldest messages, and readers that missed them get a gap', (t) => {
+test('retentionCount evicts the oldest messages, and subscribers that missed them get a gap', (t) => {
   const lone = new SingleNode({ retentionCount: 3 })
   const start = lone.poll('now', ['a'], { waitMs: 0 }).cursor
   for (let i = 1; i <= 5; i++) lone.publish(message('a', i))
@@ -67,7 +67,7 @@ test('subscribersMax', (t) => {
   t.end()
 })
 
-test('subscriptionsMax: each reader counts once for each of its channels', (t) => {
+test('subscriptionsMax: each subscriber counts once for each of its channels', (t) => {
   const lone = new SingleNode({ subscriptionsMax: 4 })
   const poll = lone.poll('now', ['a', 'b'])
   const stream = lone.poll('now', ['a', 'c'], { isStream: true })
@@ -86,7 +86,7 @@ test('subscriptionsMax: each reader counts once for each of its channels', (t) =
   t.end()
 })
 
-test('a reader that returns to an idle channel and opens new ones hears of all', (t) => {
+test('a subscriber that returns to an idle channel and opens new ones hears of all', (t) => {
   for (const names of [
     ['a', 'b', 'c', 'd'],
     ['d', 'c', 'b', 'a'],
@@ -183,7 +183,7 @@ test('memoryBytes: one database, and one subject, leave memory to others', (t) =
   t.end()
 })
 
-test('memoryBytes: cursors and request heads of waiting readers count', (t) => {
+test('memoryBytes: cursors and request heads of waiting subscribers count', (t) => {
   const lone = new SingleNode({ memoryBytes: 100_000 })
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(i))
   const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
@@ -237,7 +237,7 @@ test('cursorOriginsMax', (t) => {
   t.end()
 })
 
-test('a reader that has seen many clusters come and go does not carry all of them', (t) => {
+test('a subscriber that has seen many clusters come and go does not carry all of them', (t) => {
   let cursor = ''
   for (let i = 0; i < 40; i++) {
     const lone = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
@@ -262,7 +262,7 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
   t.end()
 })
 
-test('a cursor of a younger cluster hears of its gap, even if its reader continues meanwhile', (t) => {
+test('a cursor of a younger cluster hears of its gap, even if its subscriber continues meanwhile', (t) => {
   const here = new SingleNode()
   const elsewhere = new SingleNode({}, 1500)
   elsewhere.publish(message('a', 'elsewhere'))

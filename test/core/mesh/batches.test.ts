@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { message } from '../support/single-node.js'
+import { message } from '../../support/single-node.js'
 import { killInBatch, sendHalf, size } from './batch-scenarios.js'
 
 const all = Array.from({ length: size }, (_, i) => i)

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import type { From } from '../../src/core/protocol.js'
-import { message, SingleNode } from '../support/single-node.js'
+import type { From } from '../../../src/core/protocol.js'
+import { message, SingleNode } from '../../support/single-node.js'
 
 /** All polls share this array, as the HTTP server does for repeated polls. */
 const channels = ['a', 'b']

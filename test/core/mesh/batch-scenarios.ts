@@ -1,5 +1,5 @@
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { message } from '../support/single-node.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message } from '../../support/single-node.js'
 import type { Scenario } from './scenarios.js'
 
 export const size = 20

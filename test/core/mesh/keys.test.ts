@@ -1,10 +1,10 @@
 import { test } from 'tap'
-import { decode, encode } from '../../src/backend/wire/codec.js'
-import { observerKeyMark } from '../../src/core/channels/idempotency-keys.js'
-import type { NewMessage } from '../../src/core/log/record.js'
-import type { Outcome } from '../../src/core/protocol.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { message, SingleNode } from '../support/single-node.js'
+import { decode, encode } from '../../../src/backend/wire/codec.js'
+import { observerKeyMark } from '../../../src/core/channels/idempotency-keys.js'
+import type { NewMessage } from '../../../src/core/log/record.js'
+import type { Outcome } from '../../../src/core/protocol.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message, SingleNode } from '../../support/single-node.js'
 import { useKeyAgain } from './key-scenarios.js'
 
 const retentionMs = 15_000

@@ -1,0 +1,31 @@
+import { test } from 'tap'
+import { simulate } from '../simulation/simulate.js'
+
+/** Short runs of different kinds. `npm run test:simulation` has hundreds more. */
+const seeds = {
+  swarm: 2,
+  crashes: 4,
+  cuts: 4,
+  messages: 4,
+  tiny: 2,
+  clocks: 2,
+  blackout: 1,
+  keys: 3,
+  observers: 3,
+  batches: 2,
+}
+
+test('simulated clusters keep every promise', (t) => {
+  for (const [profile, seed] of Object.entries(seeds)) {
+    const { message, acknowledged } = simulate({ profile, seed })
+    t.equal(message, undefined, `npm run simulate -- --profile ${profile} --seed ${seed} --trace`)
+    t.ok(acknowledged > 0, 'messages were published')
+  }
+  t.end()
+})
+
+test('the same seed gives the same run', (t) => {
+  const options = { profile: 'clocks', seed: 1 }
+  t.same(simulate(options), simulate(options))
+  t.end()
+})
