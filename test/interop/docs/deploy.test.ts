@@ -18,7 +18,7 @@ const machine = `
 mount -t tmpfs none /mnt
 cp -a /etc /mnt/etc
 mkdir -p /mnt/etc/systemd/system /mnt/carillon/node_modules
-cp -r "${root}package.json" "${root}bin" /mnt/carillon
+cp -r "${root}package.json" "${root}docs" /mnt/carillon
 cp -r "${fromRoot('dist')}" /mnt/carillon/dist
 chmod -R a+rX /mnt/carillon
 mount --bind "${root}node_modules" /mnt/carillon/node_modules

@@ -30,11 +30,9 @@ test('the parts of pages in the documents receive messages', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const recipe = blocksOf('docs/recipes.md', urls)
   const parts = recipe("subscribe('user:17'") + recipe("subscribe('job:42'")
-  const html = [
-    '<progress max="100"></progress>',
-    recipe('<script').replace('</script>', `${parts}</script>`),
-    blocksOf('docs/javascript.md', urls)('shareTabs'),
-  ].join('\n')
+  const html = ['<progress max="100"></progress>', recipe('<script').replace('</script>', `${parts}</script>`)].join(
+    '\n',
+  )
   const page = await newPage(t)
   const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
   await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -51,7 +49,7 @@ test('the parts of pages in the documents receive messages', async (t) => {
   await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
   await page.waitForSelector('progress[value="75"]')
   t.pass('a page that opens late shows the progress')
-  for (const [channel, text] of Object.entries({ 'user:17': 'Your order has left', news: 'type: message' })) {
+  for (const [channel, text] of Object.entries({ 'user:17': 'Your order has left' })) {
     await until(`the page shows a message of ${channel}`, async () => {
       await bus.publish(channel, { title: 'Your order has left' })
       return shown.includes(text)

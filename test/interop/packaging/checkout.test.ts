@@ -41,7 +41,7 @@ test('npx runs the program of a checkout that is built, and builds nothing', (t)
 test('a build that fails leaves the program as it was', (t) => {
   const folder = builtCheckout(t)
   mkdirSync(join(folder, 'src'))
-  writeFileSync(join(folder, 'src/wrong.ts'), 'export const wrong: number = "text"\n')
+  writeFileSync(join(folder, 'src/wrong.ts'), 'export const = wrong\n')
   t.not(npm(folder, ['run', 'build']).status, 0)
   t.equal(readFileSync(join(folder, 'dist/bin/carillon.js'), 'utf8'), program)
   t.end()

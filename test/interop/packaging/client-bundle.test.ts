@@ -1,4 +1,3 @@
-import { execSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -24,8 +23,5 @@ test('the browser build is one small file without Node.js modules', async (t) =>
   t.throws(() => connect({ servers: [] }), TypeError)
   t.equal(typeof RefusedError, 'function')
   await connect({ servers: ['http://127.0.0.1:2'] }).close()
-  const { name, dependencies } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
-  t.same([name, dependencies], ['carillon-client', undefined], 'a package of its own, without dependencies')
-  t.match(execSync('npm pack --silent', { cwd: folder, encoding: 'utf8' }), /^carillon-client-[\d.]+\.tgz$/m)
   t.same(Object.keys(manifest.exports['./client'] ?? {}), ['types', 'browser', 'default'])
 })

@@ -13,14 +13,24 @@ export const emptyFolder = (t: Test): string => {
 }
 
 /** The files that the Dockerfile copies. */
-const sources = ['src', 'bin', 'build.mjs', 'tsconfig.json', 'tsconfig.build.json']
+const sources = ['src', 'bin', 'bench', 'build.mjs', 'tsconfig.json', 'tsconfig.build.json']
 const papers = [
-  ...['package.json', 'package-lock.json', 'README.md', 'ARCHITECTURE.md', 'CONTRIBUTING.md', 'CHANGELOG.md'],
-  ...['SECURITY.md', 'LICENSE'],
-  ...['Dockerfile', 'compose.yaml', 'docs'],
+  'package.json',
+  'package-lock.json',
+  'README.md',
+  'ARCHITECTURE.md',
+  'CONTRIBUTING.md',
+  'CHANGELOG.md',
+  'SECURITY.md',
+  'LICENSE',
+  'Dockerfile',
+  'compose.yaml',
+  'docs',
 ]
 
 export interface Packed {
+  /** The copy of the repository that was built. */
+  readonly checkout: string
   readonly tarball: string
   readonly files: readonly string[]
 }
@@ -39,6 +49,7 @@ export const pack = (t: Test): Packed => {
     execFileSync('npm', args, { cwd: folder, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }),
   )
   return {
+    checkout: folder,
     tarball: join(folder, told.filename),
     files: told.files.map((file: { readonly path: string }) => file.path).sort(),
   }

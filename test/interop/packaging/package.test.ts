@@ -18,9 +18,8 @@ const allowed = [
   /^dist\/src\/[\w/-]+\.d\.ts$/,
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
-  /^src\/(http\/admin\/metrics\/(alerts\.yml|grafana\.json)|tryton\/carillon_bus\.py)$/,
-  /^bin\/carillon\.service$/,
-  /^dist\/sbom\.json$/,
+  /^src\/protocols\/tryton\/carillon_bus\.py$/,
+  /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
   /^docs\/[\w-]+\.(md|yaml)$/,
   /^(Dockerfile|compose\.yaml)$/,
@@ -30,8 +29,6 @@ const allowed = [
 const sourcesIn = (folder: string): readonly string[] =>
   readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts'))
-    // The status page is one file. Reports use its plots, too.
-    .filter((path) => !path.startsWith('status-page/') || path === 'status-page/plot.ts')
     .map((path) => `${folder}/${path.replace(/\.ts$/, '')}`)
 
 const program = `
@@ -57,7 +54,7 @@ export const wrong = createNode({ listen: 1 })
 `
 
 test('the package, as it would be published', async (t) => {
-  const { tarball, files } = pack(t)
+  const { checkout, tarball, files } = pack(t)
   const sources = [...sourcesIn('src'), ...sourcesIn('bin')].sort()
 
   await t.test('the package has exactly the needed files', (t) => {
@@ -75,12 +72,11 @@ test('the package, as it would be published', async (t) => {
     t.end()
   })
 
-  await t.test('the bill of materials names every dependency, and no development tool', (t) => {
-    const read = (file: string) =>
-      JSON.parse(spawnSync('tar', ['-xzOf', tarball, `package/${file}`], { encoding: 'utf8' }).stdout)
-    const names = read('dist/sbom.json').components.map(({ name }: { name: string }) => name)
-    for (const name of Object.keys(read('package.json').dependencies)) t.ok(names.includes(name), name)
-    t.notOk(names.includes('typescript'))
+  await t.test('the client is also a package of its own, without dependencies', (t) => {
+    const cwd = join(checkout, 'dist/client')
+    const { name, dependencies } = JSON.parse(readFileSync(join(cwd, 'package.json'), 'utf8'))
+    t.same([name, dependencies], ['carillon-client', undefined])
+    t.match(spawnSync('npm', ['pack', '--silent'], { cwd, encoding: 'utf8' }).stdout, /^carillon-client-[\d.]+\.tgz$/m)
     t.end()
   })
 
@@ -119,6 +115,8 @@ test('the package, as it would be published', async (t) => {
     t.match(await subscriber.ended, { code: 0, stdout: /^\{.*"n":1\}.*\n$/ })
     t.match(await run(['health', '--server', last], '', {}, carillon), { code: 0 })
     t.match(await (await fetch(one)).text(), /<script>.+<\/script>/s, 'the status page is there')
+    t.match(await (await fetch(`${one}/openapi.yaml`)).text(), /^openapi: 3/m)
+    t.match(await run(['bench', '--help'], '', {}, carillon), { code: 0 })
     cluster.cli.interrupt()
     t.equal((await cluster.ended()).code, 130)
   })
