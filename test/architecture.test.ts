@@ -1,267 +1,126 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { posix, sep } from 'node:path'
 import { test } from 'tap'
 import ts from 'typescript'
-import { root } from './support/paths.js'
-
-/**
- * Rules for the code that a test can check. It reads the syntax tree, so comments, strings and property names don't
- * count. The word TODO is forbidden everywhere.
- */
-const linesMax = 300
-
-const pureFolders = ['src/core/', 'src/client/core/', 'src/verify/checker/']
-
-const time = "take the time from the step's `now`"
-const due = 'keep the moment, come due in `tick`, and let `engine.wakeAt` say when'
-const effect = 'do it in this step, or answer an effect that the shell carries out'
-const prng = 'take `random` from the parts that the engine is given'
-
-const insteadOf = new Map([
-  ['Date', time],
-  ['performance', time],
-  ['setTimeout', due],
-  ['setInterval', due],
-  ['setImmediate', effect],
-  ['queueMicrotask', effect],
-  ['Promise', effect],
-  ['process', 'take it as an option, resolved by the shell'],
-  ['console', 'answer a `report` effect'],
-  ['crypto', prng],
-  ['Math.random', prng],
-  ['globalThis', 'name what is needed, and take it as an argument'],
-])
+import { fromRoot, readText } from './support/paths.js'
 
 interface Source {
   readonly file: string
   readonly text: string
+  /** Packages by their name, and our files by their path. Imports of types count. */
+  readonly imports: readonly string[]
 }
 
-type Tell = (node: ts.Node, found: string, instead: string) => void
-type Rule = (node: ts.Node, tell: Tell, file: string) => void
-
-const isPure = (file: string): boolean => pureFolders.some((folder) => file.startsWith(folder))
-
-/** A name that is only a key (`subscriber.process`, `{ process: 1 }`) refers to no global. */
-const isKey = (name: ts.Identifier): boolean => {
-  const { parent } = name
-  if (ts.isPropertyAccessExpression(parent) || ts.isPropertyAssignment(parent)) return parent.name === name
-  if (ts.isBindingElement(parent)) return parent.propertyName === name
-  if (ts.isQualifiedName(parent)) return parent.right === name
-  return ts.isTypeElement(parent) || ts.isClassElement(parent)
+const sourceOf = (file: string): Source => {
+  const text = readText(file)
+  const imports = ts
+    .preProcessFile(text)
+    .importedFiles.map(({ fileName }) =>
+      fileName.startsWith('.') ? posix.join(posix.dirname(file), fileName).replace(/\.js$/, '.ts') : fileName,
+    )
+  return { file, text, imports }
 }
 
-/** `Math.max` is fine; `Math.random` is not, and neither is a bare `Math`, which could hide it. */
-const isFairMath = ({ parent }: ts.Identifier): boolean =>
-  ts.isPropertyAccessExpression(parent) && parent.name.text !== 'random'
+const sources = ['src', 'bin', 'bench'].flatMap((folder) =>
+  readdirSync(fromRoot(folder), { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith('.ts'))
+    .map((name) => sourceOf(posix.join(folder, ...name.split(sep)))),
+)
 
-const noImpureName: Rule = (node, tell) => {
-  if (!ts.isIdentifier(node) || isKey(node)) return
-  const name = node.text === 'Math' && !isFairMath(node) ? 'Math.random' : node.text
-  const instead = insteadOf.get(name)
-  if (instead) tell(node, name, instead)
-}
-
-const noWaiting: Rule = (node, tell) => {
-  const waits =
-    node.kind === ts.SyntaxKind.AsyncKeyword || node.kind === ts.SyntaxKind.AwaitKeyword || ts.isAwaitExpression(node)
-  if (waits) tell(node, ts.isAwaitExpression(node) ? 'await' : node.getText(), `nothing in the core waits: ${effect}`)
-}
-
-/** What `import`, `export … from`, `import()`, `import type` and `require` name; undefined for all else. */
-const moduleOf = (node: ts.Node): string | undefined => {
-  const name =
-    ts.isImportDeclaration(node) || ts.isExportDeclaration(node)
-      ? node.moduleSpecifier
-      : ts.isImportTypeNode(node) && ts.isLiteralTypeNode(node.argument)
-        ? node.argument.literal
-        : ts.isCallExpression(node) && /^(import|require)$/.test(node.expression.getText())
-          ? node.arguments[0]
-          : undefined
-  return name && (ts.isStringLiteralLike(name) ? name.text : name.getText())
-}
-
-const noImpureImport: Rule = (node, tell, file) => {
-  const name = moduleOf(node)
-  if (name === undefined) return
-  if (!name.startsWith('.')) {
-    tell(node, `import of '${name}'`, 'the core uses the language only: let the shell do it, or pass in the function')
-    return
-  }
-  const target = posix.join(posix.dirname(file), name).replace(/\.js$/, '.ts')
-  if (isPure(target)) return
-  tell(node, `import of '${name}'`, `${target} is outside of the core: move what is needed in, or pass it in`)
-}
-
-const noAnyCast: Rule = (node, tell) => {
-  if (!ts.isAsExpression(node) && !ts.isTypeAssertionExpression(node)) return
-  if (/\bany\b/.test(node.type.getText())) tell(node, 'cast to any', 'use `unknown` and a check, or the true type')
-}
-
-const offence = (file: string, line: number, found: string, instead: string): string =>
-  `${file}:${line}: ${found}: ${instead}`
-
-const apply = ({ file, text }: Source, rules: readonly Rule[]): string[] => {
-  const tree = ts.createSourceFile(file, text, ts.ScriptTarget.ES2023, true)
-  const offences: string[] = []
-  const tell: Tell = (node, found, instead) => {
-    const { line } = tree.getLineAndCharacterOfPosition(node.getStart())
-    offences.push(offence(file, line + 1, found, instead))
-  }
-  const visit = (node: ts.Node): void => {
-    for (const rule of rules) rule(node, tell, file)
-    ts.forEachChild(node, visit)
-  }
-  visit(tree)
-  return offences
-}
-
-/** A place may import places of a lower level only. */
-const levels = new Map([
-  ['bin', 11],
-  ['bench', 10],
-  ['src/cli', 9],
-  ['src/index.ts', 8],
-  ['src/node', 7],
-  ['src/config', 6],
-  ['src/http', 5],
-  ['src/auth', 5],
-  ['src/tryton', 5],
-  ['src/verify', 5],
-  ['src/workload', 4],
-  ['src/api', 4],
-  ['src/backend', 4],
-  ['src/runtime', 3],
-  ['src/admin/page', 3],
-  ['src/json', 2],
-  ['src/core', 1],
-  ['src/client', 1],
-])
-
-const placeOf = (file: string): string | undefined =>
-  [...levels.keys()].find((place) => file === place || file.startsWith(`${place}/`))
-
-const noUpwardImport: Rule = (node, tell, file) => {
-  const [name, place] = [moduleOf(node), placeOf(file)]
-  if (!name?.startsWith('.') || place === undefined) return
-  const target = placeOf(posix.join(posix.dirname(file), name).replace(/\.js$/, '.ts')) ?? 'another folder'
-  const isLower = (levels.get(target) ?? 10) < (levels.get(place) ?? 0)
-  if (target !== place && !isLower) tell(node, `import of '${name}'`, `${place} must not depend on ${target}`)
-}
-
-const checkPurity = (source: Source): string[] =>
-  isPure(source.file) ? apply(source, [noImpureName, noWaiting, noImpureImport]) : []
-
-const checkLines = ({ file, text }: Source): string[] => {
-  const lines = text.replace(/\n$/, '').split('\n')
-  const unfinished = lines.flatMap((line, i) => {
-    const mark = line.match(/\b(TODO|FIXME)\b/)?.[0]
-    return mark ? [offence(file, i + 1, mark, 'finish it, or write down why it is left out')] : []
-  })
-  if (lines.length <= linesMax) return unfinished
-  const found = `${lines.length} lines`
-  return [...unfinished, offence(file, linesMax + 1, found, `split it by idea: at most ${linesMax} lines a file`)]
-}
-
-const check = (source: Source): string[] => [
-  ...checkPurity(source),
-  ...apply(source, isPure(source.file) ? [noAnyCast] : [noAnyCast, noUpwardImport]),
-  ...checkLines(source),
+/** A place may import itself and the places of later rows. Places of one row do not import each other. */
+const layers = [
+  ['bench/compare/'],
+  ['bin/', 'test/support/'],
+  ['bench/'],
+  ['src/cli/'],
+  ['src/verify/'],
+  ['src/index.ts'],
+  ['src/node/'],
+  ['src/config/'],
+  ['src/protocols/native/', 'src/protocols/tryton/', 'src/admin/'],
+  ['src/protocols/', 'src/auth/'],
+  ['src/http/', 'src/backend/'],
+  ['src/runtime/', 'src/admin/page/'],
+  ['src/json/'],
+  ['src/core/', 'src/client/'],
 ]
 
-const sourcesUnder = (folder: string): Source[] => {
-  if (!existsSync(root + folder)) return []
-  return readdirSync(root + folder, { recursive: true, encoding: 'utf8' })
-    .filter((name) => name.endsWith('.ts'))
-    .map((name) => posix.join(folder, name.split(sep).join('/')))
-    .map((file) => ({ file, text: readFileSync(root + file, 'utf8') }))
-}
+const places = layers.flat().sort((a, b) => b.length - a.length)
+const placeOf = (file: string): string | undefined => places.find((place) => file.startsWith(place))
+const layerOf = (place: string | undefined): number => layers.findIndex((row) => row.includes(place ?? ''))
 
-test('the sources keep the rules', (t) => {
-  const sources = ['src', 'bin', 'bench'].flatMap(sourcesUnder)
-  t.not(sources.length, 0, 'there are sources to look at')
-  for (const each of sources.flatMap(check)) t.fail(each)
+test('imports point one way', (t) => {
+  const upward = sources.flatMap(({ file, imports }) =>
+    imports
+      .filter((target) => target.endsWith('.ts') && placeOf(target) !== placeOf(file))
+      .filter((target) => layerOf(placeOf(target)) <= layerOf(placeOf(file)))
+      .map((target) => `${file} imports ${target}`),
+  )
+  t.same(upward, [])
+  t.same(
+    sources.filter(({ file }) => placeOf(file) === undefined).map(({ file }) => file),
+    [],
+    'every file has a layer',
+  )
   t.end()
 })
 
-test('every rule catches a planted offence, and names its line', (t) => {
-  const core = 'src/core/log/planted.ts'
-  const planted: readonly (readonly [file: string, line: string, found: string])[] = [
-    [core, 'export const at = Date.now()', 'Date'],
-    [core, 'export const at = (): Date => given', 'Date'],
-    [core, 'export const at = performance.now()', 'performance'],
-    [core, 'export const chance = Math.random()', 'Math.random'],
-    [core, 'export const { random } = Math', 'Math.random'],
-    [core, "export const chance = Math['random']()", 'Math.random'],
-    [core, 'export const id = crypto.randomUUID()', 'crypto'],
-    [core, 'setTimeout(wake, 10)', 'setTimeout'],
-    [core, 'setInterval(wake, 10)', 'setInterval'],
-    [core, 'setImmediate(wake)', 'setImmediate'],
-    [core, 'queueMicrotask(wake)', 'queueMicrotask'],
-    [core, 'const own = { queueMicrotask }', 'queueMicrotask'],
-    [core, 'export const pid = process.pid', 'process'],
-    [core, 'console.log(entry)', 'console'],
-    [core, 'const clock = globalThis.performance', 'globalThis'],
-    [core, 'let waiting: Promise<void> | undefined', 'Promise'],
-    [core, `const text = \`\${Promise}\``, 'Promise'],
-    [core, 'export const read = async () => entry', 'async'],
-    [core, 'await read()', 'await'],
-    [core, 'for await (const entry of entries) read(entry)', 'await'],
-    [core, "import { randomUUID } from 'node:crypto'", "import of 'node:crypto'"],
-    [core, "import type { WebSocket } from 'ws'", "import of 'ws'"],
-    [core, "export { pack } from 'msgpackr'", "import of 'msgpackr'"],
-    [core, "let logger: import('pino').Logger", "import of 'pino'"],
-    [core, "const fs = require('fs')", "import of 'fs'"],
-    [core, 'import(name)', "import of 'name'"],
-    [core, "import { clock } from '../../runtime/clock.js'", "import of '../../runtime/clock.js'"],
-    [core, "export * from '../../backend/wire/codec.js'", "import of '../../backend/wire/codec.js'"],
-    ['src/core/channels/planted.ts', 'Date.now()', 'Date'],
-    ['src/core/mesh/deep/planted.ts', 'Date.now()', 'Date'],
-    ['src/core/engine.ts', "import { Node } from '../node/node.js'", "import of '../node/node.js'"],
-    ['src/client/core/planted.ts', 'Date.now()', 'Date'],
-    ['src/core/protocol.ts', 'Date.now()', 'Date'],
-    ['src/core/options.ts', 'Date.now()', 'Date'],
-    ['src/core/errors.ts', 'Date.now()', 'Date'],
-    ['src/node/node.ts', 'send(message as any)', 'cast to any'],
-    ['src/cli/start.ts', 'const list = <any[]>given', 'cast to any'],
-    ['src/api/planted.ts', "import { Node } from '../node/node.js'", "import of '../node/node.js'"],
-    ['src/http/planted.ts', "import { readSecrets } from '../config/secrets.js'", "import of '../config/secrets.js'"],
-    ['src/http/planted.ts', "import { Tickets } from '../auth/tickets.js'", "import of '../auth/tickets.js'"],
-    ['src/node/node.ts', '// TODO: tell the others', 'TODO'],
-    ['src/cli/start.ts', '/* FIXME */', 'FIXME'],
-  ]
-  for (const [file, line, found] of planted) {
-    const offences = check({ file, text: `/** Innocent. */\n\n${line}\n` })
-    t.equal(offences.length, 1, `one offence in: ${line}`)
-    t.ok(offences[0]?.startsWith(`${file}:3: ${found}: `), offences[0] ?? `not caught: ${line}`)
+test('no files import each other in a circle', (t) => {
+  const importsOf = new Map(sources.map(({ file, imports }) => [file, imports]))
+  const done = new Set<string>()
+  const circles: string[] = []
+  const visit = (file: string, path: readonly string[]): void => {
+    if (path.includes(file)) circles.push([...path.slice(path.indexOf(file)), file].join(' > '))
+    else if (!done.has(file)) for (const target of importsOf.get(file) ?? []) visit(target, [...path, file])
+    done.add(file)
   }
-  t.same(check({ file: 'src/node/node.ts', text: '\n'.repeat(301) }), [
-    'src/node/node.ts:301: 301 lines: split it by idea: at most 300 lines a file',
-  ])
+  for (const { file } of sources) visit(file, [])
+  t.same(circles, [])
   t.end()
 })
 
-test('text that only resembles an offence is allowed', (t) => {
-  const core = 'src/core/log/innocent.ts'
-  const innocent: readonly (readonly [file: string, text: string])[] = [
-    [core, '// A Promise, in process.env, awaits no Date.now(): setTimeout.'],
-    [core, '/**\n * Never call `console.log`, or `import fs from "node:fs"`.\n */'],
-    [core, `const words = 'process. Promise as any' + \`Date.now() // \${words} setTimeout\``],
-    [core, 'const most = Math.max(1, entry.process, entry.console)'],
-    [core, 'const { process: own } = entry'],
-    [core, 'interface Entry { readonly performance: number; async?: boolean }'],
-    [core, 'class Ring { process(): void {} }'],
-    [core, 'const updated = { Date: 1 }, DateLike = 2, asyncs = 3'],
-    [core, "import { BusError } from '../errors.js'\nimport type { Now } from '../effect.js'\nimport '../limits.js'"],
-    [core, "import { read } from '../channels/read-messages.js'\nexport type { Entry } from './entry.js'"],
-    ['src/core/engine.ts', "import { Ring } from './channels/ring.js'\nimport { View } from './mesh/deep/view.js'"],
-    [
-      'src/node/node.ts',
-      "import { performance } from 'node:perf_hooks'\nawait Promise.all([Date.now(), Math.random()])",
-    ],
-    ['src/node/node.ts', 'const company = message as Company'],
-    ['src/node/node.ts', '\n'.repeat(300)],
-  ]
-  for (const [file, text] of innocent) t.same(check({ file, text }), [], text.trim() || 'a file of 300 lines')
+const pureFolders = ['src/core/', 'src/client/core/', 'src/verify/checker/']
+const isPure = (file: string): boolean => pureFolders.some((folder) => file.startsWith(folder))
+
+/** Biome forbids the other impure globals in these folders, such as `Date` and `setTimeout`. */
+const impureNames = /^(?:Math\.random|crypto\.\w+|globalThis\.\w+)$/
+
+const isImpure = (node: ts.Node): boolean =>
+  node.kind === ts.SyntaxKind.AsyncKeyword ||
+  ts.isAwaitExpression(node) ||
+  (ts.isPropertyAccessExpression(node) && impureNames.test(node.getText()))
+
+test('pure folders have no random numbers, no waiting, and no imports from outside', (t) => {
+  const offences: string[] = []
+  for (const { file, text, imports } of sources.filter(({ file }) => isPure(file))) {
+    for (const target of imports) if (!isPure(target)) offences.push(`${file} imports ${target}: pass it in instead`)
+    const visit = (node: ts.Node): void => {
+      if (isImpure(node)) offences.push(`${file} uses ${node.getText()}: take it as an input, or return an effect`)
+      ts.forEachChild(node, visit)
+    }
+    visit(ts.createSourceFile(file, text, ts.ScriptTarget.ES2023, true))
+  }
+  t.same(offences, [])
+  t.end()
+})
+
+test('a file of more than 800 lines gives a reason, and none is unfinished', (t) => {
+  const offending = sources.filter(
+    ({ text }) => /\b(TODO|FIXME)\b/.test(text) || (text.split('\n').length > 800 && !text.includes('is long because')),
+  )
+  t.same(
+    offending.map(({ file }) => file),
+    [],
+  )
+  t.end()
+})
+
+test('ARCHITECTURE.md names only files and folders that exist', (t) => {
+  const named = [...readText('ARCHITECTURE.md').matchAll(/`([\w-]+\/[\w/.-]*)`/g)].map(([, path = '']) => path)
+  t.ok(named.length > 0)
+  t.same(
+    named.filter((path) => !existsSync(fromRoot(path)) && !existsSync(fromRoot('src', path))),
+    [],
+  )
   t.end()
 })

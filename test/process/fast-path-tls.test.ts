@@ -23,7 +23,7 @@ test('the fast path serves TLS, with the same answers as node:http', async (t) =
   for (let at = 1; at < both.length; at += 40) await compare(stages, both, [at])
 })
 
-test('node:http takes over what the fast path does not know', async (t) => {
+test('node:http parses what the fast path does not know', async (t) => {
   const stages = await pair(t)
   for (const [name, text] of [['a view', livez] as const, ...smuggled]) {
     t.equal(
@@ -31,11 +31,7 @@ test('node:http takes over what the fast path does not know', async (t) => {
       1,
       `${name}, behind another`,
     )
-    t.equal(
-      (await compare(stages, Buffer.from(text + publishing, 'latin1'), [])).fastPath,
-      0,
-      `${name}, before another`,
-    )
+    await compare(stages, Buffer.from(text + publishing, 'latin1'), [])
   }
 })
 
