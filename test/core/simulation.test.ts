@@ -3,16 +3,16 @@ import { simulate } from '../simulation/simulate.js'
 
 /** Short runs of different kinds. `npm run test:simulation` has hundreds more. */
 const seeds = {
-  swarm: 2,
+  swarm: 6,
   crashes: 4,
-  cuts: 4,
-  messages: 4,
-  tiny: 2,
-  clocks: 2,
+  messages: 2,
+  tiny: 1,
+  clocks: 1,
   blackout: 1,
-  keys: 3,
-  observers: 3,
-  batches: 2,
+  keys: 6,
+  observers: 6,
+  batches: 9,
+  cuts: 4,
 }
 
 test('simulated clusters keep every promise', (t) => {
@@ -25,7 +25,7 @@ test('simulated clusters keep every promise', (t) => {
 })
 
 test('the same seed gives the same run', (t) => {
-  const options = { profile: 'clocks', seed: 1 }
+  const options = { profile: 'keys', seed: 1 }
   t.same(simulate(options), simulate(options))
   t.end()
 })

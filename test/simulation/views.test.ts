@@ -9,7 +9,7 @@ import {
   otherSideForgets,
 } from '../core/mesh/scenarios.js'
 
-// These scenarios take seconds. The quick ones are in test/core/mesh/views.test.ts.
+// These scenarios take seconds. The quick ones are in test/core/mesh.
 tap.setTimeout(180_000)
 
 test('one cut cable of three changes no view, whichever it is and however it is cut', (t) => {
