@@ -59,7 +59,8 @@ class Dial {
   constructor(dependencies: DialDependencies) {
     this.#dependencies = dependencies
     const { address, self, tls, protocols } = dependencies
-    this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/`, {
+    // A peer port takes any path. A client port answers 404 for this one, which reveals the mistake.
+    this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
       ...(tls ? peerDial(tls) : {}),
       ...socketOptions(dependencies.options),
       ...(dependencies.ip && { lookup: answering(dependencies.ip) }),
