@@ -92,12 +92,12 @@ const carillon = (name: string, nodes: number, workers = 0): Server => ({
   publish: (channel, message) => post('/main/bus/publish', `{"channel":"${channel}","message":${message}}`),
   acknowledgement: /^HTTP\/1\.1 200.*\}$/s,
   subscribe(channel, transport, last) {
-    const query = `?channel=${channel}&from=earliest`
+    const id = /"message_id":"([^"]+)"/.exec(last)?.[1]
+    const query = `?channel=${channel}&from=${id ?? 'earliest'}`
     if (transport === 'sse') return get(`/main/bus/events${query}`, streamHeaders.sse)
     if (transport === 'ws')
       return get(`/main/bus/socket${query}`, `${streamHeaders.ws}Sec-WebSocket-Protocol: carillon.v1\r\n`)
-    const id = /"message_id":("[^"]+")/.exec(last)?.[1] ?? 'null'
-    return post('/main/bus', `{"channels":["${channel}"],"last_message":${id}}`)
+    return post('/main/bus', `{"channels":["${channel}"],"last_message":${JSON.stringify(id ?? null)}}`)
   },
 })
 
@@ -206,16 +206,26 @@ const generate = (server: Server, port: number, load: Load) => {
       if (request !== '') socket.write(request)
     }
   })
-  for (let i = 0; i < subscribers; i++) {
-    const request = (last: string): string => server.subscribe?.(`c${i % channels}`, transport, last) ?? ''
+  let isRunning = true
+  const subscribe = (channel: number, before = ''): void => {
+    let last = before
+    const request = (): string => server.subscribe?.(`c${channel}`, transport, last) ?? ''
     const isComplete = (text: string): boolean => text.includes(ending) && (transport !== 'poll' || text.endsWith('}'))
-    open(request(''), isComplete, (text) => {
+    const socket = open(request(), isComplete, (text) => {
+      last = text
       counts.delivered++
-      responded[(i % channels) % publishers]?.()
-      return transport === 'poll' ? request(text) : ''
+      responded[channel % publishers]?.()
+      return transport === 'poll' ? request() : ''
     })
+    // A worker with more clients than the others closes some connections.
+    socket.on('end', () => isRunning && subscribe(channel, last))
   }
-  return { count: () => (subscribers > 0 ? counts.delivered : counts.published), sockets }
+  for (let i = 0; i < subscribers; i++) subscribe(i % channels)
+  const end = (): void => {
+    isRunning = false
+    for (const socket of sockets) socket.destroy()
+  }
+  return { count: () => (subscribers > 0 ? counts.delivered : counts.published), end }
 }
 
 const withChildren = (pid: number): readonly number[] =>
@@ -230,7 +240,7 @@ interface Seconds {
 const measure = async (server: Server, load: Load, { warmup, duration }: Seconds): Promise<number> => {
   const folder = mkdtempSync(join(tmpdir(), 'compare-'))
   const { port, pids, stop } = await server.start(folder)
-  const { count, sockets } = generate(server, port, load)
+  const { count, end } = generate(server, port, load)
   try {
     const cpuMs = (): number => cpuMsOf(pids.flatMap(withChildren)) ?? Number.NaN
     await sleep(warmup * 1000)
@@ -239,7 +249,7 @@ const measure = async (server: Server, load: Load, { warmup, duration }: Seconds
     if (count() === before.count) throw new Error(`${server.name} passed no message on: ${load.name}`)
     return ((cpuMs() - before.cpuMs) * 1000) / (count() - before.count)
   } finally {
-    for (const socket of sockets) socket.destroy()
+    end()
     await stop()
     rmSync(folder, { recursive: true, force: true })
   }

@@ -66,6 +66,6 @@ export const main = async (all: Commands): Promise<void> => {
     if (message !== '') say(message)
     process.exitCode = exitCode
     // An open channel to the parent process would keep this process alive.
-    if (process.connected) process.disconnect()
+    if (process.connected) process.stderr.write('', () => process.exit())
   }
 }

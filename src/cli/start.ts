@@ -4,9 +4,8 @@ import { type GivenFlags, givenOptions, type Overrides, unreadableFile, withOver
 import { resolveOptions } from '../config/validate.js'
 import { BusError, createNode, type Node, type Options } from '../index.js'
 import { startNode, workerOverrides } from '../node/create-node.js'
-import { optionsVariable } from '../node/workers/messages.js'
-import { followMember } from '../node/workers/worker.js'
-import type { Workers } from '../node/workers/workers.js'
+import { followMember, optionsVariable } from '../node/worker.js'
+import type { Workers } from '../node/workers.js'
 import { messageOf } from '../runtime/error-message.js'
 import { addNodeFlags, commandOf, configOption } from './flags.js'
 import { Failure, ignoreClosedOutput, say } from './terminal.js'
@@ -56,7 +55,7 @@ const create = async (flags: StartFlags, make: Make): Promise<Running> => {
       ? { ...JSON.parse(process.env[optionsVariable] ?? '{}'), listen, name }
       : givenOptions(flags, process.env)
     if (!given.workers) return { node: await make(given) }
-    const { Workers, workerCount } = await import('../node/workers/workers.js')
+    const { Workers, workerCount } = await import('../node/workers.js')
     const count = workerCount(given.workers)
     const configured = resolveOptions(given)
     if (member) {

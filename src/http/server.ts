@@ -4,12 +4,7 @@ import type { Bus } from '../core/bus.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { listenToo } from '../runtime/listening.js'
-import {
-  type AcceptedHandle,
-  createBufferedSocket,
-  replaceSocket,
-  throttleAccept,
-} from '../runtime/node-internals/read-socket.js'
+import { type AcceptedHandle, createBufferedSocket, throttleAccept } from '../runtime/node-internals/read-socket.js'
 import type { Tls } from '../runtime/tls.js'
 import { WorkQueue } from '../runtime/work-queue.js'
 import { WriteBatch } from '../runtime/write-batch.js'
@@ -106,16 +101,6 @@ export class HttpServer {
     // Without free descriptors a new connection fails. The others continue.
     server.on('error', (error) => counters.internalError(error))
     return port
-  }
-
-  /** Takes a connection that another process of this node has accepted. */
-  take(socket: Socket): void {
-    // The options of the server apply only to connections that it accepts itself.
-    socket.allowHalfOpen = true
-    socket.setKeepAlive(true, this.context.options.keepAliveMs)
-    const own = this.#socketOf ? replaceSocket(socket, this.#socketOf) : socket
-    this.usesInternals ||= own !== socket
-    this.#accept(own)
   }
 
   /** A connection counts from here on: one that never ends its TLS handshake takes as much memory as any other. */

@@ -9,7 +9,7 @@ import type { TransportCounts } from '../http/stream.js'
 import { nativeRoutes } from '../protocols/native/routes.js'
 import { trytonRoutes } from '../protocols/tryton/routes.js'
 import { type Address, isLoopback } from '../runtime/address.js'
-import { addressesOf, canSharePort, sharedPort } from '../runtime/listening.js'
+import { addressesOf, sharedPort } from '../runtime/listening.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 
@@ -59,10 +59,8 @@ export class ClientPort {
 
   /** Listens on all addresses with the same port. */
   async listen(addresses: readonly string[], port: number, use: PortUse = 'alone'): Promise<{ readonly port: number }> {
-    const isListening = use === 'alone' || (use === 'shared' && canSharePort)
-    const bound = isListening
-      ? await this.server.listen(addresses, { port, ...(use === 'shared' && sharedPort) })
-      : port
+    const bound =
+      use === 'none' ? port : await this.server.listen(addresses, { port, ...(use === 'shared' && sharedPort) })
     if (this.#adminPort) {
       const { server, address } = this.#adminPort
       await server.listen(await addressesOf(address.host), { port: address.port })

@@ -24,6 +24,8 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['keys_unavailable', 'warn'],
   ['keys_not_refreshed', 'warn'],
   ['reload_failed', 'error'],
+  ['worker_silent', 'error'],
+  ['worker_ended', 'error'],
   ['tryton_lost', 'warn'],
   ['tryton_refused', 'warn'],
   ['notifications_dropped', 'warn'],

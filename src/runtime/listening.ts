@@ -20,24 +20,22 @@ export const addressesOf = async (host: string, lookupAll: LookupAll = lookup): 
 }
 
 /**
- * True if several processes can listen on the same port, and the system spreads the connections. Node.js 20 has no
+ * True if each process can have its own socket on a port, and the system spreads the connections. Node.js 20 has no
  * option for it, and other systems work differently.
  */
-export const canSharePort = ((): boolean => {
+const hasReusePort = ((): boolean => {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
   const isNew = major >= 24 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12)
   return process.platform === 'linux' && isNew
 })()
 
-/** Options of a server whose port other processes of this node use, too. */
-export const sharedPort = { reusePort: true, exclusive: true } as const
+/**
+ * Options of a worker's server. Without `reusePort`, node:cluster gives all workers the same socket. That spreads the
+ * connections less evenly, until the fuller workers have moved some.
+ */
+export const sharedPort = hasReusePort ? { reusePort: true, exclusive: true } : {}
 
 const unavailable = new Set(['EADDRNOTAVAIL', 'EAFNOSUPPORT'])
-
-interface ListenTooOptions extends ListenOptions {
-  /** Leaves the data of new connections unread, so that another process can read it. */
-  readonly pauseOnConnect?: boolean
-}
 
 /**
  * Listens on more addresses, and passes their connections to `server`. Ignores addresses that this machine lacks,
@@ -46,18 +44,15 @@ interface ListenTooOptions extends ListenOptions {
 export const listenToo = async (
   server: Server,
   hosts: readonly string[],
-  options: ListenTooOptions,
+  options: ListenOptions,
 ): Promise<readonly Server[]> =>
   (await Promise.all(hosts.map((host) => listenAt(server, { ...options, host })))).filter(
     (other) => other !== undefined,
   )
 
-const listenAt = (
-  server: Server,
-  { pauseOnConnect = false, ...options }: ListenTooOptions,
-): Promise<Server | undefined> =>
+const listenAt = (server: Server, options: ListenOptions): Promise<Server | undefined> =>
   new Promise((resolve, reject) => {
-    const own = { allowHalfOpen: true, noDelay: true, pauseOnConnect }
+    const own = { allowHalfOpen: true, noDelay: true }
     const other = createServer(own, (socket) => server.emit('connection', socket))
     if (server.maxConnections) other.maxConnections = server.maxConnections
     other.on('error', (error: NodeJS.ErrnoException) =>

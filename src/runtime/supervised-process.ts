@@ -1,5 +1,4 @@
 import { type ChildProcess, type Serializable, spawn } from 'node:child_process'
-import type { Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 
 /**
@@ -11,6 +10,12 @@ export interface ProcessPlan {
   readonly command: string
   readonly args: readonly string[]
   readonly env: NodeJS.ProcessEnv
+}
+
+/** Starts such a process in another way than by a command. */
+interface Launcher {
+  readonly name: string
+  launch(): ChildProcess
 }
 
 export interface ProcessEvents {
@@ -47,7 +52,7 @@ const stopMs = 3500
 
 /** A process that is restarted after a crash and ends with this process. */
 export class SupervisedProcess {
-  readonly #plan: ProcessPlan
+  readonly #plan: ProcessPlan | Launcher
   readonly #events: ProcessEvents
   #process: ChildProcess | undefined
   #closed = Promise.resolve()
@@ -58,7 +63,7 @@ export class SupervisedProcess {
   #shouldRun = false
   #isOver = false
 
-  constructor(plan: ProcessPlan, events: ProcessEvents) {
+  constructor(plan: ProcessPlan | Launcher, events: ProcessEvents) {
     this.#plan = plan
     this.#events = events
   }
@@ -74,14 +79,9 @@ export class SupervisedProcess {
   /** Resolves when the process is ready or has ended. Does nothing after `stop`. */
   start(): Promise<void> {
     if (this.#isOver) return Promise.resolve()
-    const { command, args, env } = this.#plan
     const { onLine } = this.#events
     const startedAt = performance.now()
-    const child = spawn(command, args, {
-      env,
-      stdio: ['ignore', 'inherit', onLine ? 'pipe' : 'inherit', 'ipc'],
-      serialization: 'advanced',
-    })
+    const child = this.#launch()
     this.#process = child
     this.#shouldRun = true
     if (child.stderr && onLine) createInterface(child.stderr).on('line', onLine)
@@ -107,12 +107,10 @@ export class SupervisedProcess {
     return Promise.race([ready, this.#closed])
   }
 
-  /**
-   * Sends a message, and a copy of the socket. Does nothing if the process has ended. `sent` is called when the system
-   * has taken both.
-   */
-  send(message: Serializable, socket?: Socket, sent: () => void = () => {}): void {
-    if (this.#process?.connected) this.#process.send(message, socket, { keepOpen: true }, sent)
+  /** Does nothing if the process has ended. */
+  send(message: Serializable): void {
+    // Without a callback, a failed send would be an error event.
+    if (this.#process?.connected) this.#process.send(message, () => {})
   }
 
   /** Ends the process. It stays down until the next `start`. */
@@ -143,6 +141,13 @@ export class SupervisedProcess {
 
   resume(): void {
     this.signal('SIGCONT')
+  }
+
+  #launch(): ChildProcess {
+    if ('launch' in this.#plan) return this.#plan.launch()
+    const { command, args, env } = this.#plan
+    const stderr = this.#events.onLine ? 'pipe' : 'inherit'
+    return spawn(command, args, { env, stdio: ['ignore', 'inherit', stderr, 'ipc'], serialization: 'advanced' })
   }
 
   #crashed(how: string, ranMs: number): void {

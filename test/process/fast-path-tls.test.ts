@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { type AddressInfo, connect, createServer } from 'node:net'
+import { connect } from 'node:net'
 import tap, { test } from 'tap'
 import { compare, good, pair, publishing, smuggled } from '../http/compare-paths.js'
 import { Authority } from '../support/certificates.js'
@@ -89,12 +89,9 @@ test('a server that stops does not wait for handshakes', async (t) => {
   await t.resolves(Promise.all([stage.server.close(50), ...closed]))
 })
 
-test('a connection from another process closes when its client leaves the handshake', async (t) => {
+test('a connection closes when its client leaves the handshake', async (t) => {
   const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
-  const other = createServer((socket) => stage.server.server.take(socket)).listen(0, '127.0.0.1')
-  t.teardown(() => other.close())
-  await once(other, 'listening')
-  const socket = connect((other.address() as AddressInfo).port, '127.0.0.1').resume()
+  const socket = connect(stage.port, '127.0.0.1').resume()
   const closed = new Promise((done) => socket.on('error', done).on('close', done))
   socket.write(Buffer.from([22]))
   await stage.ask('GET', '/livez')

@@ -101,24 +101,3 @@ export const throttleAccept = (
   }
   return true
 }
-
-interface ReadingHandle extends AcceptedHandle {
-  reading?: boolean
-  readStop?(): void
-}
-
-/**
- * Replaces a socket that another process has sent by one from `make`, on the same connection.
- * Returns the given socket if it has read bytes already, or if node:net lacks the undocumented handle.
- */
-export const replaceSocket = (socket: Socket, make: (handle: AcceptedHandle) => Socket | undefined): Socket => {
-  const owner = socket as unknown as { _handle?: ReadingHandle | null }
-  const handle = owner._handle
-  const made = handle?.readStop && socket.bytesRead === 0 && make(handle)
-  if (!made) return socket
-  handle.readStop?.()
-  handle.reading = false
-  owner._handle = null
-  socket.destroy()
-  return made
-}

@@ -1,19 +1,25 @@
+import type { ChildProcess } from 'node:child_process'
+import cluster from 'node:cluster'
 import { availableParallelism } from 'node:os'
-import { connectionsToMove, endedWorker, plusWorker } from '../../admin/combine.js'
-import type { Snapshot } from '../../admin/metrics.js'
-import { say } from '../../cli/terminal.js'
-import { type Options, specOf } from '../../config/options.js'
-import { reloadOf } from '../../config/sources.js'
-import { addressOf, isWildcard, resolveOptions } from '../../config/validate.js'
-import type { WorkerStatus } from '../../core/protocol.js'
-import type { Node } from '../../index.js'
-import { type Address, formatAddress } from '../../runtime/address.js'
-import { addressesOf, canSharePort, freePort } from '../../runtime/listening.js'
-import { execArgvOfNode, SupervisedProcess } from '../../runtime/supervised-process.js'
-import { startNode } from '../create-node.js'
-import { HandOver } from './hand-over.js'
-import { type MemberMessage, optionsVariable, reportMs, silentReports, type WorkerMessage } from './messages.js'
-import { ProcessMetrics } from './process-metrics.js'
+import { connectionsToMove, endedWorker, plusWorker } from '../admin/combine.js'
+import type { Snapshot } from '../admin/metrics.js'
+import { type Options, specOf } from '../config/options.js'
+import { reloadOf } from '../config/sources.js'
+import { addressOf, isWildcard, resolveOptions } from '../config/validate.js'
+import type { WorkerStatus } from '../core/protocol.js'
+import { type Address, formatAddress } from '../runtime/address.js'
+import { addressesOf, freePort } from '../runtime/listening.js'
+import { execArgvOfNode, SupervisedProcess } from '../runtime/supervised-process.js'
+import { startNode } from './create-node.js'
+import type { Node } from './node.js'
+import {
+  type MemberMessage,
+  optionsVariable,
+  ProcessMetrics,
+  reportMs,
+  silentReports,
+  type WorkerMessage,
+} from './worker.js'
 
 /** `auto` leaves one core to the member. */
 export const workerCount = (workers: Options['workers']): number =>
@@ -31,27 +37,29 @@ const workerStatus = ([{ name, pid = 0 }, { status, traffic }]: [SupervisedProce
   delivered: status.counters.delivered ?? 0,
 })
 
-interface WorkersParts {
+interface WorkersOptions {
   readonly node: Node
-  readonly client: Address
+  readonly listen: string
   readonly args: readonly string[]
   readonly count: number
   readonly options: Options
 }
 
-/** The processes that serve the clients of a node. Each follows the member, which this process is. */
+/**
+ * The processes that serve the clients of a node. This process is the member, and each worker follows it.
+ * The workers accept connections themselves: see `sharedPort`.
+ */
 export class Workers {
   readonly node: Node
-  readonly #client: Address
+  /** The address of the client port, with the real port in place of port 0. */
+  readonly listen: string
   #options: Options
-  readonly #env: NodeJS.ProcessEnv
   /** Missing reports of each running worker. They are counted, so that a pause of this process ends no worker. */
   readonly #missed = new Map<SupervisedProcess, number>()
   readonly #reports = new Map<SupervisedProcess, Snapshot>()
   readonly #metrics = new Map<SupervisedProcess, ProcessMetrics>()
   readonly #processes: readonly SupervisedProcess[]
-  readonly #handOver = new HandOver()
-  /** What workers did that have ended. */
+  /** The counts of workers that have ended. */
   #past: Snapshot | undefined
   #lastConnections: readonly number[] = []
   #timer: NodeJS.Timeout | undefined
@@ -61,11 +69,10 @@ export class Workers {
     this.#fail = resolve
   })
 
-  private constructor({ node, client, args, count, options }: WorkersParts) {
+  private constructor({ node, listen, args, count, options }: WorkersOptions) {
     this.node = node
-    this.#client = client
+    this.listen = listen
     this.#options = options
-    this.#env = { ...process.env, [optionsVariable]: JSON.stringify(options) }
     this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`, args))
   }
 
@@ -74,12 +81,11 @@ export class Workers {
     const options = resolveOptions(given)
     const client = addressOf(options.listen)
     // The workers would share the port with anything that listens there.
-    const bound = { ...client, port: await freePort(client.port, (await addressesOf(client.host))[0]) }
-    const listen = formatAddress(bound)
+    const listen = formatAddress({ ...client, port: await freePort(client.port, (await addressesOf(client.host))[0]) })
     const node = await startNode({ ...given, listen }, { part: 'member', processes: count + 1 })
     const member = localAddressOf(node, addressOf(options.peerListen))
     const own = ['--listen', listen, '--tethered', '--worker-of', member]
-    const workers = new Workers({ node, client: bound, args: [...process.argv.slice(1), ...own], count, options })
+    const workers = new Workers({ node, listen, args: [...process.argv.slice(2), ...own], count, options })
     await workers.#start()
     return workers
   }
@@ -89,23 +95,15 @@ export class Workers {
     this.node.http.metrics.ofAllProcesses = this.#allMetrics
     this.#timer = setInterval(() => this.#report(), reportMs)
     await Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
-    if (!canSharePort) await this.#handOver.listen(this.#client.host, this.#client.port)
-  }
-
-  /** The address of the client port, with the real port in place of port 0. */
-  get listen(): string {
-    return formatAddress(this.#client)
   }
 
   /** The member has accepted these options. Passes SIGHUP on. */
   reload(options: Options): void {
     this.#options = reloadOf(this.#options, options).options
-    this.#env[optionsVariable] = JSON.stringify(this.#options)
     for (const worker of this.#processes) worker.signal('SIGHUP')
   }
 
   async stop(): Promise<void> {
-    this.#handOver.close()
     await Promise.all(this.#processes.map((worker) => worker.stop((this.#options.drainTimeout + 1) * 1000)))
     clearInterval(this.#timer)
   }
@@ -113,17 +111,25 @@ export class Workers {
   #worker(name: string, args: readonly string[]): SupervisedProcess {
     // The name of the node may be as long as a name can be.
     const fullName = `${this.node.name} ${name}`.slice(-(specOf('name').max ?? 0))
-    const plan = {
-      name,
-      command: process.execPath,
-      args: [...execArgvOfNode, ...args, '--name', fullName],
-      env: this.#env,
+    const launch = (): ChildProcess => {
+      // Passing each connection on from this process (SCHED_RR) costs more than twice the CPU time.
+      cluster.schedulingPolicy = cluster.SCHED_NONE
+      cluster.setupPrimary({
+        execArgv: [...execArgvOfNode],
+        args: [...args, '--name', fullName],
+        serialization: 'advanced',
+      })
+      // The process emits the same errors.
+      return cluster.fork({ [optionsVariable]: JSON.stringify(this.#options) }).on('error', () => {}).process
     }
-    const worker: SupervisedProcess = new SupervisedProcess(plan, {
-      onReady: () => this.#heard(worker),
-      onMessage: (message) => this.#received(worker, message as WorkerMessage),
-      onCrash: (how, restartMs) => this.#ended(worker, how, restartMs),
-    })
+    const worker: SupervisedProcess = new SupervisedProcess(
+      { name, launch },
+      {
+        onReady: () => this.#missed.set(worker, 0),
+        onMessage: (message) => this.#received(worker, message as WorkerMessage),
+        onCrash: (how, restartMs) => this.#ended(worker, how, restartMs),
+      },
+    )
     this.#metrics.set(worker, new ProcessMetrics((message) => worker.send(message), this.#allMetrics))
     return worker
   }
@@ -133,41 +139,34 @@ export class Workers {
     return (await Promise.all([this.node.http.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
   }
 
-  #heard(worker: SupervisedProcess): void {
-    this.#missed.set(worker, 0)
-    this.#handOver.add(worker)
-  }
-
-  /** Replaces a silent worker after a further `--observer-lag`. Until then, only a shared port gives it connections. */
+  /** Replaces a silent worker after a further `--observer-lag`. */
   #checkSilence(): void {
     const missedMax = silentReports + (this.#options.observerLag * 1000) / reportMs
     for (const [worker, missed] of this.#missed) {
       this.#missed.set(worker, missed + 1)
-      if (missed === silentReports) this.#handOver.skip(worker)
       if (missed < missedMax) continue
-      say(`carillon: ${worker.name} does not answer; ending it`)
+      this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
   }
 
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
-    this.#heard(worker)
+    this.#missed.set(worker, 0)
     if ('report' in message) this.#reports.set(worker, message.report)
     else if ('metrics' in message) void this.#metrics.get(worker)?.receive(message)
     else process.send?.(message)
   }
 
   #ended(worker: SupervisedProcess, how: string, restartMs: number | undefined): void {
-    this.#handOver.remove(worker)
     this.#missed.delete(worker)
     const last = this.#reports.get(worker)
     this.#reports.delete(worker)
     if (last) this.#past = this.#past ? plusWorker(this.#past, endedWorker(last)) : endedWorker(last)
     if (restartMs === undefined) this.#fail(`${worker.name} ended ${how} before it was ready`)
-    else say(`carillon: ${worker.name} ended ${how}; starting it again in ${restartMs / 1000} s`)
+    else this.node.report({ event: 'worker_ended', detail: { worker: worker.name, how, restart_ms: restartMs } })
   }
 
-  /** Adds up what all processes report, and tells it to each of them. */
+  /** Adds up what all processes report, and sends the sum to each of them. */
   #report(): void {
     this.#checkSilence()
     const { http } = this.node
