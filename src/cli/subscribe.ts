@@ -65,7 +65,7 @@ const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promi
   const { server: servers, database, transport, from, count, quiet, timeout } = flags
   const channels = [...new Set(given)]
   const pageCount = count === 0 ? pageMax : Math.min(pageMax, count)
-  const client = clientFor({ servers, database, transport, lookMs: checkMs, pageCount })
+  const client = clientFor({ servers, database, transport, checkMs, pageCount })
   const reporting = quiet ? {} : { onStatus: statusReporter(channels) }
   const options = { from, text: true, backlog: pageCount, connectMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe(channels, options)

@@ -48,7 +48,7 @@ export class ClusterMonitor {
     while (!signal.aborted) {
       await this.#check()
       // Each interval is randomly up to half longer or shorter, so that clients do not check together.
-      await pause(ports, options.lookMs * (0.5 + ports.random()), signal)
+      await pause(ports, options.checkMs * (0.5 + ports.random()), signal)
     }
   }
 

@@ -28,7 +28,7 @@ export interface ConnectOptions {
   /** A stream that is silent for this long is replaced. Default: 40 s. */
   readonly silenceMs?: number
   /** Approximate interval between checks of the cluster. Default: 10 s. */
-  readonly lookMs?: number
+  readonly checkMs?: number
   /** Ranges of the random delay after the first failure and at most. Defaults: 250 ms and 10 s. */
   readonly backoff?: BackoffOptions
   /** Maximum messages in the response to a poll. Default: 500. */
@@ -49,7 +49,7 @@ const defaults: ClientOptions = {
   publishMs: 30_000,
   waitMs: 25_000,
   silenceMs: 40_000,
-  lookMs: 10_000,
+  checkMs: 10_000,
   backoff: { firstMs: 250, maxMs: 10_000 },
   pageCount: 500,
 }

@@ -94,7 +94,7 @@ test('upgraded one after the other under load: nothing lost, doubled or out of o
     servers: cluster.urls.slice(0, 1),
     transports: ['poll', 'sse', 'ws'],
     subscribers: 3,
-    options: { lookMs: 1000 },
+    options: { checkMs: 1000 },
     program: newer,
   })
   check(t, course)

@@ -240,7 +240,7 @@ export class ChannelPanel {
       database,
       transport: 'sse',
       publishMs,
-      lookMs: 5000,
+      checkMs: 5000,
       ...(token !== '' && { token }),
     })
     this.#clientKey = key

@@ -58,7 +58,7 @@ class Person {
       servers: [server],
       database,
       transport: 'sse',
-      lookMs: 3000,
+      checkMs: 3000,
       ...(token === '' ? {} : { token }),
     })
     const onStatus = (status: Status): void => this.#showStatus(status)

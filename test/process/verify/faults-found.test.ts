@@ -37,7 +37,8 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
       subscribers: 3,
       publishers: 6,
     },
-    ...{ nodes: { targets: [founder, other], ...(areOwn ? { areOwn } : {}) }, faults: [] },
+    nodes: { targets: [founder, other], ...(areOwn ? { areOwn } : {}) },
+    faults: [],
     signal: new AbortController().signal,
   })
 }
