@@ -88,7 +88,7 @@ test('a server that does not answer', async (t) => {
   const { server, node } = await begin(t)
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
-  server.signal('SIGSTOP')
+  await server.pause()
   t.match(await send(node, 2, 'k'), { code: 'outcome_unknown', unknown: true }, 'what was under way may be stored')
   await until('it is not ready', () => !node.ready)
   t.match(await send(node, 3), { code: 'not_ready', unknown: false })

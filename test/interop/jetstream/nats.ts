@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -76,6 +76,14 @@ export class NatsServer {
     this.#process = spawn(requirePackage('nats-server'), ['-c', this.#config], { stdio: 'ignore' })
     this.#killOnExit.hold(this.#process.pid ?? 0)
     await until(`${this.place.name} listens`, () => listens(this.port))
+  }
+
+  /** Resolves when all threads have stopped. Until then the server may still answer. */
+  async pause(): Promise<void> {
+    this.signal('SIGSTOP')
+    const threads = `/proc/${this.#process?.pid}/task`
+    const isStopped = (id: string): boolean => readFileSync(join(threads, id, 'stat'), 'utf8').includes(') T ')
+    await until('the server is paused', () => readdirSync(threads).every(isStopped))
   }
 
   signal(signal: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT' | 'SIGTERM'): void {

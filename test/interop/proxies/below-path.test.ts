@@ -9,8 +9,8 @@ tap.setTimeout(180_000)
 const read = (path: string): string => readText('test/interop/proxies', path)
 
 /** The lines that the documents tell users to add. */
-const [nginxLine = '', haproxyLine = ''] = ['nginx'].map(
-  (kind) => new RegExp(`\`\`\`${kind}\n([^\n]*/push[^\n]*)\n\`\`\``).exec(read('../../docs/proxies.md'))?.[1],
+const [nginxLine = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(
+  (kind) => new RegExp(`\`\`\`${kind}\n([^\n]*/push[^\n]*)\n\`\`\``).exec(readText('docs/proxies.md'))?.[1],
 )
 
 const belowPath = {
@@ -29,7 +29,7 @@ const openBelowPath = async (t: Test, proxy: 'nginx' | 'haproxy'): Promise<strin
 /** The pages also try the nodes' own addresses, which the browser may refuse. */
 const withoutCors = ({ errors }: View): readonly string[] => errors.filter((error) => !error.includes('CORS policy'))
 
-for (const [proxy] of [['nginx'], ['haproxy']] as const) {
+for (const proxy of ['nginx', 'haproxy'] as const) {
   test(`the pages work below a path of ${proxy}`, async (t) => {
     const base = await openBelowPath(t, proxy)
     const browser = await launch(t)

@@ -13,7 +13,7 @@ test('the documents show the proxies as they are tested', (t) => {
       ['haproxy', 'haproxy.cfg'],
     ] as const) {
       const tested = read(folder + file).replace(/^#.*\n\n/, '')
-      t.ok(read(`../../${document}`).includes(`\`\`\`${kind}\n${tested}\`\`\``), `${document}: ${kind}`)
+      t.ok(readText(document).includes(`\`\`\`${kind}\n${tested}\`\`\``), `${document}: ${kind}`)
     }
   }
   t.end()

@@ -10,9 +10,9 @@ tap.setTimeout(180_000)
 const read = (path: string): string => readText('test/interop/proxies', path)
 
 /** The lines that the documents tell users to add. */
-const [nginxLines = '', haproxyLine = ''] = ['nginx'].map(
+const [nginxLines = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(
   (kind) =>
-    new RegExp(`\`\`\`${kind}\n([^\`]*/etc/carillon/ca\\.pem[^\`]*)\`\`\``).exec(read('../../docs/proxies.md'))?.[1],
+    new RegExp(`\`\`\`${kind}\n([^\`]*/etc/carillon/ca\\.pem[^\`]*)\`\`\``).exec(readText('docs/proxies.md'))?.[1],
 )
 
 const configurations = {

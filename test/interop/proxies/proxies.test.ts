@@ -19,7 +19,7 @@ const launch = async (t: Test): Promise<TestProcesses> => {
   return cluster
 }
 
-for (const proxy of ['nginx'] as const) {
+for (const proxy of ['nginx', 'haproxy'] as const) {
   const name = `behind ${proxy}, round-robin: a restart of all nodes loses nothing, on any transport, and shows no error`
   test(name, async (t) => {
     const cluster = await launch(t)

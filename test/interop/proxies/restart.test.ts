@@ -96,7 +96,7 @@ const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<voi
   },
 }
 
-for (const proxy of ['nginx'] as const) {
+for (const proxy of ['nginx', 'haproxy'] as const) {
   test(`plain clients behind ${proxy}`, async (t) => {
     const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
     t.teardown(async () => {

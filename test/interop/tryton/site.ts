@@ -1,4 +1,4 @@
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort, host } from '../../support/free-port.js'
@@ -155,13 +155,25 @@ export class Site {
     return succeeds(`${postgresBin()}/pg_isready`, args)
   }
 
+  /** trytond needs half a minute to fill a database. So later sites restore a dump of the first one. */
   #makeDatabase(): void {
     const where = ['-h', host, '-p', `${this.#postgresPort}`, '-U', 'postgres']
-    run({ name: 'createdb', file: `${postgresBin()}/createdb`, args: [...where, database] })
+    const postgres = (name: string, ...args: readonly string[]): void =>
+      run({ name, file: `${postgresBin()}/${name}`, args: [...where, ...args] })
+    const admin = '/usr/bin/trytond-admin'
+    const dump = fromRoot(`dist/test/tryton-${statSync(admin).mtimeMs}.dump`)
+    postgres('createdb', database)
+    if (existsSync(dump)) {
+      postgres('pg_restore', '-d', database, dump)
+      return
+    }
     const file = this.configuration('admin', 0, {})
     const passwordFile = this.write('password', password)
     const args = ['-c', file, '-d', database, '--all', '--email', 'admin@example.org', '-p']
-    run({ name: 'trytond-admin', file: '/usr/bin/trytond-admin', args, env: { TRYTONPASSFILE: passwordFile } })
+    run({ name: 'trytond-admin', file: admin, args, env: { TRYTONPASSFILE: passwordFile } })
+    // Another test must not see half a dump.
+    postgres('pg_dump', '--format=custom', '-f', `${dump}.${process.pid}`, database)
+    renameSync(`${dump}.${process.pid}`, dump)
   }
 }
 
