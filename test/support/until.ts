@@ -5,10 +5,10 @@ export const until = async <T>(
   withinMs = 15_000,
 ): Promise<T> => {
   const end = performance.now() + withinMs
-  for (;;) {
+  for (let pauseMs = 1; ; pauseMs = Math.min(20, 2 * pauseMs)) {
     const answer = await ask()
     if (answer !== undefined && answer !== false) return answer
     if (performance.now() > end) throw new Error(`not within ${withinMs} ms: ${what}`)
-    await new Promise((resolve) => setTimeout(resolve, 20))
+    await new Promise((resolve) => setTimeout(resolve, pauseMs))
   }
 }

@@ -30,7 +30,11 @@ const statusOf = async ({ stage }: Scene, header: string, database = 'tryton'): 
   const wire = await stage.open()
   const before = stage.bus.waiting.size
   const reply = wire.send('POST', `/${database}/bus`, body, [header]).reply()
-  await Promise.race([reply, until('it waits', () => stage.bus.waiting.size > before)])
+  let isAnswered = false
+  void reply.finally(() => {
+    isAnswered = true
+  })
+  await until('it waits or is refused', () => isAnswered || stage.bus.waiting.size > before)
   if (stage.bus.waiting.size > before) stage.bus.answer({ messages: [], cursor: 'c' })
   return (await reply).status
 }

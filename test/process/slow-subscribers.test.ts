@@ -1,6 +1,6 @@
 import tap, { test } from 'tap'
-import { StreamingNode } from '../../support/streaming-node.js'
-import { until } from '../../support/until.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { until } from '../support/until.js'
 
 // For the file as a whole: the runner's own limit is shorter than a busy machine needs.
 tap.setTimeout(180_000)

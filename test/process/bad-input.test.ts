@@ -8,11 +8,11 @@ import { coreDefaults } from '../../src/core/options.js'
 import type { Node } from '../../src/index.js'
 import { handshakeOf } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
+import { betrayals, frames, greetings, http, peerHttp } from '../node/bad-input.js'
+import * as assault from '../node/raw-requests.js'
 import { ask } from '../support/request.js'
 import { poll, publish, startNodes, statusOf } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-import { betrayals, frames, greetings, http, peerHttp } from './bad-input.js'
-import * as assault from './raw-requests.js'
 
 tap.setTimeout(120_000)
 
