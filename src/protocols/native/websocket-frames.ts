@@ -96,9 +96,13 @@ export class WebSocketLink extends Duplex {
 
   override _read(): void {}
 
+  /** Input waits until these bytes are sent. Otherwise thousands of tiny pongs could pile up, each in its own Buffer. */
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
     const { connection } = this.#request
-    if (!connection.ended) connection.socket.write(chunk)
+    if (!connection.ended) {
+      connection.pause()
+      connection.socket.write(chunk, () => connection.resume())
+    }
     done()
   }
 

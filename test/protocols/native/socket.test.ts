@@ -250,3 +250,11 @@ test('a WebSocket without channels has a whole heartbeat for its pong', async (t
   client.ws.ping()
   t.ok(await pinged, 'it is still open')
 })
+
+test('the next frame waits until a pong is sent, so pongs never pile up', async (t) => {
+  const stage = await StreamingNode.set(t, { limits: { http: { turnMs: 1000 } } })
+  const socket = new RawSocket(stage.port)
+  t.teardown(() => socket.close())
+  socket.write(Buffer.concat(Array.from({ length: 500 }, (_, n) => frame(9, String(n)))))
+  t.equal(String((await socket.frame(499))?.data), '499')
+})
