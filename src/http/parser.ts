@@ -44,12 +44,15 @@ const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{d
 
 /** Checks what node:http leaves open. */
 const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
-  const { rawHeaders, url = '', httpVersion } = request
+  const { rawHeaders, headers, url = '', httpVersion } = request
   if (rawHeaders.length / 2 > headersMax) return new BusError('headers_too_large', `at most ${headersMax} header lines`)
   if (url.length > urlBytes) {
     const message = `the target is longer than ${urlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`
     return new BusError('headers_too_large', message)
   }
+  // With any other value, node:http could end the body at another place than `headOf` does.
+  if (!/^chunked$/i.test(headers['transfer-encoding'] ?? 'chunked'))
+    return new BusError('bad_request', 'Transfer-Encoding must be chunked')
   // Otherwise a proxy could assign the request to another host (RFC 9112, section 3.2).
   const hosts = rawHeaders.filter((text, i) => i % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
   if (hosts === 0 && httpVersion === '1.1') return new BusError('bad_request', 'the Host header is missing')

@@ -115,3 +115,19 @@ test('a stream behind a poll begins when that poll has its response', async (t) 
     t.notMatch(wire.rest, /HTTP/)
   }
 })
+
+test('chunked is the only transfer coding, so a request cannot end at two places', async (t) => {
+  const stage = await TestServer.set(t)
+  const empty = 'Transfer-Encoding: '
+  for (const text of [
+    post('/main/bus/publish', message, empty, empty, `Content-Length: ${message.length}`),
+    post('/main/bus/publish', message, empty, `Content-Length: ${message.length}`),
+    chunked.replace('chunked', 'gzip, chunked'),
+  ]) {
+    const wire = (await stage.open()).write(text + publish)
+    t.match(await wire.reply(), { status: 400, body: /bad_request/ })
+    await until('it is closed', () => wire.socket.closed)
+    t.equal(wire.rest, '')
+  }
+  t.equal(stage.bus.publishes.length, 0)
+})
