@@ -537,7 +537,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const { connection } = this
     this.#isSent = true
     if (!this.#isLast && !this.context.connections.isClosing) this.#finishIfDue(nowMs)
-    else if (this.missingBytes > 0 || connection.hasInput) connection.end()
+    // Only a client that has asked for the end is known to send no further request.
+    else if (!this.head.isLast || this.missingBytes > 0 || connection.hasInput) connection.end()
     else connection.close()
   }
 

@@ -131,3 +131,30 @@ test('chunked is the only transfer coding, so a request cannot end at two places
   }
   t.equal(stage.bus.publishes.length, 0)
 })
+
+test('a response that closes the connection arrives whole, although more requests are on their way', async (t) => {
+  const stage = await TestServer.set(t)
+  const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
+  stage.bus.onStep = ({ type }) => {
+    const messages = [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }]
+    if (type === 'poll') stage.bus.answer({ messages, cursor: 'i' })
+  }
+  const wire = await stage.open()
+  await wire.write(get('/livez')).reply()
+  stage.server.server.move(1)
+  const reply = await wire.write(poll + publish.repeat(1000)).reply()
+  t.equal(reply.headers.get('connection'), 'close')
+  await wire.closed
+  t.equal(wire.error, undefined)
+})
+
+test('a stopping server closes a connection as soon as it becomes idle', async (t) => {
+  const stage = await TestServer.set(t)
+  const refused = post('/nowhere', message)
+  const wire = (await stage.open()).write(refused.slice(0, -1))
+  t.equal((await wire.reply()).status, 404)
+  const closing = stage.server.close(60_000)
+  wire.write(refused.slice(-1))
+  await until('it is closed', () => wire.socket.closed)
+  await closing
+})

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
+import { connect as connectTls } from 'node:tls'
 import tap, { test } from 'tap'
 import { compare, good, pair, publishing, smuggled } from '../http/compare-paths.js'
 import { Authority } from '../support/certificates.js'
@@ -97,4 +98,18 @@ test('a connection closes when its client leaves the handshake', async (t) => {
   await stage.ask('GET', '/livez')
   socket.end()
   await t.resolves(closed)
+})
+
+test('a TLS error closes the connection: here, one renegotiation too many', async (t) => {
+  const stage = await TestServer.set(t)
+  const socket = connectTls({ port: stage.port, host: '127.0.0.1', ca: authority.pem, maxVersion: 'TLSv1.2' })
+  t.teardown(() => socket.destroy())
+  await once(socket.on('error', () => {}).resume(), 'secureConnect')
+  let count = 0
+  const renegotiate = (): void => {
+    if (++count < 20) socket.renegotiate({}, (error) => error || setImmediate(renegotiate))
+  }
+  renegotiate()
+  await until('it is closed, or never will be', () => socket.destroyed || count === 20)
+  t.ok(socket.destroyed)
 })

@@ -96,6 +96,7 @@ export class Connection {
       }
       at = this.protocol.read(bytes, at, size)
     }
+    if (this.all.isClosing && this.protocol.isIdle) this.end()
   }
 
   /** Reads waiting input soon. Call it when the protocol may be able to take it. */
@@ -194,12 +195,14 @@ export class Connection {
     this.all.linger(this.socket, last)
   }
 
-  /** Closes the connection of a client that has all its responses. */
+  /** Closes the connection of a client that sends no more. It has as long to read the rest as after `end`. */
   close(): void {
-    this.abandon()
     // With nothing left to send, `destroy` has the same effect and costs less. TLS must still send its close_notify.
-    if (this.socket instanceof DirectSocket && this.socket.writableLength === 0) this.socket.destroy()
-    else this.socket.destroySoon()
+    if (this.socket instanceof DirectSocket && this.socket.writableLength === 0) this.destroy()
+    else {
+      this.end()
+      this.socket.destroySoon()
+    }
   }
 
   /** Closes the connection at once. Unsent bytes are lost. */
@@ -241,7 +244,7 @@ export class Connections {
   /** Counts connections from the moment they are accepted, so also before a TLS handshake. */
   readonly #accepted = new SharedLimit(Number.POSITIVE_INFINITY, 1)
   /** All sockets share these listeners, which saves memory. */
-  readonly #listeners: { readonly [event in 'end' | 'drain' | 'close']: (this: Socket) => void }
+  readonly #listeners: { readonly [event in 'error' | 'end' | 'drain' | 'close']: (this: Socket) => void }
   #onEmpty: (() => void) | undefined
 
   constructor(
@@ -254,6 +257,10 @@ export class Connections {
     const all = this.#all
     const closed = (socket: Socket): void => this.#closed(socket)
     this.#listeners = {
+      // A TLS socket stays open after an error.
+      error() {
+        this.destroy()
+      },
       end() {
         all.get(this)?.inputEnded()
       },
@@ -296,11 +303,10 @@ export class Connections {
 
   /** Begins to read an admitted socket, and releases it when it closes. */
   open(socket: Socket, address: string, createProtocol: (connection: Connection) => Protocol): void {
-    const { end, drain, close } = this.#listeners
+    const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
     this.#all.set(socket, connection)
-    // The socket closes after an error.
-    socket.on('error', ignore).on('end', end).on('drain', drain).on('close', close)
+    socket.on('error', error).on('end', end).on('drain', drain).on('close', close)
     readFrom(socket, connection)
   }
 

@@ -1,3 +1,4 @@
+import { connect } from 'node:net'
 import { EventSource } from 'eventsource'
 import { test } from 'tap'
 import { bearer, mint, secret } from '../../support/auth-server.js'
@@ -210,4 +211,16 @@ test('a final refusal stays an error, also for an EventSource', async (t) => {
   const headers = { Accept: 'text/event-stream' }
   const bad = await fetch(`${stage.node.url}/main/bus/events?channel=a&from=nonsense`, { headers })
   t.same([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
+})
+
+test('a client that closes its sending side and does not read is disconnected', async (t) => {
+  const stage = await StreamingNode.set(t, { limits: { http: { lingerMs: 20 } } })
+  const socket = connect({ port: stage.port, host: '127.0.0.1' }).on('error', () => {})
+  t.teardown(() => socket.destroy())
+  socket.write('GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n\r\n')
+  const { streams } = stage.node.http.server
+  const stream = await until('it has begun', () => [...streams.all][0])
+  while (stream.socket.writableLength === 0) await stage.publish('a', { text: 'x'.repeat(1_000_000) })
+  socket.end()
+  await until('it is closed', () => stream.socket.destroyed)
 })
