@@ -1,16 +1,16 @@
-// Builds the tests and runs them. Each file is a process that prints TAP. The last line is `N passed, N failed`.
+// Builds the tests and runs them. They run in processes that print TAP. The last line is `N passed, N failed`.
 //
 //   node test/run.mjs unit process        these suites
 //   node test/run.mjs test/core/log       the test files in these folders, or single files
 //
 // The runner of tap takes three times as long to start a file, so this one replaces it.
 import { spawn } from 'node:child_process'
-import { readdirSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { posix, sep } from 'node:path'
 import { buildForTests } from '../build.mjs'
 
-/** A file that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
-const fileMs = 20 * 60_000
+/** A process that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
+const processMs = 20 * 60_000
 
 await buildForTests()
 
@@ -22,26 +22,52 @@ const allFiles = readdirSync('test', { recursive: true })
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 const fuzzers = allFiles.filter((file) => file.endsWith('/fuzz.test.ts'))
 
-/** `jobs` files run at once. Most process tests wait; simulations and soaks use all cores themselves. */
+/** `jobs` processes run at once. Most process tests wait; simulations and soaks use all cores themselves. */
 const longSuites = {
   process: { files: filesIn('test/process'), jobs: 3 },
   simulation: { files: [...filesIn('test/simulation'), ...fuzzers], jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },
   interop: { files: filesIn('test/interop'), jobs: 2 },
   soak: { files: filesIn('test/soak'), jobs: 1 },
 }
-const unit = { files: allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1])), jobs: 4 }
+const unitFiles = allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1]))
+const unit = { files: unitFiles, jobs: 3, sharesProcesses: true }
 const suites = { unit, ...longSuites }
+
+/** True for a file that changes its whole process, as by `tap.jobs = 4` or `TestServer.options = …`. */
+const needsOwnProcess = (file) => /^(tap\.|[\w.]+ = )/m.test(readFileSync(file, 'utf8'))
+
+/**
+ * Returns the files of each process by its name. Files of one folder may share a process. That halves the time of
+ * short tests, because their modules are loaded and compiled once.
+ */
+const processesOf = ({ files, sharesProcesses }) => {
+  const processes = new Map()
+  for (const file of files) {
+    const name = sharesProcesses && !needsOwnProcess(file) ? `${posix.dirname(file)}/*.test.ts` : file
+    processes.set(name, [...(processes.get(name) ?? []), file])
+  }
+  return processes
+}
 
 const total = { passed: 0, failed: 0 }
 const failedFiles = []
 
-/** Resolves with the output and the exit status of one file. */
-const runFile = (file, env) =>
+/** Returns the script that runs these files of one folder. */
+const scriptFor = (files) => {
+  const built = files.map((file) => posix.join('dist', file.replace(/ts$/, 'js')))
+  if (built.length === 1) return built[0]
+  const script = posix.join(posix.dirname(built[0]), 'all.mjs')
+  writeFileSync(script, built.map((file) => `await import('./${posix.basename(file)}')\n`).join(''))
+  return script
+}
+
+/** Resolves with the output and the exit status of one process. */
+const runProcess = (files, env) =>
   new Promise((resolve) => {
-    const child = spawn(process.execPath, ['--enable-source-maps', posix.join('dist', file.replace(/ts$/, 'js'))], {
+    const child = spawn(process.execPath, ['--enable-source-maps', scriptFor(files)], {
       env: { TAP_TIMEOUT: '180', ...process.env, ...env },
       stdio: ['ignore', 'pipe', 'pipe'],
-      timeout: fileMs,
+      timeout: processMs,
       killSignal: 'SIGKILL',
     })
     let output = ''
@@ -65,16 +91,17 @@ const report = (file, { output, status }, seconds, isAlone) => {
   console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.toFixed(1).padStart(6)} s  ${file}`)
 }
 
-const runSuite = async ({ files, jobs, env }) => {
-  const queue = [...files]
+const runSuite = async (suite) => {
+  const queue = [...processesOf(suite)]
   const work = async () => {
-    for (let file = queue.shift(); file; file = queue.shift()) {
+    while (queue.length > 0) {
+      const [name, files] = queue.shift()
       const startMs = performance.now()
-      const result = await runFile(file, env)
-      report(file, result, (performance.now() - startMs) / 1000, files.length === 1)
+      const result = await runProcess(files, suite.env)
+      report(name, result, (performance.now() - startMs) / 1000, suite.files.length === 1)
     }
   }
-  await Promise.all(Array.from({ length: jobs }, work))
+  await Promise.all(Array.from({ length: suite.jobs }, work))
 }
 
 const wanted = process.argv.slice(2)

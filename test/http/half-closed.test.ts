@@ -3,7 +3,7 @@ import { connect as connectPlain, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import type { ResultHandler } from '../../src/core/bus.js'
 import type { Authenticator, Identity } from '../../src/http/access/authenticator.js'
 import { httpDefaults } from '../../src/http/limits.js'
@@ -12,8 +12,6 @@ import { Authority } from '../support/certificates.js'
 import { FakeBus } from '../support/fake-bus.js'
 import { until } from '../support/until.js'
 import { message, post, waits } from './compare-paths.js'
-
-tap.setTimeout(240_000)
 
 const ways = ['fast path', 'node:http', 'fast path with TLS', 'node:http with TLS'] as const
 

@@ -1,11 +1,9 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import type { Node } from '../../../src/index.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { ofAStream, pollAt, publishTo } from './live.js'
 import { conforms } from './suite.js'
 import { retentionCount } from './world.js'
-
-tap.setTimeout(120_000)
 
 const count = 3
 

@@ -1,11 +1,8 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect, type Message } from '../../../src/client/index.js'
 import type { Node } from '../../../src/index.js'
 import { EventReader, SocketReader } from '../../support/stream-clients.js'
 import { agreed, poll, secret, startNode, startNodes } from '../../support/test-nodes.js'
-
-// Nodes in this process: three seconds.
-tap.setTimeout(60_000)
 
 const trace = (n: number): string => `00-4bf92f3577b34da6a3ce929d0e0e473${n}-00f067aa0ba902b7-01`
 

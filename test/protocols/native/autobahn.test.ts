@@ -1,9 +1,6 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { closing, frame, RawSocket } from '../../support/raw-socket.js'
 import { StreamingNode } from '../../support/streaming-node.js'
-
-// For the file as a whole: the runner's own limit is shorter than a busy machine needs.
-tap.setTimeout(180_000)
 
 /**
  * The cases of the Autobahn test suite (fuzzingclient) that concern a server, under its numbers. The suite expects an
