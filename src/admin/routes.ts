@@ -133,12 +133,16 @@ export class Admin {
 
   /** The routes of `--admin-listen`. Everyone who can reach that port has full access. */
   get adminPortRoutes(): readonly Route[] {
-    return this.#routes((request) => {
+    const routes = this.#routes((request) => {
       const { host } = request.headers
       if (!this.context.allowedHosts.isSafe(host)) request.deny('admin', wrongHost(host))
       request.reportAccess('admin')
       return true
     })
+    const example = route('/example', () => {
+      throw new BusError('not_found', 'this is the admin port: open /example on the client port, by default 7400')
+    })
+    return [...routes, example]
   }
 
   #routes(isAdmin: IsAdmin): readonly Route[] {

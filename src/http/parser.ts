@@ -76,6 +76,9 @@ export const carriageReturn = 0x0d
 /** Bytes that node:http gets at a time. A body may consist of thousands of tiny chunks. */
 const pieceMax = 4096
 
+/** Each empty line in a body in chunks costs a call of node:http. */
+export const emptyLinesMax = 10_000
+
 /** Returns the length up to the first empty line. A head ends there, and so does a body in chunks. */
 const pieceLength = (bytes: Buffer): number => {
   for (let line = 0; line < bytes.length; line = bytes.indexOf(lineFeed, line) + 1 || bytes.length) {
@@ -95,6 +98,7 @@ export class RequestParser extends Duplex {
   /** Set if the request is malformed. The connection cannot be read any further then. */
   fault: BusError | undefined
   request: IncomingMessage | undefined
+  #emptyLines = 0
 
   /** `server` comes from `createParserServer`. */
   constructor(server: Server) {
@@ -106,7 +110,10 @@ export class RequestParser extends Duplex {
 
   /** Parses a piece of the input from `at` on, and returns where the rest begins. */
   feed(bytes: Buffer, at: number, size: number): number {
-    const end = at + pieceLength(bytes.subarray(at, Math.min(size, at + pieceMax)))
+    const limit = Math.min(size, at + pieceMax)
+    const end = at + pieceLength(bytes.subarray(at, limit))
+    if (end < limit && ++this.#emptyLines > emptyLinesMax)
+      this.fault = new BusError('too_large', 'the body has too many empty lines: send it with Content-Length')
     this.emit('data', bytes.subarray(at, end))
     return end
   }

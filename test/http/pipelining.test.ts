@@ -1,5 +1,6 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
+import { emptyLinesMax } from '../../src/http/parser.js'
 import { upgrade } from '../node/raw-requests.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { frame } from '../support/raw-socket.js'
@@ -157,4 +158,17 @@ test('a stopping server closes a connection as soon as it becomes idle', async (
   wire.write(refused.slice(-1))
   await until('it is closed', () => wire.socket.closed)
   await closing
+})
+
+test('a body in chunks has a limit of empty lines', async (t) => {
+  const stage = await TestServer.set(t)
+  for (const [count, status] of [
+    [emptyLinesMax - 10, 200],
+    [emptyLinesMax + 10, 413],
+  ] as const) {
+    const body = `${'\n'.repeat(count)}${message}`
+    const head = chunked.slice(0, chunked.indexOf('\r\n\r\n'))
+    const wire = (await stage.open()).write(`${head}\r\n\r\n${body.length.toString(16)}\r\n${body}\r\n0\r\n\r\n`)
+    t.match(await wire.reply(), { status })
+  }
 })
