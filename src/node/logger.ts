@@ -112,12 +112,15 @@ class LogOutput {
   }
 }
 
+/** A client may put its token where a name belongs, and names are logged. A JSON Web Token begins with `{"` in base64. */
+const withoutTokens = (line: string): string => line.replace(/\beyJ[\w-]{10,500}\.[\w.-]+/g, '[token]')
+
 type LogOptions = Pick<Options, 'logLevel' | 'logFormat'>
 
 export const createLogger = ({ logLevel, logFormat }: LogOptions): Logger => {
   const output = new LogOutput()
   const text = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
-  const stream = text ? { write: (line: string) => output.write(asText(line)) } : output
+  const stream = { write: (line: string) => output.write(withoutTokens(text ? asText(line) : line)) }
   return pino({ level: logLevel, base: null, redact: [...redaction] }, stream)
 }
 
