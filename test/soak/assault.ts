@@ -153,7 +153,7 @@ const greedySubscribers = ({ port }: Target, counts: Counts): Assault =>
 /** Sends requests behind the one for an event stream, which can have no answer. */
 const requestsBehindStreams = ({ port }: Target, counts: Counts): Assault =>
   new Crowd(port, '127.0.0.11', 4, (socket) => {
-    socket.resume().on('close', () => count(counts, 'streams with requests behind them'))
+    socket.resume().once('data', () => count(counts, 'streams with requests behind them'))
     socket.write(get('/main/bus/events?channel=flood'))
     pour(socket, Buffer.from(get('/livez').repeat(100)))
   })

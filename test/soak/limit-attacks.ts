@@ -61,7 +61,7 @@ const pollTogether = (socket: Socket, header: string): void => {
 }
 
 const requests = Buffer.from('GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'.repeat(4000))
-const fragments = Buffer.concat(Array.from({ length: 2000 }, (_, i) => frame(i === 0 ? 1 : 0, ' ', { fin: false })))
+const fragments = Buffer.concat(Array.from({ length: 4000 }, (_, i) => frame(i === 0 ? 1 : 0, ' ', { fin: false })))
 
 /** Subscribers use the database of the normal client, so only the quota of their subject protects it. */
 export const limitAttacks = {

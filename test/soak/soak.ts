@@ -61,12 +61,14 @@ interface Setup {
 const shortLimits: Setup = {
   flags: [
     '--cluster=test',
-    '--publish-rate=500',
+    '--publish-rate=100',
     '--publish-burst=500',
     '--retention-seconds=10',
     '--retention-count=150',
     '--retention-bytes=64MiB',
     '--max-channels=300',
+    // A node does not read behind a stream, so it notices a lost client only when it writes.
+    '--stream-heartbeat=2',
   ],
   limits: { http: { pipelineMax: 32, headerTimeoutMs: 2000, bodyTimeoutMs: 3000, slowMs: 2000, writeTimeoutMs: 2000 } },
 }
