@@ -38,7 +38,7 @@ paths:
       responses:
         '200':
           description: The next messages, or none if the time ran out.
-          content: { application/json: { schema: { $ref: '#/components/schemas/Page' } } }
+          content: { application/json: { schema: { $ref: '#/components/schemas/Polled' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
@@ -59,6 +59,19 @@ paths:
           description: >-
             The events `position`, `message`, `gap`, `heartbeat` and `end`. The id of an event is the cursor after it.
             The schemas `PositionEvent` to `EndEvent` describe their data.
+          content: { text/event-stream: {} }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+    post:
+      summary: Follow many subscriptions with server-sent events
+      parameters:
+        - $ref: '#/components/parameters/database'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/Subscriptions' } } }
+      responses:
+        '200':
+          description: The data of each event is a `Frame`, except in the event `end`.
           content: { text/event-stream: {} }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -139,6 +152,8 @@ paths:
   /cluster:
     get:
       summary: The state of the cluster
+      parameters:
+        - { name: server, in: query, schema: { type: string }, description: The URL by which the client reaches this node. }
       responses:
         '200':
           description: What this node knows about itself and the others.
@@ -308,10 +323,24 @@ components:
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true, description: The message comes from the other side of a healed partition. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
+    SubscriptionNumber: { type: integer, minimum: 0, description: 'The client chooses it, and the frames repeat it.' }
+    Subscription:
+      type: object
+      required: [subscription, channels]
+      properties:
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
+        channels: { $ref: '#/components/schemas/Channels' }
+        from: { $ref: '#/components/schemas/From' }
+    Subscriptions:
+      type: object
+      required: [subscriptions]
+      properties:
+        subscriptions: { type: array, items: { $ref: '#/components/schemas/Subscription' }, minItems: 1, maxItems: 1000 }
     Poll:
       type: object
-      required: [channels]
+      oneOf: [{ required: [channels] }, { required: [subscriptions] }]
       properties:
+        subscriptions: { $ref: '#/components/schemas/Subscriptions/properties/subscriptions' }
         channels: { $ref: '#/components/schemas/Channels' }
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
@@ -326,6 +355,21 @@ components:
         gap: { const: true, description: Messages before these may be lost. }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
+    Frames:
+      type: object
+      additionalProperties: false
+      required: [frames]
+      properties:
+        frames: { type: array, items: { $ref: '#/components/schemas/Frame' } }
+    Frame:
+      anyOf:
+        - $ref: '#/components/schemas/SubscribedFrame'
+        - $ref: '#/components/schemas/MessageFrame'
+        - $ref: '#/components/schemas/GapFrame'
+        - $ref: '#/components/schemas/HeartbeatFrame'
+        - $ref: '#/components/schemas/ErrorFrame'
+    Polled:
+      anyOf: [{ $ref: '#/components/schemas/Page' }, { $ref: '#/components/schemas/Frames' }]
 
     # The data of server-sent events
     PositionEvent:
@@ -352,19 +396,30 @@ components:
       anyOf: [{ type: string, maxLength: 256 }, { type: integer, minimum: 0 }]
     SubscribeFrame:
       type: object
-      required: [type, id, channels]
+      required: [type, channels]
+      anyOf: [{ required: [id] }, { required: [subscription] }]
       properties:
         type: { const: subscribe }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { $ref: '#/components/schemas/Channels' }
         from: { $ref: '#/components/schemas/From' }
     UnsubscribeFrame:
       type: object
-      required: [type, id, channels]
+      required: [type]
+      anyOf: [{ required: [id, channels] }, { required: [subscription] }]
       properties:
         type: { const: unsubscribe }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { $ref: '#/components/schemas/Channels' }
+    AuthenticateFrame:
+      type: object
+      required: [type, id, token]
+      properties:
+        type: { const: authenticate }
+        id: { $ref: '#/components/schemas/RequestId' }
+        token: { type: string }
     PublishFrame:
       $ref: '#/components/schemas/Publish'
       type: object
@@ -377,20 +432,29 @@ components:
     SubscribedFrame:
       type: object
       additionalProperties: false
-      required: [type, channels, cursor]
+      required: [type, cursor]
       properties:
         type: { const: subscribed }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
         cursor: { $ref: '#/components/schemas/Cursor' }
     UnsubscribedFrame:
       type: object
       additionalProperties: false
-      required: [type, id, channels]
+      required: [type]
       properties:
         type: { const: unsubscribed }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+    AuthenticatedFrame:
+      type: object
+      additionalProperties: false
+      required: [type, id]
+      properties:
+        type: { const: authenticated }
+        id: { $ref: '#/components/schemas/RequestId' }
     PublishedFrame:
       type: object
       additionalProperties: false
@@ -409,6 +473,7 @@ components:
       required: [type, channel, message]
       properties:
         type: { const: message }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channel: { $ref: '#/components/schemas/Name' }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true }
@@ -419,6 +484,7 @@ components:
       required: [type, reason, cursor]
       properties:
         type: { const: gap }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
         cursor: { $ref: '#/components/schemas/Cursor' }
@@ -428,6 +494,7 @@ components:
       required: [type, cursor]
       properties:
         type: { const: heartbeat }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
     ErrorFrame:
       type: object
@@ -435,6 +502,7 @@ components:
       required: [type, error]
       properties:
         type: { const: error }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         error: { $ref: '#/components/schemas/Error/properties/error' }
         outcome: { const: unknown }

@@ -1,3 +1,4 @@
+export { type SignOptions, signToken, type TokenClaims } from './auth/sign-token.js'
 export { defaults, type Options } from './config/options.js'
 export { BusError, type Code } from './core/errors.js'
 export type { FeedStatus, MemberStatus, Status, WorkerStatus } from './core/protocol.js'

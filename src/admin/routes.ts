@@ -68,9 +68,23 @@ const forAdminsOnly =
 
 const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
 
+const isForwarded = ({ headers }: HttpRequest): boolean => forwarding.some((name) => headers[name] !== undefined)
+
 /** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
-const isLocal = ({ connection, headers }: HttpRequest): boolean =>
-  isLoopback(connection.address) && forwarding.every((name) => headers[name] === undefined)
+const isLocal = (request: HttpRequest): boolean => isLoopback(request.connection.address) && !isForwarded(request)
+
+const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
+
+/**
+ * True if the client may learn the addresses of the nodes. Behind a proxy they are private, and useless to it. With
+ * access control, it must show by `?server=URL` that it reaches a node under that node's own address.
+ */
+const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Status): boolean => {
+  if (isForwarded(request)) return false
+  if (!request.context.authenticator) return true
+  const server = sameUrl(new URLSearchParams(request.query).get('server') ?? '')
+  return [...members, ...observers].some(({ url }) => url !== '' && sameUrl(url) === server)
+}
 
 /**
  * Returns the status page with the error status. Browsers cannot send a token with a typed URL, so the page asks for
@@ -121,7 +135,7 @@ export class Admin {
 
   /**
    * The routes of the client port. With access control, admins and API keys see the state of the node; without it,
-   * programs on the same machine do. Other clients see only where the nodes are, which the client library needs.
+   * programs on the same machine do. Other clients see at most where the nodes are.
    */
   get clientPortRoutes(): readonly Route[] {
     return [
@@ -158,7 +172,7 @@ export class Admin {
     return [
       route('/livez', () => asJson({ status: 'ok' })),
       route('/readyz', () => this.#readiness()),
-      route('/cluster', async (request) => this.#cluster(await isAdmin(request))),
+      route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/channels', channels),
       route('/metrics', metrics),
       route('/', (request) => statusPage(request).catch((error) => loginPage(error, request))),
@@ -193,9 +207,10 @@ export class Admin {
     return asJson({ status: 'ready' })
   }
 
-  #cluster(isAdmin: boolean): View {
+  #cluster(request: HttpRequest, isAdmin: boolean): View {
     const { status } = this.snapshot()
-    if (!isAdmin) return asJson(directory(status))
+    if (!isAdmin)
+      return asJson(directory(knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }))
     const rates = this.#rates.until({ atMs: performance.now(), counts: status.counters })
     const { connectionsMax: connections, streamsMax: streams } = this.context.options
     return asJson({ ...status, version, limits: { connections, streams }, rates })

@@ -4,9 +4,17 @@ import { isSameOrigin } from '../http/access/cors.js'
 import { ErrorWithHeaders } from '../http/errors.js'
 import { bareAddress } from '../runtime/address.js'
 
-/** Returns the token from `Authorization: Bearer …`. */
-export const bearerOf = ({ authorization = '' }: IncomingHttpHeaders): string | undefined =>
-  /^bearer +(\S+) *$/i.exec(authorization)?.[1]
+/** Browsers cannot set headers of a WebSocket. They offer the token as a subprotocol instead, in base64url. */
+const offeredToken = (protocols: string | undefined): string | undefined => {
+  const encoded = protocols && /(?:^|[, ])carillon\.token\.([\w-]+)/.exec(protocols)?.[1]
+  return encoded ? Buffer.from(encoded, 'base64url').toString('latin1') : undefined
+}
+
+/** Returns the token from `Authorization: Bearer …`, or from the subprotocols of a WebSocket. */
+export const bearerOf = ({
+  authorization = '',
+  'sec-websocket-protocol': protocols,
+}: IncomingHttpHeaders): string | undefined => /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? offeredToken(protocols)
 
 /** Each cookie may cost the check of a signature, and a head has room for a thousand. */
 const cookiesMax = 8

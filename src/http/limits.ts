@@ -17,6 +17,9 @@ export const httpDefaults = {
   messagesPerRequest: 1000,
   /** Channels in one poll. 400 */
   channelsPerRequest: 1000,
+  /** Subscriptions on one connection, and their channels together. 400 */
+  subscriptionsPerConnection: 1000,
+  channelsPerConnection: 10_000,
   /** The largest `limit` of a poll. 400 */
   pollLimitMax: 1000,
   /** A channel's or a database's name in UTF-8. 400 */

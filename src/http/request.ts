@@ -47,7 +47,7 @@ export interface Route extends Routable {
   readonly methods: readonly string[]
   /** The right that the client needs, at a node that serves. Without it, the handler decides who gets a response. */
   readonly right?: Right
-  /** Set if the route takes a JSON body: the limit for its size. */
+  /** Set if a POST to the route has a JSON body: the limit for its size. */
   readonly bodyLimit?: 'bodyBytes' | 'batchBytes'
   /**
    * Handles a request whose body has arrived, and throws BusError to refuse it. Returns a poll, so that the same
@@ -118,6 +118,33 @@ export abstract class BusRequest implements ResultHandler {
     }
   }
 
+  /**
+   * Continues with another token of the same subject, if it permits these channels. Otherwise it rejects with a
+   * BusError, and nothing changes.
+   */
+  async replaceToken(right: Right, token: string, channels: readonly string[]): Promise<void> {
+    const { authenticator } = this.context
+    if (!authenticator) return
+    const { database, clientAddress, connection } = this
+    const headers = { authorization: `Bearer ${token}` }
+    try {
+      const identity = await authenticator.admit({
+        right,
+        database,
+        headers,
+        address: connection.address,
+        clientAddress,
+      })
+      if (identity.subject !== this.identity.subject)
+        throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
+      identity.reads(channels)
+      this.identity = identity
+      Object.assign(this.headers, headers)
+    } catch (error) {
+      this.deny(right, error)
+    }
+  }
+
   /** Returns the channels that the client gets when it asks for these. Throws BusError if it may not have them. */
   authorizeChannels(wanted: readonly string[]): readonly string[] {
     let channels = wanted
@@ -177,10 +204,14 @@ export abstract class BusRequest implements ResultHandler {
     else this.refuse(errorResponseOf(outcome.code, outcome.reason, outcome))
   }
 
-  /** Answers with an error. Anything but a BusError is a bug, which is logged. */
-  fail(error: unknown): void {
+  /** Returns the response for an error. Anything but a BusError is a bug, which is logged. */
+  refusalOf(error: unknown): ErrorResponse {
     if (!(error instanceof BusError)) this.context.counters.internalError(error)
-    this.refuse(errorResponseFor(error))
+    return errorResponseFor(error)
+  }
+
+  fail(error: unknown): void {
+    this.refuse(this.refusalOf(error))
   }
 }
 
@@ -231,7 +262,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   answered = false
   /** The response from the status line on, until it is written. */
   reply: Body | undefined
-  /** A stream that this request opens, until it has its first position. */
+  /** What waits for messages on behalf of this request: a stream, or a poll for many subscriptions. */
   stream: { close(): void } | undefined
   #target: Target<Route> | undefined
   #body: RequestBody | undefined
@@ -261,6 +292,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return this.head.size
   }
 
+  get #bodyLimit(): Route['bodyLimit'] {
+    return this.head.method === 'POST' ? this.#target?.route.bodyLimit : undefined
+  }
+
   get isPolling(): boolean {
     return this.#poll !== undefined
   }
@@ -279,9 +314,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
       // Errors about the body come later, so they reveal nothing to anonymous clients.
       if (route.right) this.#admit(route.right, target)
-      if (!route.bodyLimit) this.#handleIfDue()
+      const bodyLimit = this.#bodyLimit
+      if (!bodyLimit) this.#handleIfDue()
       else if (!known) {
-        checkPayload(this.head, this.context.options[route.bodyLimit])
+        checkPayload(this.head, this.context.options[bodyLimit])
         if (this.headers.expect && !this.head.isHttp10) put(this.connection.socket, 'HTTP/1.1 100 Continue\r\n\r\n')
       }
     } catch (error) {
@@ -310,7 +346,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     checkReady(this.context.bus)
     if (!this.context.authenticator) return
     // Only a request without a body may carry a ticket in its query.
-    const pending = this.authenticate(right, { path: route.path, query: route.bodyLimit ? undefined : query })
+    const pending = this.authenticate(right, { path: route.path, query: this.#bodyLimit ? undefined : query })
     if (!pending) return
     this.#isAuthenticating = true
     const admitted = (): void => {
@@ -337,7 +373,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
    */
   receive(bytes: Buffer, from: number, end: number, text = ''): PollCommand | undefined {
     const { options, workQueue, inbound } = this.context
-    const bodyLimit = this.#target?.route.bodyLimit
+    const bodyLimit = this.#bodyLimit
     this.missingBytes -= end - from
     if (this.answered || !bodyLimit) return void this.#finishIfDue(performance.now())
     // Nearly always the body arrives whole, and is read where it is.
@@ -357,7 +393,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   /** Handles the request if the client is known and the body has arrived. */
   #handleIfDue(): void {
     const { workQueue } = this.context
-    if (this.#isAuthenticating || (this.#target?.route.bodyLimit && this.missingBytes > 0)) return
+    if (this.#isAuthenticating || (this.#bodyLimit && this.missingBytes > 0)) return
     const bytes = this.#body?.bytes ?? noBody
     const handle = (): void => {
       this.#handle(bytes, 0, bytes.length)

@@ -3,7 +3,7 @@ import type { Bus, ResultHandler } from '../core/bus.js'
 import { Quota } from '../core/channels/usage.js'
 import { BusError, shareHint } from '../core/errors.js'
 import type { Answer, Effect, From } from '../core/protocol.js'
-import { isClear, isFull, put } from '../runtime/node-internals/write-socket.js'
+import { isFull, put } from '../runtime/node-internals/write-socket.js'
 import type { Body } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
 import { readingMs } from './connections/connection.js'
@@ -33,13 +33,11 @@ export interface StreamTransport {
   readonly format: Format
   /** From `Streams.countsOf`. */
   readonly counts: TransportCounts
-  /** False when nothing more can be written. */
-  readonly isOpen: boolean
   /** The stream has these new channels, from this cursor on. */
   started(cursor: string, channels: readonly string[]): void
   end(why: End): void
   /** Checks the client again. Throws or rejects with a BusError if it may not stay. */
-  recheck(): Promise<void> | undefined
+  recheck?(): Promise<void> | undefined
   /** Checks whether the client is still connected. */
   checkClient?(): void
 }
@@ -47,7 +45,8 @@ export interface StreamTransport {
 const sizeOf = ({ messages }: Answer): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
-const textOf = (from: From): string => (typeof from === 'string' ? from : 'cursor' in from ? from.cursor : 'earliest')
+export const cursorOf = (from: From): string =>
+  typeof from === 'string' ? from : 'cursor' in from ? from.cursor : 'earliest'
 
 /**
  * One subscriber that stays connected, and its socket.
@@ -76,10 +75,11 @@ export class Stream implements ResultHandler {
   skippedBytes = 0
   /** True while it has to read missed messages, and `Streams` has not called `resume` yet. */
   isDue = false
-  /** The client as it was admitted. Its quotas depend on it. */
-  readonly identity: Identity
   readonly request: HttpRequest
   readonly owner: StreamTransport
+  /** Set for one of many subscriptions: the stream that stands for their connection. */
+  readonly parent: Stream | undefined
+  #children: Set<Stream> | undefined
   #from: From = 'now'
   #hasStarted = false
   /** New channels that the client does not know of yet. */
@@ -87,20 +87,29 @@ export class Stream implements ResultHandler {
   #isSubscribed = false
 
   /** `request` has opened the stream. */
-  constructor(streams: Streams, request: HttpRequest, owner: StreamTransport) {
+  constructor(streams: Streams, request: HttpRequest, owner: StreamTransport, parent?: Stream) {
     this.socket = request.connection.socket
     this.#format = owner.format
     this.#counts = owner.counts
     this.#streams = streams
-    this.identity = request.identity
     this.request = request
     this.owner = owner
+    this.parent = parent
+    if (parent) {
+      parent.#children ??= new Set()
+      parent.#children.add(this)
+    }
     this.writtenMs = streams.nowMs
     this.checkedMs = streams.nowMs
   }
 
+  /** A new token may replace it, but its subject stays. Quotas depend on that. */
+  get identity(): Identity {
+    return this.request.identity
+  }
+
   get headBytes(): number {
-    return this.request.headBytes
+    return this.parent ? 0 : this.request.headBytes
   }
 
   /** True if the client has received all messages so far. */
@@ -167,7 +176,9 @@ export class Stream implements ResultHandler {
         break
       case 'answer':
         this.#isSubscribed = false
-        this.#start(textOf(this.#from))
+        this.#start(cursorOf(this.#from))
+        // Another subscription may have filled the socket meanwhile.
+        this.#isBehind ||= effect.answer.messages.length > 0 && isFull(this.socket)
         if (!this.#isBehind) this.#deliver(effect.answer)
         this.#streams.resumeSoon(this)
         break
@@ -197,6 +208,7 @@ export class Stream implements ResultHandler {
     this.request.connection.countUnsent(0)
     // Messages are skipped until it has read the missed ones.
     if (this.#isBehind) this.#streams.resumeSoon(this)
+    for (const child of this.#children ?? []) child.drained()
   }
 
   /** Sends a heartbeat. The core provides a fresh cursor for current streams. */
@@ -208,8 +220,7 @@ export class Stream implements ResultHandler {
 
   write(body: Body): void {
     const { socket } = this
-    // A closed transport makes the socket unclear, so the slower check is needed only then.
-    if (!isClear(socket) && !this.owner.isOpen) return
+    if (this.isClosed) return
     this.writtenMs = this.#streams.nowMs
     put(socket, body)
     if (isFull(socket)) this.request.connection.countUnsent(socket.writableLength)
@@ -218,6 +229,8 @@ export class Stream implements ResultHandler {
   close(): void {
     if (this.isClosed) return
     this.isClosed = true
+    for (const child of this.#children ?? []) child.close()
+    if (this.parent) this.parent.#children?.delete(this)
     this.#streams.remove(this)
     this.#streams.bus.step({ type: 'cancel', subscriber: this })
   }
@@ -293,8 +306,9 @@ export class Streams {
     this.#quota = new Quota(context.options.streamsMax, context.options)
   }
 
-  get all(): Iterable<Stream> {
-    return this.#all
+  /** One stream for each connection. */
+  get all(): readonly Stream[] {
+    return [...this.#all].filter(({ parent }) => !parent)
   }
 
   /** Returns the counters of a transport, such as `sse`. Metrics list it from the first call on. */
@@ -312,11 +326,12 @@ export class Streams {
 
   /** Throws BusError if there are too many streams. */
   add(stream: Stream): void {
-    this.checkRoom(stream.request)
+    if (!stream.parent) {
+      this.checkRoom(stream.request)
+      this.#count(stream, 1)
+      this.#opened++
+    }
     this.#all.add(stream)
-    this.#quota.add(stream.request.database, stream.identity.subject, 1)
-    this.#opened++
-    stream.owner.counts.open++
     // Spread the heartbeats of streams that got the same message.
     stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatMs * 0.2)
     this.#timer ??= setInterval(() => this.check(performance.now()), this.options.streamCheckMs).unref()
@@ -325,11 +340,15 @@ export class Streams {
   remove(stream: Stream): void {
     this.#postponed.delete(stream)
     if (!this.#all.delete(stream)) return
-    this.#quota.add(stream.request.database, stream.identity.subject, -1)
-    stream.owner.counts.open--
+    if (!stream.parent) this.#count(stream, -1)
     if (this.#all.size > 0) return
     clearInterval(this.#timer)
     this.#timer = undefined
+  }
+
+  #count({ request, identity, owner }: Stream, count: 1 | -1): void {
+    this.#quota.add(request.database, identity.subject, count)
+    owner.counts.open += count
   }
 
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
@@ -376,7 +395,7 @@ export class Streams {
 
   /** Ends all streams, also those without a subscription. */
   drain(): void {
-    for (const { owner } of this.#all) owner.end(errorResponseOf('draining', 'the node is stopping'))
+    for (const { owner } of this.all) owner.end(errorResponseOf('draining', 'the node is stopping'))
   }
 
   /** Ends the streams on connections that are leaving. Their clients then connect again. */
@@ -408,8 +427,8 @@ export class Streams {
     stream.owner.end('slow')
   }
 
-  #hasExpired({ identity: { untilMs } }: Stream): boolean {
-    return untilMs !== undefined && this.nowMs >= untilMs
+  #hasExpired({ parent, identity: { untilMs } }: Stream): boolean {
+    return !parent && untilMs !== undefined && this.nowMs >= untilMs
   }
 
   #isIdle({ writtenMs }: Stream): boolean {
@@ -427,7 +446,7 @@ export class Streams {
       if (!stream.isClosed) stream.owner.end(errorResponseFor(error))
     }
     try {
-      stream.owner.recheck()?.catch(fail)
+      stream.owner.recheck?.()?.catch(fail)
     } catch (error) {
       fail(error)
     }

@@ -106,7 +106,7 @@ run('what is asked of the wrong place, or in the wrong way', [
   ['events of a channel that is no UTF-8', get('/main/bus/events?channel=%ff'), 400, 'bad_request', 'open'],
   ['events of a channel without a name', get('/main/bus/events?channel='), 400, 'bad_channel', 'open'],
   ['events from two places', get('/main/bus/events?channel=a&from=now&from=now'), 400, 'bad_request', 'open'],
-  ['events by POST', post('/main/bus/events?channel=a', poll), 405, 'method_not_allowed', 'open'],
+  ['events by POST, of no subscriptions', post('/main/bus/events?channel=a', poll), 400, 'bad_request', 'open'],
   ['a socket without an upgrade', get('/main/bus/socket'), 426, 'upgrade_required', 'open'],
   ['a slash too many', post('/main/bus/', poll), 404, 'not_found', 'open'],
   ['one too few', post('/main', poll), 404, 'not_found', 'open'],

@@ -131,9 +131,9 @@ export class Cors {
     this.#reported.clear()
   }
 
-  /** True for the origins of `--cors-origin`. */
+  /** True for the origins of `--cors-origin`, and for pages of the nodes. */
   allows(origin: string): boolean {
-    return this.#origins.has(origin)
+    return this.#origins.has(origin) || this.#isNode(origin)
   }
 
   /** True if responses to a request with these headers need CORS headers. */
@@ -144,7 +144,7 @@ export class Cors {
   headers(asking: IncomingHttpHeaders): readonly string[] {
     const { origin } = asking
     if (this.#origins.all) return ['Access-Control-Allow-Origin', '*', 'Access-Control-Expose-Headers', exposed]
-    if (origin !== undefined && (this.#origins.has(origin) || this.#isNode(origin)))
+    if (origin !== undefined && this.allows(origin))
       return ['Vary', 'Origin', 'Access-Control-Allow-Origin', origin, 'Access-Control-Expose-Headers', exposed]
     if (origin !== undefined) this.#report(origin, asking)
     // Caches must know that the response depends on the origin even when this origin is refused.

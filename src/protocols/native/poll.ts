@@ -1,24 +1,17 @@
-import { BusError } from '../../core/errors.js'
 import type { Answer, From } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { PollCommand, Route } from '../../http/request.js'
 import { decoded } from '../../http/router.js'
-import { checkChannel, Fields, isNull, refuse, secondsOf, wholeOf } from '../../json/fields.js'
+import { checkChannel, Fields, refuse, secondsOf, wholeOf } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Body, RopeBuilder } from '../../runtime/rope.js'
 import { channelsOf, endText, headText, waitWithin } from '../subscribing.js'
-
-export const fromText = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })
-
-export const fromOf = (reader: JsonReader): From => {
-  if (isNull(reader)) return 'now'
-  if (reader.kind !== 'string') throw new BusError('bad_cursor', 'cursor must be a string')
-  return fromText(reader.string())
-}
+import { fromOf, fromText, PollOfMany, subscriptionsOf } from './subscriptions.js'
 
 export const pollFields = new Fields({
   channels: channelsOf,
   cursor: fromOf,
+  subscriptions: subscriptionsOf,
   limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) => wholeOf(reader, 'limit', { min: 1, max: pollLimitMax }),
   timeout: (reader: JsonReader) => secondsOf(reader, 'timeout'),
 })
@@ -51,14 +44,25 @@ const pageBody = ({ messages, cursor, gap }: Answer): Body => {
 export const poll: Route['handle'] = (request, body) => {
   const { context, database, headers, identity } = request
   const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs } = context.options
-  const { channels = [], cursor, limit, timeout } = pollFields.readBody(body, context.options)
+  const {
+    channels,
+    cursor,
+    subscriptions,
+    limit = Math.min(pollLimit, pollLimitMax),
+    timeout,
+  } = pollFields.readBody(body, context.options)
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
+  const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), longPollTimeoutMs), identity)
+  if (subscriptions) {
+    if (channels || cursor) refuse('either subscriptions, or channels and cursor')
+    return void new PollOfMany(request, limit).begin(subscriptions, waitMs)
+  }
   const command: PollCommand = {
     database,
-    channels: request.authorizeChannels(channels),
+    channels: request.authorizeChannels(channels ?? []),
     from: cursor ?? 'now',
-    limit: limit ?? Math.min(pollLimit, pollLimitMax),
-    waitMs: waitWithin(Math.min(Math.round(seconds * 1000), longPollTimeoutMs), identity),
+    limit,
+    waitMs,
     lenientMs: undefined,
     format: pageBody,
   }
@@ -67,7 +71,7 @@ export const poll: Route['handle'] = (request, body) => {
 }
 
 /** What a stream asks for in its query. */
-export interface Wanted {
+interface StreamQuery {
   readonly channels: readonly string[]
   readonly from: From | undefined
 }
@@ -82,7 +86,7 @@ const textOf = (part: string): string => decoded(part.replaceAll('+', '%20'))
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 
 /** `channel=a&channel=b&from=now|earliest|id`. The last event id has priority over `from`. Other parameters are ignored. */
-export const readQuery = (query: string, options: HttpOptions): Wanted => {
+export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
   const channels = new Set<string>()
   let from: From | undefined
   let lastEventId = ''

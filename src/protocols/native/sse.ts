@@ -12,9 +12,11 @@ import {
   type StreamTransport,
   type TransportCounts,
 } from '../../http/stream.js'
+import { Fields, refuse } from '../../json/fields.js'
 import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
 import { endText, headText } from '../subscribing.js'
-import { fromText, readQuery } from './poll.js'
+import { readQuery } from './poll.js'
+import { Frames, fromText, Subscriptions, subscriptionsOf, type Wanted } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g
 
@@ -65,17 +67,24 @@ const heartbeatOf = (cursor: string, moved: boolean): Body => (moved ? event('he
 interface EventFormat extends Format {
   /** Frames one or more events for sending. */
   wrap(events: Body): Body
+  /** For many subscriptions: each frame is the data of one event. */
+  readonly frames: Frames
 }
 
 const events = new LastResult(eventsOf)
 
 const formatWith = (wrap: EventFormat['wrap']): EventFormat => {
   const wrapped = new LastResult((answer: Answer) => wrap(events.of(answer)))
-  return {
-    answer: (answer) => wrapped.of(answer),
-    heartbeat: (cursor, moved) => wrap(heartbeatOf(cursor, moved)),
+  const frames = new Frames({
+    add(builder, before, middle, after) {
+      builder.add(`data: ${dataOf(before)}`)
+      builder.add(dataOf(middle))
+      builder.add(`${after}\n\n`)
+    },
     wrap,
-  }
+  })
+  const heartbeat: Format['heartbeat'] = (cursor, moved) => wrap(heartbeatOf(cursor, moved))
+  return { answer: (answer) => wrapped.of(answer), heartbeat, wrap, frames }
 }
 
 /** The stream ends with the connection. */
@@ -124,34 +133,48 @@ class EventStream implements StreamTransport, Protocol {
   readonly #stream: Stream
   #hasBegun = false
 
-  /** Throws BusError if the request is invalid. */
   constructor(
     private readonly request: HttpRequest,
-    streams: Streams,
+    private readonly streams: Streams,
     readonly counts: TransportCounts,
   ) {
     this.format = formatFor(request)
+    this.#stream = new Stream(streams, request, this)
+  }
+
+  /** Follows the channels in the query. Throws BusError if the request is invalid. */
+  followQuery(): void {
+    const { request } = this
     const wanted = readQuery(request.query, request.context.options)
     const channels = request.authorizeChannels(wanted.channels)
     const lastId = request.headers['last-event-id']
-    this.#stream = new Stream(streams, request, this)
-    streams.add(this.#stream)
-    request.stream = this.#stream
+    this.#register()
     this.#stream.follow(channels, typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from)
-    // Its client may have left already.
-    request.connection.proceed()
   }
 
-  get isOpen(): boolean {
-    return this.#hasBegun && !this.request.connection.ended
+  /** Starts the subscriptions one at a time, because each may have messages to read. */
+  followMany(all: readonly Wanted[]): void {
+    this.#register()
+    this.#begin('')
+    const subscriptions = new Subscriptions(this.streams, this.#stream, this.format.frames)
+    for (const wanted of all) this.request.context.workQueue.later(() => subscriptions.add(wanted))
+  }
+
+  #register(): void {
+    this.streams.add(this.#stream)
+    this.request.stream = this.#stream
+    // Its client may have left already.
+    this.request.connection.proceed()
   }
 
   started(cursor: string): void {
-    const { request } = this
+    this.#begin(this.format.wrap(positionEvent(cursor, reconnectMs(this.request.context.options))))
+  }
+
+  #begin(first: Body): void {
     this.#hasBegun = true
-    request.connection.protocol = this
-    const position = positionEvent(cursor, reconnectMs(request.context.options))
-    this.#stream.write(framed(headFor(request), this.format.wrap(position)))
+    this.request.connection.protocol = this
+    this.#stream.write(framed(headFor(this.request), first))
   }
 
   end(why: End): void {
@@ -182,11 +205,20 @@ class EventStream implements StreamTransport, Protocol {
   }
 }
 
+export const eventsFields = new Fields({ subscriptions: subscriptionsOf })
+
+/** A GET follows the channels in its query, as `EventSource` needs it. A POST has many subscriptions in its body. */
 export const eventsRoute = (streams: Streams): Route => {
   const counts = streams.countsOf('sse')
-  const handle = (request: HttpRequest): void => {
-    if (request.head.method === 'HEAD') request.respond(200, eventHeaders, '')
-    else new EventStream(request, streams, counts)
+  const handle: Route['handle'] = (request, body) => {
+    const { method } = request.head
+    if (method === 'HEAD') request.respond(200, eventHeaders, '')
+    else if (method === 'GET') new EventStream(request, streams, counts).followQuery()
+    else {
+      const { subscriptions = refuse('subscriptions is needed') } = eventsFields.readBody(body, streams.options)
+      new EventStream(request, streams, counts).followMany(subscriptions)
+    }
   }
-  return { path: '/{database}/bus/events', methods: ['GET', 'HEAD'], right: 'subscribe', handle, formatRefusal }
+  const methods = ['GET', 'HEAD', 'POST']
+  return { path: '/{database}/bus/events', methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle, formatRefusal }
 }

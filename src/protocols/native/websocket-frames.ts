@@ -1,15 +1,11 @@
 import { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { BusError } from '../../core/errors.js'
-import type { Answer } from '../../core/protocol.js'
 import { mustWait } from '../../http/connections/body.js'
 import type { Protocol } from '../../http/connections/connection.js'
 import { excessOf, type HttpRequest } from '../../http/request.js'
-import { LastResult } from '../../http/response.js'
-import type { Format } from '../../http/stream.js'
 import { bodyOf } from '../../json/latin1.js'
-import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
-import { endText, headText } from '../subscribing.js'
+import { Frames } from './subscriptions.js'
 
 const shortMax = 125
 const mediumMax = 0xffff
@@ -30,32 +26,15 @@ export const frameOf = (text: string): string => headOf(text.length) + text
 /** Returns a frame with this object as JSON. */
 export const jsonFrame = (members: object): string => frameOf(bodyOf(JSON.stringify(members)))
 
-const framesOf = ({ messages }: Answer): Body => {
-  const builder = new RopeBuilder()
-  for (const message of messages) {
-    const { tail } = message
-    const before = `{"type":"message",${headText(message)}`
-    const after = endText(message)
-    builder.add(headOf(before.length + tail.length + after.length) + before)
-    builder.add(tail)
-    builder.add(after)
-  }
-  return builder.end()
-}
-
-const messageFrames = new LastResult(framesOf)
-
 /** WebSocket frames. */
-export const frames: Format = {
-  answer(answer, at) {
-    const { gap, messages, cursor } = answer
-    const all = messageFrames.of(answer)
-    if (!gap) return all
-    // Before messages, the gap carries the old cursor. A client that loses the connection there hears of it again.
-    return framed(jsonFrame({ type: 'gap', ...gap, cursor: messages.length > 0 ? at : cursor }), all)
+export const frames = new Frames({
+  add(builder, before, middle, after) {
+    builder.add(headOf(before.length + middle.length + after.length) + before)
+    builder.add(middle)
+    builder.add(after)
   },
-  heartbeat: (cursor) => jsonFrame({ type: 'heartbeat', cursor }),
-}
+  wrap: (body) => body,
+})
 
 /** Heap of one Buffer, whatever its length. `ws` keeps one for each part of an incomplete message. */
 const bufferBytes = 256

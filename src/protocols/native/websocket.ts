@@ -11,8 +11,9 @@ import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js
 import { bodyOf } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
 import { channelsOf } from '../subscribing.js'
-import { fromOf, readQuery } from './poll.js'
+import { readQuery } from './poll.js'
 import { publish } from './publish.js'
+import { fromOf, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
 import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
@@ -59,15 +60,17 @@ const idOf = (reader: JsonReader): RequestId => {
   return wholeOf(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
 }
 
-const typeOf = (reader: JsonReader): 'subscribe' | 'unsubscribe' | 'publish' => {
-  const type = textOf(reader, 'type')
-  return type === 'subscribe' || type === 'unsubscribe' || type === 'publish'
-    ? type
-    : refuse('type must be subscribe, unsubscribe or publish')
+const types = ['subscribe', 'unsubscribe', 'publish', 'authenticate'] as const
+
+const typeOf = (reader: JsonReader): (typeof types)[number] => {
+  const text = textOf(reader, 'type')
+  return types.find((type) => type === text) ?? refuse(`type must be one of ${types.join(', ')}`)
 }
 
 /** The fields of every request. Further ones depend on the type. */
-export const requestFields = new Fields({ id: idOf, type: typeOf })
+export const requestFields = new Fields({ id: idOf, type: typeOf, subscription: subscriptionIdOf })
+
+export const tokenFields = new Fields({ token: (reader: JsonReader) => textOf(reader, 'token') })
 
 /** The other fields of `subscribe` and `unsubscribe`. */
 export const channelFields = new Fields({ channels: channelsOf, from: fromOf })
@@ -120,10 +123,14 @@ class WebSocketPublish extends BusRequest {
   }
 }
 
-/** One WebSocket, with its subscription and its requests. Responses carry the id of their request. */
+/** The format of the channels that a socket follows without a subscription number. */
+const ownFormat = frames.formatOf(undefined)
+
+/** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
 class WebSocketSession implements StreamTransport, FrameListener {
-  readonly format = frames
+  readonly format = ownFormat
   readonly #stream: Stream
+  #subscriptions: Subscriptions | undefined
   /** Publishes without a response. */
   #publishing = 0
   /** The request whose channels the stream does not follow yet. */
@@ -139,12 +146,14 @@ class WebSocketSession implements StreamTransport, FrameListener {
     readonly counts: TransportCounts,
   ) {
     this.#stream = new Stream(streams, request, this)
-    ws.on('error', ignore).on('pong', () => {
+    // After an error, the library has sent its close frame. No other frame may follow it.
+    ws.on('error', () => this.#stream.close())
+    ws.on('pong', () => {
       this.#isResponsive = true
     })
   }
 
-  get isOpen(): boolean {
+  get #isOpen(): boolean {
     return this.ws.readyState === this.ws.OPEN && !this.request.connection.ended
   }
 
@@ -185,7 +194,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   overrun(error: unknown): void {
-    this.#endWith(this.#refusalFor(error))
+    this.#endWith(this.request.refusalOf(error))
   }
 
   recheck(): Promise<void> | undefined {
@@ -214,6 +223,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
   /** A message may have waited for its turn while its client closed the WebSocket. A publish then still counts. */
   received(data: Buffer, isBinary: boolean): void {
     if (isBinary) {
+      this.#stream.close()
       this.ws.close(closeCodes.unsupported, 'frames are JSON, as text')
       return
     }
@@ -222,26 +232,53 @@ class WebSocketSession implements StreamTransport, FrameListener {
     try {
       requestFields.readBody(this.#read(data), undefined, fields)
       if (fields.type === undefined) refuse('type is missing')
-      if (fields.id === undefined) refuse('id is missing')
+      const isNumbered = fields.subscription !== undefined && fields.type?.endsWith('subscribe')
+      if (fields.id === undefined && !isNumbered) refuse('id is missing')
     } catch (error) {
       // A client that sends malformed requests would repeat them.
-      this.#endWith(this.#refusalFor(error), fields.id, closeCodes.malformed)
+      this.#endWith(this.request.refusalOf(error), fields.id, closeCodes.malformed)
       return
     }
-    const { type, id } = fields
-    if (type === undefined || id === undefined || (type !== 'publish' && !this.isOpen)) return
+    const { type, id, subscription } = fields
+    if (type !== 'publish' && !this.#isOpen) return
     try {
-      if (type === 'publish') this.#publish(id, data)
+      if (type === 'subscribe' && subscription !== undefined) this.#addSubscription(data)
+      else if (type === 'unsubscribe' && subscription !== undefined) this.#removeSubscription(subscription)
+      else if (id === undefined) return
+      else if (type === 'publish') this.#publish(id, data)
+      else if (type === 'authenticate') void this.#authenticate(id, data)
       else if (type === 'subscribe') this.#subscribe(id, data)
       else this.#unsubscribe(id, data)
     } catch (error) {
-      this.#refuse(this.#refusalFor(error), id)
+      if (id === undefined) this.#endWith(this.request.refusalOf(error))
+      else this.#refuse(this.request.refusalOf(error), id)
     }
   }
 
-  #refusalFor(error: unknown): ErrorResponse {
-    if (!(error instanceof BusError)) this.request.context.counters.internalError(error)
-    return errorResponseFor(error)
+  #addSubscription(data: Buffer): void {
+    this.#subscriptions ??= new Subscriptions(this.streams, this.#stream, frames)
+    this.#subscriptions.add(toWanted(wantedFields.readBody(this.#read(data), undefined)))
+  }
+
+  #removeSubscription(subscription: number): void {
+    this.#subscriptions?.remove(subscription)
+    this.#stream.write(jsonFrame({ type: 'unsubscribed', subscription }))
+  }
+
+  /** Replaces the token. Later frames wait for the result. A refused token changes nothing. */
+  async #authenticate(id: RequestId, data: Buffer): Promise<void> {
+    const { request } = this
+    request.connection.pause()
+    try {
+      const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
+      await request.replaceToken('connect', token, this.#stream.channels)
+      this.#stream.write(jsonFrame({ type: 'authenticated', id }))
+      this.#subscriptions?.authorize()
+    } catch (error) {
+      this.#refuse(request.refusalOf(error), id)
+    } finally {
+      request.connection.resume()
+    }
   }
 
   #read(data: Buffer): JsonReader {
@@ -306,8 +343,6 @@ class WebSocketSession implements StreamTransport, FrameListener {
     this.#stream.close()
   }
 }
-
-const ignore = (): void => {}
 
 /**
  * True if the client asks for a WebSocket. A list of protocols counts with a WebSocket key only: a client that would

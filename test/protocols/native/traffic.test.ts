@@ -63,7 +63,9 @@ test('every route is described, and nothing else', (t) => {
   // Only trial clusters stop nodes.
   const served = router.routes
     .filter(({ path }) => path !== '/example/stop')
-    .map(({ path, methods }) => `${methods[0]?.toLowerCase()} ${path}`)
+    .flatMap(({ path, methods }) =>
+      methods.filter((each) => each !== 'HEAD').map((each) => `${each.toLowerCase()} ${path}`),
+    )
   t.same(described.sort(), served.sort())
   t.end()
 })
@@ -130,6 +132,8 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['/poll', { channels: ['a'], cursor: 'earliest', timeout: 0, limit: 1 }, 200],
     ['/poll', { channels: ['nothing'], cursor: null, timeout: 0 }, 200],
     ['/poll', { channels: ['old'], cursor: first, timeout: 0 }, 200],
+    ['/poll', { subscriptions: [{ subscription: 0, channels: ['old'], from: first }] }, 200],
+    ['/poll', { subscriptions: [] }, 400],
     ['/poll', { channels: [] }, 400],
     ['/poll', { channels: ['a'], limit: 0 }, 400],
     ['/poll', { channels: ['a'], timeout: -1 }, 400],
@@ -170,6 +174,8 @@ test('events and frames match the OpenAPI document', async (t) => {
     { type: 'publish', id: 'few', channel: 'b', message: {}, min_copies: 5 },
     { type: 'subscribe', id: 2, channels: ['b'] },
     { type: 'unsubscribe', id: 3, channels: ['b'] },
+    { type: 'subscribe', subscription: 0, channels: ['a'], from: first },
+    { type: 'unsubscribe', subscription: 0 },
   ]
   for (const request of requests) {
     t.equal(streamErrors('Frame', request.type, request), null, JSON.stringify(request))

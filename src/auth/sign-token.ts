@@ -1,0 +1,53 @@
+import { KeyObject } from 'node:crypto'
+import { SignJWT } from 'jose'
+
+/** What a token permits. In a pattern, `*` matches any characters. Further claims, such as `iss`, are passed on. */
+export interface TokenClaims {
+  /** The user. Quotas, idempotency keys and revocation go by it. */
+  readonly sub?: string
+  /** Patterns of the channels that the user may subscribe to. */
+  readonly subscribe?: string | readonly string[]
+  readonly publish?: string | readonly string[]
+  /** Default: all. */
+  readonly databases?: string | readonly string[]
+  /** May see the state of the nodes. */
+  readonly admin?: boolean
+  readonly [claim: string]: unknown
+}
+
+export interface SignOptions {
+  /** Lifetime in seconds. Default: 3600. */
+  readonly expiresIn?: number
+  /** The id of the key in a key set (`kid`). */
+  readonly keyId?: string | undefined
+}
+
+/** Nodes take each line of a secret file as one secret, without the spaces around it. */
+const firstSecretOf = (text: string): Buffer => {
+  const [secret = ''] = text.trim().split('\n')
+  if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
+  return Buffer.from(secret.trim())
+}
+
+/**
+ * Signs a JSON Web Token (RFC 7519) for nodes with `--auth jwt`.
+ *
+ *     const token = await signToken({ sub: 'alice', subscribe: ['user:alice', 'news'] }, secret)
+ *
+ * `key` is the text of the nodes' secret file (HS256), or a private key (RS256 or ES256).
+ */
+export const signToken = async (
+  claims: TokenClaims,
+  key: string | KeyObject,
+  options: SignOptions = {},
+): Promise<string> => {
+  const { expiresIn = 3600, keyId } = options
+  if (typeof key !== 'string' && !(key instanceof KeyObject))
+    throw new TypeError('the key must be the secret as a string, or a private KeyObject')
+  if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
+  const alg = typeof key === 'string' ? 'HS256' : key.asymmetricKeyType === 'ec' ? 'ES256' : 'RS256'
+  const iat = Math.floor(Date.now() / 1000)
+  return await new SignJWT({ iat, exp: iat + Math.ceil(expiresIn), ...claims })
+    .setProtectedHeader({ alg, typ: 'JWT', ...(keyId !== undefined && { kid: keyId }) })
+    .sign(typeof key === 'string' ? firstSecretOf(key) : key)
+}

@@ -1,0 +1,366 @@
+import type { ResultHandler } from '../../core/bus.js'
+import { BusError } from '../../core/errors.js'
+import type { Answer, Effect, From } from '../../core/protocol.js'
+import type { Identity } from '../../http/access/authenticator.js'
+import { type ErrorResponse, errorResponseOf } from '../../http/errors.js'
+import type { HttpOptions } from '../../http/limits.js'
+import type { HttpRequest } from '../../http/request.js'
+import { json } from '../../http/response.js'
+import { cursorOf, type Format, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
+import { checkChannel, Fields, isNull, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
+import { bodyOf } from '../../json/latin1.js'
+import type { JsonReader } from '../../json/reader.js'
+import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
+import { endText, headText } from '../subscribing.js'
+
+// One connection may carry many subscriptions, each with channels and a cursor of its own. Their frames are the same
+// JSON objects on a WebSocket, in an event stream and in the response to a poll.
+
+export const fromText = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })
+
+export const fromOf = (reader: JsonReader): From => {
+  if (isNull(reader)) return 'now'
+  if (reader.kind !== 'string') throw new BusError('bad_cursor', 'cursor must be a string')
+  return fromText(reader.string())
+}
+
+/** Reads the number that the client has given a subscription. */
+export const subscriptionIdOf = (reader: JsonReader): number =>
+  wholeOf(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
+
+export interface Wanted {
+  readonly subscription: number
+  /** Not checked yet, so that an invalid name refuses only its own subscription. */
+  readonly channels: readonly string[]
+  readonly from: From
+}
+
+const listOf = <Item>(reader: JsonReader, name: string, readItem: () => Item): readonly Item[] => {
+  if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
+  const items: Item[] = []
+  for (reader.open(); reader.nextItem(); ) items.push(readItem())
+  return items
+}
+
+export const wantedFields = new Fields({
+  subscription: subscriptionIdOf,
+  channels: (reader: JsonReader) => listOf(reader, 'channels', () => textOf(reader, 'a channel')),
+  from: fromOf,
+})
+
+export const toWanted = ({ subscription, channels = [], from = 'now' }: Partial<Wanted>): Wanted =>
+  subscription === undefined
+    ? refuse('each of subscriptions needs its number, subscription')
+    : { subscription, channels, from }
+
+const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
+  new BusError(
+    'bad_request',
+    `a connection takes at most ${count} subscriptions with ${channels} channels in all: use a second client`,
+  )
+
+/** Reads the member `subscriptions` of a poll or an event stream. */
+export const subscriptionsOf = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
+  const all = listOf(reader, 'subscriptions', () => toWanted(wantedFields.read(reader, 'a subscription', undefined)))
+  // A few more get an error each, so that the others go on.
+  if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
+  return all.length > 0 ? all : refuse('subscriptions must hold at least one')
+}
+
+/** Counts the subscriptions of one connection and their channels. */
+class Allowance {
+  #subscriptions = 0
+  #channels = 0
+
+  constructor(private readonly request: HttpRequest) {}
+
+  /** Returns the channels that the client gets. Throws BusError if it may not have them, or has too many. */
+  take({ channels: names }: Wanted): readonly string[] {
+    const { options } = this.request.context
+    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
+    if (isFull || this.#channels + names.length > options.channelsPerConnection) throw tooMany(options)
+    const channels = this.request.authorizeChannels([...new Set(names.map((name) => checkChannel(name, options)))])
+    this.#subscriptions++
+    this.#channels += channels.length
+    return channels
+  }
+
+  giveBack(channels: readonly string[]): void {
+    this.#subscriptions--
+    this.#channels -= channels.length
+  }
+}
+
+/** How a transport separates frames. All texts have one character for each byte. */
+export interface Framing {
+  /** Adds one frame, whose JSON consists of these three texts. */
+  add(builder: RopeBuilder, before: string, middle: string, after: string): void
+  /** Prepares some frames for the socket. */
+  wrap(frames: Body): Body
+}
+
+/** Returns the beginning of a frame. Frames of a socket's own channels name no subscription. */
+const frameStart = (type: string, subscription: number | undefined): string =>
+  subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
+
+/** Adds a frame with the members of a JSON object. */
+const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
+  framing.add(builder, start, '', object.slice(1))
+
+const textOfJson = (members: object): string => bodyOf(JSON.stringify(members))
+
+/** `at` is the cursor before the answer. A gap before messages carries it, so a client that stops there hears of it again. */
+const addAnswer = (
+  framing: Framing,
+  builder: RopeBuilder,
+  subscription: number | undefined,
+  answer: Answer,
+  at: string,
+): void => {
+  const { gap, messages, cursor } = answer
+  if (gap) {
+    const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
+    addFrame(framing, builder, frameStart('gap', subscription), textOfJson(members))
+  }
+  const start = frameStart('message', subscription)
+  for (const message of messages) framing.add(builder, start + headText(message), message.tail, endText(message))
+}
+
+/** Most clients number their subscriptions alike, so the frames of one answer are built for a few numbers only. */
+const cachedMax = 64
+
+/** Builds the frames of one transport. */
+export class Frames {
+  #answer: Answer | undefined
+  readonly #cached = new Map<number | undefined, Body>()
+
+  constructor(private readonly framing: Framing) {}
+
+  /** Returns one frame. `object` is JSON, whose members follow the type and the subscription. */
+  one(type: string, subscription: number | undefined, object: string): Body {
+    const builder = new RopeBuilder()
+    addFrame(this.framing, builder, frameStart(type, subscription), object)
+    return this.framing.wrap(builder.end())
+  }
+
+  formatOf(subscription: number | undefined): Format {
+    return {
+      answer: (answer, at) => this.#ofAnswer(subscription, answer, at),
+      heartbeat: (cursor) => this.one('heartbeat', subscription, textOfJson({ cursor })),
+    }
+  }
+
+  #ofAnswer(subscription: number | undefined, answer: Answer, at: string): Body {
+    if (this.#answer !== answer) this.#cached.clear()
+    this.#answer = answer
+    const cached = this.#cached.get(subscription)
+    if (cached !== undefined) return cached
+    const builder = new RopeBuilder()
+    addAnswer(this.framing, builder, subscription, answer, at)
+    const body = this.framing.wrap(builder.end())
+    if (!answer.gap && this.#cached.size < cachedMax) this.#cached.set(subscription, body)
+    return body
+  }
+}
+
+/** The subscriptions of a WebSocket or an event stream. Each is a stream of its own on the socket of `parent`. */
+export class Subscriptions {
+  readonly #all = new Map<number, Stream>()
+  readonly #allowance: Allowance
+
+  constructor(
+    private readonly streams: Streams,
+    private readonly parent: Stream,
+    private readonly frames: Frames,
+  ) {
+    this.#allowance = new Allowance(parent.request)
+  }
+
+  /** Starts a subscription, in place of an earlier one with its number. A refusal becomes a frame. */
+  add(wanted: Wanted): void {
+    const { streams, parent } = this
+    const { subscription } = wanted
+    if (parent.isClosed) return
+    this.remove(subscription)
+    try {
+      const channels = this.#allowance.take(wanted)
+      const stream = new Stream(streams, parent.request, this.#transportOf(subscription), parent)
+      this.#all.set(subscription, stream)
+      streams.add(stream)
+      stream.follow(channels, wanted.from)
+    } catch (error) {
+      this.#refuse(subscription, parent.request.refusalOf(error))
+    }
+  }
+
+  remove(subscription: number): void {
+    const stream = this.#all.get(subscription)
+    if (!stream) return
+    this.#all.delete(subscription)
+    this.#allowance.giveBack(stream.channels)
+    stream.close()
+  }
+
+  /** Ends the subscriptions for which a new token has no right. */
+  authorize(): void {
+    const { request } = this.parent
+    for (const [subscription, { channels }] of this.#all) {
+      try {
+        request.authorizeChannels(channels)
+      } catch (error) {
+        this.#refuse(subscription, request.refusalOf(error))
+      }
+    }
+  }
+
+  #transportOf(subscription: number): StreamTransport {
+    const { parent, frames } = this
+    return {
+      format: frames.formatOf(subscription),
+      counts: parent.owner.counts,
+      started: (cursor) => parent.write(frames.one('subscribed', subscription, textOfJson({ cursor }))),
+      end: (why) => (why === 'slow' ? parent.owner.end(why) : this.#refuse(subscription, why)),
+    }
+  }
+
+  #refuse(subscription: number, refusal: ErrorResponse): void {
+    const { request } = this.parent
+    this.remove(subscription)
+    request.context.counters.refuse(refusal, request.clientAddress)
+    this.parent.write(this.frames.one('error', subscription, refusal.body))
+  }
+}
+
+/** A response takes no further subscriptions beyond this size. Those keep their cursor. */
+const responseBytes = 2 ** 20
+
+/** One subscription of a poll, as a subscriber of the core. */
+class Part implements ResultHandler {
+  subscription?: object | undefined
+  isSettled = false
+  readonly identity: Identity
+
+  constructor(
+    private readonly poll: PollOfMany,
+    readonly wanted: Wanted,
+    readonly channels: readonly string[],
+    readonly headBytes: number,
+  ) {
+    this.identity = poll.request.identity
+  }
+
+  settle(effect: Effect): void {
+    if (this.isSettled) return
+    this.isSettled = true
+    this.poll.settled(this.wanted, effect)
+  }
+}
+
+/**
+ * A poll for many subscriptions. It waits until one of them has a result. Then the others are read without waiting,
+ * which gives each a fresh cursor.
+ */
+export class PollOfMany implements Framing {
+  readonly #body = new RopeBuilder()
+  #size = 0
+  #open: readonly Part[] = []
+  #isEnding = false
+
+  constructor(
+    readonly request: HttpRequest,
+    private readonly limit: number,
+  ) {}
+
+  begin(all: readonly Wanted[], waitMs: number): void {
+    const { request } = this
+    const allowance = new Allowance(request)
+    request.stream = this
+    this.#open = all.flatMap((wanted, i) => {
+      try {
+        return new Part(this, wanted, allowance.take(wanted), i === 0 ? request.headBytes : 0)
+      } catch (error) {
+        this.#addError(wanted, request.refusalOf(error))
+        return []
+      }
+    })
+    this.#isEnding = waitMs === 0 || this.#size > 0
+    this.#read(this.#isEnding ? 0 : waitMs)
+    // Its client may have left already.
+    request.connection.proceed()
+  }
+
+  /** Hands the open subscriptions to the core. Waiting stops at the first that has a result at once. */
+  #read(waitMs: number): void {
+    const { bus, options } = this.request.context
+    const { database } = this.request
+    for (const part of this.#open) {
+      if (part.isSettled) continue
+      if (this.#size >= responseBytes || (waitMs > 0 && this.#isEnding)) break
+      const { channels, wanted } = part
+      const { limit } = this
+      bus.step({
+        type: 'poll',
+        subscriber: part,
+        database,
+        channels,
+        from: wanted.from,
+        limit,
+        bytes: options.pageBytes,
+        waitMs,
+      })
+    }
+    this.#respondIfDue()
+  }
+
+  settled(wanted: Wanted, effect: Effect): void {
+    if (effect.type === 'refuse') this.#addError(wanted, errorResponseOf(effect.code, effect.reason, effect))
+    else if (effect.type === 'answer' && this.#size < responseBytes) {
+      const { subscription, from } = wanted
+      addAnswer(this, this.#body, subscription, effect.answer, cursorOf(from))
+      addFrame(this, this.#body, frameStart('heartbeat', subscription), textOfJson({ cursor: effect.answer.cursor }))
+    }
+    this.#respondIfDue()
+    if (this.#isEnding) return
+    this.#isEnding = true
+    this.request.context.workQueue.later(() => {
+      if (this.request.answered) return
+      this.#cancel()
+      this.#read(0)
+    })
+  }
+
+  #addError({ subscription }: Wanted, refusal: ErrorResponse): void {
+    this.request.context.counters.refuse(refusal, this.request.clientAddress)
+    addFrame(this, this.#body, frameStart('error', subscription), refusal.body)
+  }
+
+  add(builder: RopeBuilder, before: string, middle: string, after: string): void {
+    builder.add(this.#size > 0 ? `,${before}` : before)
+    builder.add(middle)
+    builder.add(after)
+    this.#size += before.length + middle.length + after.length
+  }
+
+  wrap(frames: Body): Body {
+    return framed('{"frames":[', frames, ']}')
+  }
+
+  #respondIfDue(): void {
+    const { request } = this
+    if (request.answered || (this.#size < responseBytes && this.#open.some(({ isSettled }) => !isSettled))) return
+    this.close()
+    request.context.workQueue.spend(this.#size)
+    request.respond(200, json, this.wrap(this.#body.end()))
+  }
+
+  #cancel(): void {
+    for (const part of this.#open)
+      if (!part.isSettled) this.request.context.bus.step({ type: 'cancel', subscriber: part })
+  }
+
+  close(): void {
+    this.#cancel()
+    for (const part of this.#open) part.isSettled = true
+  }
+}

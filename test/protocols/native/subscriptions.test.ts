@@ -1,0 +1,97 @@
+import { test } from 'tap'
+import { signToken } from '../../../src/index.js'
+import { ask } from '../../support/request.js'
+import type { SocketReader, Told } from '../../support/stream-clients.js'
+import { StreamingNode } from '../../support/streaming-node.js'
+import { startNodes } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+
+const jwtSecret = 'k'.repeat(32)
+const withTokens = { auth: 'jwt', jwtSecret, jwtLeeway: 0 } as const
+
+const pollOf = async (stage: StreamingNode, request: object): Promise<readonly Told[]> =>
+  ((await (await stage.post('poll', JSON.stringify(request))).json()) as { frames: Told[] }).frames
+
+const frameOf = (socket: SocketReader, type: string, subscription?: number): Promise<Told> =>
+  socket.frames.find((frame) => frame.type === type && frame['subscription'] === subscription)
+
+test('a socket has subscriptions with a position each', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const old = await stage.publish('a', { n: 1 })
+  const socket = stage.socket()
+  await socket.send({ type: 'subscribe', subscription: 1, channels: ['a'], from: 'earliest' })
+  await socket.send({ type: 'subscribe', subscription: 2, channels: ['a'] })
+  await socket.send({ type: 'subscribe', subscription: 3, channels: [''] })
+  t.match(await frameOf(socket, 'message', 1), { channel: 'a', message: { n: 1, message_id: old } })
+  t.match(await frameOf(socket, 'error', 3), { error: { code: 'bad_channel' } })
+  await socket.send({ type: 'unsubscribe', subscription: 1 })
+  await until('one subscription', async () => (await stage.count('subscribers')) === 1)
+  await stage.publish('a', { n: 2 })
+  t.match(await frameOf(socket, 'message', 2), { message: { n: 2 } })
+  t.equal(socket.frames.items.filter(({ type }) => type === 'message').length, 2)
+  socket.close()
+  await until('no subscription', async () => (await stage.count('subscribers')) === 0)
+})
+
+test('a poll waits for any of its subscriptions, and gives each a cursor', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const from = await stage.publish('a', {})
+  const subscriptions = ['a', 'b'].map((channel, subscription) => ({ subscription, channels: [channel], from }))
+  const waiting = pollOf(stage, { subscriptions })
+  await until('both wait', async () => (await stage.count('subscribers')) === 2)
+  const id = await stage.publish('b', {})
+  t.match(await waiting, [
+    { type: 'message', subscription: 1, message: { message_id: id } },
+    { type: 'heartbeat', subscription: 1, cursor: id },
+    { type: 'heartbeat', subscription: 0, cursor: String },
+  ])
+  t.equal(await stage.count('subscribers'), 0)
+  t.equal((await stage.post('poll', JSON.stringify({ subscriptions, channels: ['a'] }))).status, 400)
+})
+
+test('a connection has limits of subscriptions and channels', async (t) => {
+  const stage = await StreamingNode.set(t, {
+    limits: { http: { subscriptionsPerConnection: 2, channelsPerConnection: 3 } },
+  })
+  const typesOf = async (...all: string[][]): Promise<string[]> => {
+    const subscriptions = all.map((channels, subscription) => ({ subscription, channels }))
+    const frames = await pollOf(stage, { subscriptions, timeout: 0 })
+    return all.map((_, i) => frames.find((frame) => frame['subscription'] === i)?.type ?? '')
+  }
+  t.same(await typesOf(['a'], ['b'], ['c']), ['heartbeat', 'heartbeat', 'error'])
+  t.same(await typesOf(['a', 'b'], ['c', 'd'], ['e']), ['heartbeat', 'error', 'heartbeat'])
+})
+
+test('a socket takes a new token of the same user, with its rights and its expiry', async (t) => {
+  const stage = await StreamingNode.set(t, withTokens)
+  const tokenFor = (sub: string, subscribe: string[], expiresIn = 60) =>
+    signToken({ sub, subscribe }, jwtSecret, { expiresIn })
+  const first = Buffer.from(await tokenFor('ann', ['a', 'b'])).toString('base64url')
+  const socket = stage.socket('', { protocols: ['carillon.v1', `carillon.token.${first}`] })
+  await socket.send({ type: 'subscribe', subscription: 1, channels: ['a'] })
+  await socket.send({ type: 'subscribe', subscription: 2, channels: ['b'] })
+  t.equal(socket.ws.protocol, 'carillon.v1', 'the token is not sent back')
+
+  await socket.send({ type: 'authenticate', id: 1, token: await tokenFor('ben', ['a', 'b']) })
+  await socket.send({ type: 'authenticate', id: 2, token: 'forged' })
+  for (const id of [1, 2]) t.match(await socket.frames.find((frame) => frame['id'] === id), { type: 'error' })
+
+  await socket.send({ type: 'authenticate', id: 3, token: await tokenFor('ann', ['a'], 2) })
+  t.match(await frameOf(socket, 'error', 2), { error: { code: 'forbidden' } })
+  t.match(await socket.closed, { code: 4401 })
+})
+
+test('a user learns the addresses of nodes only by using one of them', async (t) => {
+  const [node] = await startNodes(t, 2, withTokens)
+  if (!node) return
+  const textFor = async (claims: object, server: string, more = {}): Promise<string> => {
+    const headers = { authorization: `Bearer ${await signToken({ ...claims }, jwtSecret)}`, ...more }
+    return (await fetch(`${node.url}/cluster?server=${encodeURIComponent(server)}`, { headers })).text()
+  }
+  const user = { subscribe: 'a' }
+  t.notMatch(await textFor(user, 'https://example.com/push'), /127\.0\.0\.1|node-/)
+  t.notMatch(await textFor(user, node.url, { 'x-forwarded-for': '192.0.2.1' }), /127\.0\.0\.1|node-/)
+  t.equal(JSON.parse(await textFor(user, node.url)).members.length, 2)
+  t.equal(JSON.parse(await textFor({ admin: true }, 'https://example.com')).members.length, 2)
+  t.equal((await ask(node.url, 'GET', '/cluster')).status, 401)
+})
