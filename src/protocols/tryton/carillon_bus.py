@@ -1,6 +1,6 @@
 """trytond's bus on a cluster of Carillon nodes.
 
-In trytond.conf, with this file somewhere on PYTHONPATH:
+In trytond.conf, with this file and the module `carillon` on PYTHONPATH:
 
     [bus]
     class = carillon_bus.CarillonBus
@@ -14,15 +14,15 @@ because of it: what can not be delivered within a while is logged and dropped.
 """
 import atexit
 import collections
-import http.client
+import functools
 import json
 import logging
 import os
 import threading
 import time
 import uuid
-from urllib.parse import quote, urlsplit
 
+import carillon
 from trytond.config import config
 from trytond.protocols.jsonrpc import JSONEncoder
 from trytond.transaction import Transaction
@@ -36,83 +36,29 @@ BATCH_SIZE = 4 * 1024 * 1024
 WAITING_SIZE = 64 * 1024 * 1024
 # The servers forget keys after five minutes: a later try could come twice.
 GIVE_UP = 120
-PAUSE_MAX = 5
-ATTEMPT = 10
+# Between tries with a token that the servers refuse.
+PAUSE = 2
 # How long the end of a process waits for what it has not delivered yet.
 FAREWELL = 5
 # Longer than the servers let a client wait.
-POLL = 330
+POLL = 325
 
 
-class Unreachable(Exception):
-    "No server takes it now; a later try may succeed."
+def _read_token():
+    with open(config.get('bus', 'carillon_token_file')) as file:
+        return file.readline()
 
 
-class Refused(Exception):
-    "A server has understood it and does not want it."
+@functools.lru_cache(maxsize=128)
+def _client(database):
+    servers = config.get('bus', 'carillon_servers', default='')
+    has_token = config.get('bus', 'carillon_token_file', default='')
+    return carillon.Client(
+        servers.replace(',', ' ').split() or 'http://127.0.0.1:7400',
+        database, _read_token if has_token else None)
 
 
-def _servers():
-    given = config.get('bus', 'carillon_servers', default='')
-    return [s.strip() for s in given.split(',') if s.strip()] or [
-        'http://127.0.0.1:7400']
-
-
-def _headers():
-    headers = {'Content-Type': 'application/json'}
-    path = config.get('bus', 'carillon_token_file', default='')
-    if path:
-        with open(path) as file:
-            headers['Authorization'] = 'Bearer ' + file.readline().strip()
-    return headers
-
-
-def _dumps(value):
-    return json.dumps(value, cls=JSONEncoder, separators=(',', ':'))
-
-
-def _post(server, path, body, timeout):
-    url = urlsplit(server)
-    kind = (http.client.HTTPSConnection if url.scheme == 'https'
-        else http.client.HTTPConnection)
-    connection = kind(url.hostname, url.port, timeout=timeout)
-    try:
-        connection.request(
-            'POST', url.path.rstrip('/') + path, body.encode(), _headers())
-        response = connection.getresponse()
-        return response.status, response.read()
-    finally:
-        connection.close()
-
-
-class _Servers:
-    "Asks any of the servers, first the one that answered last."
-
-    def __init__(self):
-        self._first = 0
-
-    def post(self, path, body, timeout):
-        servers = _servers()
-        reasons = []
-        for i in range(len(servers)):
-            index = (self._first + i) % len(servers)
-            server = servers[index]
-            try:
-                status, answer = _post(server, path, body, timeout)
-            except (OSError, http.client.HTTPException) as exception:
-                reasons.append('%s: %r' % (server, exception))
-                continue
-            if status == 200:
-                self._first = index
-                return json.loads(answer)
-            reason = '%s: %s %s' % (server, status, answer[:200])
-            if status in {400, 409, 413, 415}:
-                raise Refused(reason)
-            reasons.append(reason)
-        raise Unreachable('; '.join(reasons))
-
-
-Message = collections.namedtuple('Message', 'database text size')
+Message = collections.namedtuple('Message', 'database channel content size')
 
 
 class _Sender:
@@ -128,7 +74,6 @@ class _Sender:
         self._size = 0
         self._busy = False
         self._thread = None
-        self._servers = _Servers()
 
     def send(self, messages):
         with self._condition:
@@ -177,28 +122,29 @@ class _Sender:
         return batch
 
     def _deliver(self, batch):
-        path = '/%s/bus/publish' % quote(batch[0].database, safe='')
-        body = '{"messages":[%s]}' % ','.join(m.text for m in batch)
+        client = _client(batch[0].database)
+        items = [
+            (m.channel, m.content, m.content['message_id']) for m in batch]
         end = time.monotonic() + GIVE_UP
-        pause = 0.05
         while True:
             try:
-                self._servers.post(path, body, ATTEMPT)
+                client.publish_batch(items, max(end - time.monotonic(), 0.1))
                 return
-            except Refused as exception:
-                if len(batch) == 1:
-                    logger.error("bus: a message is refused: %s", exception)
-                    return
+            except carillon.CarillonError as exception:
+                error = exception
+            # An unknown outcome has a status if a refusal ended the attempts.
+            if error.status in {400, 409, 413}:
                 break
-            except Unreachable as exception:
-                if time.monotonic() + pause > end:
-                    logger.error(
-                        "bus: %s messages are lost: %s",
-                        len(batch), exception)
-                    return
-                logger.warning("bus: trying again: %s", exception)
-            time.sleep(pause)
-            pause = min(PAUSE_MAX, pause * 2)
+            if time.monotonic() + PAUSE > end:
+                logger.error(
+                    "bus: %s messages are lost: %s", len(batch), error)
+                return
+            # The token may be in the middle of a rotation.
+            logger.warning("bus: trying again: %s", error)
+            time.sleep(PAUSE)
+        if len(batch) == 1:
+            logger.error("bus: a message is refused: %s", error)
+            return
         # One of them is at fault, and all or none are taken.
         for message in batch:
             self._deliver([message])
@@ -257,24 +203,24 @@ class CarillonBus:
     def publish(cls, channel, message):
         transaction = Transaction()
         message['message_id'] = str(uuid.uuid4())
-        text = _dumps({
-                'channel': channel,
-                'message': message,
-                })
+        # NaN is not JSON. In the background it would cost its whole batch.
+        try:
+            text = json.dumps(message, cls=JSONEncoder, allow_nan=False)
+        except ValueError as exception:
+            logger.error("bus: a message is refused: %s", exception)
+            return
         outbox = transaction.join(_Outbox())
-        outbox.messages.append(
-            Message(transaction.database.name, text, len(text)))
+        outbox.messages.append(Message(
+                transaction.database.name, channel, json.loads(text),
+                len(channel) + len(text)))
 
     @classmethod
     def subscribe(cls, database, channels, last_message=None):
-        body = _dumps({
-                'channels': sorted(channels),
-                'last_message': last_message,
-                })
-        path = '/%s/bus' % quote(database, safe='')
+        body = {'channels': sorted(channels), 'last_message': last_message}
         try:
-            return _Servers().post(path, body, POLL)
-        except (Unreachable, Refused) as exception:
+            return _client(database).request(
+                '', body, ['channel', 'message'], timeout=0, wait=POLL)
+        except carillon.CarillonError as exception:
             # 503 has the clients come back; 501 would end them.
             from werkzeug.exceptions import ServiceUnavailable
             logger.warning("bus: %s", exception)

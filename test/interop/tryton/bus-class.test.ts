@@ -1,13 +1,15 @@
 import { type ChildProcess, spawn } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type Test, test } from 'tap'
-import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
+import { type Answered, type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
+import { classPath } from './site.js'
 
 const driver = fromRoot('test/interop/tryton/drive_bus.py')
-const folder = fromRoot('src/protocols/tryton')
 
 interface Settings {
   readonly carillon_servers: string
@@ -25,7 +27,7 @@ class Python {
   constructor(settings: Settings) {
     const env = {
       ...process.env,
-      PYTHONPATH: folder,
+      PYTHONPATH: classPath,
       PYTHONDONTWRITEBYTECODE: '1',
       BUS_SETTINGS: JSON.stringify(settings),
     }
@@ -66,7 +68,12 @@ interface Item {
 
 const itemsOf = ({ body }: Asked): readonly Item[] => JSON.parse(body).messages
 
-const serve = async (t: Test, script: Script = () => ({})): Promise<FakeServer> => {
+/** The response of a node that has stored the messages. */
+const stored = (asked: Asked): Answered => ({
+  body: JSON.stringify({ message_ids: itemsOf(asked).map((_, i) => `id-${i}`), copies: 1 }),
+})
+
+const serve = async (t: Test, script: Script = stored): Promise<FakeServer> => {
   const server = await FakeServer.listen(script)
   t.teardown(() => server.close())
   return server
@@ -130,7 +137,7 @@ test('a server that does not take it is left for the next, with the same keys', 
   const gone = await serve(t)
   const { url } = gone
   await gone.close()
-  const server = await serve(t, (_, count) => (count === 1 ? { status: 503 } : {}))
+  const server = await serve(t, (asked, count) => (count === 1 ? { status: 503 } : stored(asked)))
   const python = launch(t, [url, deaf.url, server.url])
   const ids = await python.publish(notices(0, 3))
   t.equal(await python.do('flush', { seconds: 10 }), true)
@@ -155,7 +162,7 @@ test('a transaction never waits for the bus', async (t) => {
 })
 
 test('a message that all servers refuse delays no other', async (t) => {
-  const server = await serve(t, ({ body }) => (body.includes('"bad"') ? { status: 413 } : {}))
+  const server = await serve(t, (asked) => (asked.body.includes('"bad"') ? { status: 413 } : stored(asked)))
   const python = launch(t, [server.url])
   await python.publish([
     ['a', { n: 1 }],
@@ -174,7 +181,7 @@ test('a message that all servers refuse delays no other', async (t) => {
 })
 
 test('a message that can’t be delivered is dropped after a time limit', async (t) => {
-  const server = await serve(t, ({ path }) => (path.startsWith('/lost') ? { status: 401 } : {}))
+  const server = await serve(t, (asked) => (asked.path.startsWith('/lost') ? { status: 401 } : stored(asked)))
   const python = launch(t, [server.url], { constants: { GIVE_UP: 0.2, WAITING_SIZE: 10_000 } })
   await python.publish(notices(0, 1), { database: 'lost' })
   await python.publish([['a', { title: 'x'.repeat(20_000) }]])
@@ -184,6 +191,20 @@ test('a message that can’t be delivered is dropped after a time limit', async 
   await python.end()
   t.match(python.stderr, /1 messages are lost.*401/)
   t.match(python.stderr, /too much waits/)
+})
+
+test('a refused token is read again until the nodes accept it', async (t) => {
+  const file = join(t.testdir({ token: 'old\n' }), 'token')
+  const refusal = { status: 401, body: '{"error":{"code":"unauthorized","message":"unknown key"}}' }
+  const server = await serve(t, (asked) => (asked.headers.authorization === 'Bearer new' ? stored(asked) : refusal))
+  const python = launch(t, [server.url], { carillon_token_file: file, constants: { PAUSE: 0.05 } })
+  await python.publish(notices(0, 2))
+  await until('it has tried again', () => server.asked.length > 2)
+  writeFileSync(file, 'new\n')
+  t.equal(await python.do('flush', { seconds: 10 }), true)
+  t.equal(server.asked.at(-1)?.headers.authorization, 'Bearer new')
+  await python.end()
+  t.notMatch(python.stderr, /are lost/)
 })
 
 test('an ending process delivers its pending messages', async (t) => {

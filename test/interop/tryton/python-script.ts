@@ -1,9 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
+import { resolve as resolvePath } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fromRoot } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
 
-/** A Python script beside this file. It talks in lines of JSON. */
+/** A Python script that talks in lines of JSON. A relative path starts at this folder. */
 export class PythonScript {
   readonly process: ChildProcess
   readonly lines: unknown[] = []
@@ -12,7 +13,7 @@ export class PythonScript {
   #onLine = (): void => {}
 
   constructor(script: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
-    const file = fromRoot('test/interop/tryton', script)
+    const file = resolvePath(fromRoot('test/interop/tryton'), script)
     this.process = spawn(requirePackage('python3'), [file, ...args], {
       env: { ...process.env, PYTHONDONTWRITEBYTECODE: '1', ...env },
     })

@@ -4,7 +4,7 @@ import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { authorization, login, logout } from './login.js'
 import { PythonScript } from './python-script.js'
-import { classFolder, database, Site } from './site.js'
+import { classPath, database, Site } from './site.js'
 import { WebClient } from './web.js'
 
 tap.setTimeout(300_000)
@@ -105,7 +105,7 @@ test('a site with Carillon beside its trytond', async (t) => {
     const gtk = await desktop(t, site, nginx)
     const unrouted = await desktop(t, site, other.url)
     await until('both wait', async () => (await subscribers(cluster)) >= 2, 30_000)
-    const notifier = new PythonScript('notifier.py', [other.file, database], { PYTHONPATH: classFolder })
+    const notifier = new PythonScript('notifier.py', [other.file, database], { PYTHONPATH: classPath })
     t.teardown(() => notifier.kill())
     const body = 'x'.repeat(20_000)
     const titles = series('large', 20)

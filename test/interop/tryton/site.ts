@@ -13,7 +13,8 @@ export const password = 'a password for tests'
 
 const proxyFile = (name: string): string => readText('test/interop/tryton/proxies', name)
 
-export const classFolder = fromRoot('src/protocols/tryton')
+/** The `PYTHONPATH` with the bus class and the module that it uses. */
+export const classPath = `${fromRoot('src/protocols/tryton')}:${fromRoot('src/python')}`
 
 interface Teardown {
   teardown(end: () => Promise<void>): void
@@ -86,7 +87,7 @@ export class Site {
     const port = await freePort()
     const file = this.configuration(name, port, bus)
     const command = { name, file: requirePackage('tryton-server'), args: ['-c', file, '-d', database] }
-    const service = await this.start({ ...command, env: { PYTHONPATH: classFolder } }, port)
+    const service = await this.start({ ...command, env: { PYTHONPATH: classPath } }, port)
     return { url: `http://${host}:${port}`, service, file }
   }
 

@@ -1,0 +1,360 @@
+"""The client of Carillon: publish, subscribe and sign tokens. All times are in seconds. See docs/python.md."""
+from __future__ import annotations
+
+import base64
+import collections
+import contextlib
+import hmac
+import http.client
+import io
+import json
+import logging
+import math
+import os
+import random
+import re
+import socket
+import ssl
+import threading
+import time
+import uuid
+from dataclasses import dataclass
+from typing import Any, Callable, Iterable, Mapping, Sequence, cast
+from urllib.parse import SplitResult, quote, urlsplit
+
+logger = logging.getLogger(__name__)
+
+# Error codes that every node would repeat, and codes with which one node says that it has stored nothing.
+_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
+             'not_found', 'key_conflict', 'too_large', 'headers_too_large', 'wrong_host')
+_UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
+
+
+class CarillonError(Exception):
+    """Programs can rely on `code`. `status` is the HTTP status of a final refusal, and `keys` are those of a publish."""
+
+    def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = ()) -> None:
+        super().__init__(text)
+        self.code, self.status, self.keys, self.key = code, status, keys, keys[0] if keys else None
+
+
+class RefusedError(CarillonError):
+    """The request is invalid or forbidden, and nothing was stored. The code and the text come from the node."""
+
+
+class UnreachableError(CarillonError):
+    """No node took the request in time, and nothing was stored. `code` is `unreachable` or `too_few_copies`."""
+
+
+class UnknownOutcomeError(CarillonError):
+    """The message may be stored. It is safe to publish it again with `key`, or a batch with `keys`."""
+
+
+@dataclass(frozen=True)
+class Published:
+    """`copies` nodes hold the message. `duplicate` says that the key you gave was used before."""
+    message_id: str
+    copies: int
+    duplicate: bool
+
+
+@dataclass(frozen=True)
+class Message:
+    """`id` is also the cursor after this message. A `late` message comes from the other side of a network split."""
+    channel: str
+    message: dict[str, Any]
+    id: str
+    late: bool
+
+
+@dataclass(frozen=True)
+class Gap:
+    """Messages are missing here. `reason` is `evicted`, `unknown_origin` or `other_log`."""
+    reason: str
+
+
+def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
+    """Return a JSON Web Token (HS256) with `iat` and `exp`. `secret` is the text of the nodes' secret file."""
+    key = (secret if isinstance(secret, str) else secret.decode()).strip().split('\n')[0].strip()
+    if not key:
+        raise ValueError('the secret is empty')
+    now = int(time.time())
+    parts = [{'alg': 'HS256', 'typ': 'JWT'}, {**claims, 'iat': now, 'exp': now + expires_in}]
+    signed = b'.'.join(base64.urlsafe_b64encode(_dump(part)).rstrip(b'=') for part in parts)
+    return (signed + b'.' + base64.urlsafe_b64encode(hmac.digest(key.encode(), signed, 'sha256')).rstrip(b'=')).decode()
+
+
+def _dump(value: object) -> bytes:
+    text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(',', ':'))
+    return text.encode(errors='backslashreplace')  # UTF-8 has no lone surrogates, but JSON has escapes for them.
+
+
+def _load(data: bytes) -> dict[str, Any]:
+    """Return the JSON object in `data`, or an empty one."""
+    with contextlib.suppress(ValueError):
+        # int() refuses longer numbers, so one such message would block a subscription.
+        value = json.loads(data, parse_int=lambda digits: int(digits) if len(digits) <= 4300 else float(digits))
+        return value if isinstance(value, dict) else {}
+    return {}
+
+
+def _expiry(token: str) -> float:
+    """Return the claim `exp`, or infinity for a token without one, such as an API key."""
+    try:
+        return float(_load(base64.urlsafe_b64decode(token.split('.')[1] + '=='))['exp'])
+    except (LookupError, TypeError, ValueError):
+        return math.inf
+
+
+@dataclass
+class _Reply:
+    """The result of one attempt. `status` is 0 without a response. `in_doubt` means that it may have had an effect."""
+    why: str
+    in_doubt: bool = False
+    status: int = 0
+    code: str = ''
+    retry_after: int = 0
+
+
+def _step(end: float, closed: Callable[[], bool]) -> float:
+    """Return how long to wait next, or 0 at the end. Waits take short steps, so that they notice a close()."""
+    return 0 if closed() else max(0, min(0.2, end - time.monotonic()))
+
+
+class _Stream(io.RawIOBase):
+    """A socket with one time limit for a whole exchange. A socket's own timeout starts again with every byte."""
+
+    def __init__(self, sock: socket.socket, end: float, closed: Callable[[], bool]) -> None:
+        self._sock, self._end, self._closed = sock, end, closed
+
+    def _transfer(self, operation: Callable[[Any], int], buffer: Any) -> int:
+        while step := _step(self._end, self._closed):
+            self._sock.settimeout(step)
+            with contextlib.suppress(socket.timeout):
+                return operation(buffer)
+        raise TimeoutError('no response in time')
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return self._transfer(self._sock.recv_into, buffer)
+
+    def makefile(self, mode: str) -> io.BufferedReader:
+        return io.BufferedReader(self)
+
+    def exchange(self, request: bytes) -> tuple[http.client.HTTPResponse, bytes]:
+        rest = memoryview(request)
+        with contextlib.suppress(OSError):  # A server may refuse a large body before it has read all of it.
+            while rest:
+                rest = rest[self._transfer(self._sock.send, rest):]
+        response = http.client.HTTPResponse(cast(socket.socket, self))
+        response.begin()
+        return response, response.read()
+
+
+class Client:
+    """A client for all threads of a process. It also works after a fork.
+
+    `servers` are URLs of nodes or proxies, in the order in which to try them. `token` is a token, an API key, or a
+    function that returns one. A server has `attempt_timeout` to respond, and a poll waits `poll_wait` for a message.
+    """
+
+    def __init__(self, servers: str | Iterable[str], database: str = 'main',
+                 token: str | Callable[[], str] | None = None, *, attempt_timeout: float = 5, poll_wait: float = 10,
+                 ssl_context: ssl.SSLContext | None = None) -> None:
+        self._servers = [urlsplit(url.strip()) for url in (servers.split(',') if isinstance(servers, str) else servers)]
+        if not self._servers or not all(url.scheme in ('http', 'https') and url.hostname and url.port != 0
+                                        for url in self._servers):
+            raise ValueError('servers must be URLs like http://127.0.0.1:7400')
+        if any(url.scheme == 'https' for url in self._servers):
+            self._tls = ssl_context or ssl.create_default_context()
+        self._database, self._attempt_timeout, self._poll_wait = database, attempt_timeout, poll_wait
+        self._token_source, self._token, self._refresh_at = token, '', 0.0
+        # One lock for each process: after a fork, nobody would release a lock that another thread held.
+        self._token_locks: dict[int, threading.Lock] = {}
+
+    def publish(self, channel: str, message: dict[str, Any], key: str | None = None, timeout: float = 30,
+                min_copies: int = 1) -> Published:
+        """Publish a message once for each `key`, which is random by default, to at least `min_copies` nodes.
+
+        Raises RefusedError, UnreachableError or UnknownOutcomeError, or TypeError or ValueError if it is not JSON.
+        """
+        return self.publish_batch([(channel, message, key)], timeout, min_copies)[0]
+
+    def publish_batch(self, messages: Iterable[tuple[str, dict[str, Any]] | tuple[str, dict[str, Any], str | None]],
+                      timeout: float = 30, min_copies: int = 1) -> list[Published]:
+        """Publish up to 1,000 `(channel, message)` or `(channel, message, key)`, all or none. Raises like publish()."""
+        given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
+        items = []
+        for channel, message, key in given:
+            if not isinstance(message, dict):
+                raise TypeError(f'a message must be a dict (a JSON object), not {type(message).__name__}')
+            items.append({'channel': channel, 'message': message, 'key': uuid.uuid4().hex if key is None else key})
+        if not items:
+            return []
+        body = self.request('/publish', {'messages': items, 'min_copies': min_copies}, ['message_ids', 'copies'],
+                            timeout, keys=[item['key'] for item in items])
+        # With a random key, a duplicate is only our own retry.
+        duplicates = {i for i in body.get('duplicates', ()) if given[i][2] is not None}
+        return [Published(each, body['copies'], i in duplicates) for i, each in enumerate(body['message_ids'])]
+
+    def subscribe(self, channels: str | Iterable[str], start: str = 'now', timeout: float = 30) -> Subscription:
+        """Subscribe from `now`, `earliest` or a cursor. Returns when a node has confirmed the position.
+
+        Raises RefusedError, or UnreachableError after `timeout`. Later polls have no time limit.
+        """
+        return Subscription(self, [channels] if isinstance(channels, str) else list(channels), start, timeout)
+
+    def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0,
+                keys: Sequence[str] = (), closed: Callable[[], bool] = lambda: False) -> dict[str, Any]:
+        """POST `body` to `/{database}/bus{path}` until a server responds with the members in `expect`.
+
+        A `timeout` of 0 tries each server once. A node may hold the request for `wait`. A publish names its `keys`.
+        """
+        data, end = _dump(body), time.monotonic() + (timeout or math.inf)
+        failures: dict[SplitResult, _Reply] = {}
+        retry_at = dict.fromkeys(self._servers, -math.inf)
+        # A retry at the last moment would only make a known outcome unknown.
+        last_retry = end - 0.25 if timeout else -math.inf
+        in_doubt, was_denied, is_refused, backoff = False, False, False, 0.1
+        while _step(end, closed) and min(retry_at.values()) <= last_retry:
+            url = min(self._servers, key=retry_at.__getitem__)
+            while step := _step(retry_at[url], closed):
+                time.sleep(step)
+            try:
+                token = self._get_token(end, closed)
+            except Exception as error:
+                reply: _Reply | dict[str, Any] = _Reply(f'there is no token: {error!r}', code='no_token')
+            else:
+                sent_at, limit = time.time(), min(end, time.monotonic() + self._attempt_timeout + wait)
+                reply = self._attempt(url, path, data, token, expect, limit, closed)
+            if isinstance(reply, dict):
+                return reply
+            failures[url], in_doubt = reply, in_doubt or reply.in_doubt
+            if reply.code in ('unauthorized', 'forbidden') and callable(self._token_source) and not was_denied:
+                # A token that expired on its way says nothing about the next one.
+                was_denied = not sent_at < _expiry(token) <= time.time()
+                if self._token == token:
+                    self._refresh_at = 0
+                continue
+            # A proxy can refuse a request itself, too. That is final if every server does so.
+            rejections = sum(failure.status in (400, 413, 431) for failure in failures.values())
+            if (is_refused := reply.code in _REFUSALS or rejections == len(retry_at)) or closed():
+                break
+            logger.warning('an attempt at %s failed: %s', url.geturl(), reply.why)
+            resume_at = time.monotonic() + reply.retry_after + backoff * random.uniform(0.5, 1)
+            backoff = min(backoff * 1.5, 3)
+            if reply.code in ('too_many_requests', 'no_token'):  # Another server would not help.
+                retry_at = {each: max(at, resume_at) for each, at in retry_at.items()}
+            else:  # All later calls try this server last.
+                retry_at[url] = resume_at
+                self._servers = sorted(self._servers, key=lambda each: each == url)
+        why = '; '.join(f'{each.geturl()}: {failure.why}' for each, failure in failures.items())
+        status = failures[url].status if is_refused else 0
+        if in_doubt and keys:
+            raise UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, keys)
+        if is_refused:
+            code = failures[url].code or 'refused'
+            raise RefusedError(f'{url.geturl()} refused: {failures[url].why}', code, status, keys)
+        code = 'too_few_copies' if any(each.code == 'too_few_copies' for each in failures.values()) else 'unreachable'
+        raise UnreachableError(f'no node took the request: {why}', code, keys=keys)
+
+    def _get_token(self, end: float, closed: Callable[[], bool]) -> str:
+        lock = self._token_locks.setdefault(os.getpid(), threading.Lock())
+        while not lock.acquire(timeout=_step(end, closed)):
+            if not _step(end, closed):
+                raise TimeoutError('another thread is still waiting for the token function')
+        try:
+            if self._token_source and time.time() >= self._refresh_at:
+                token = self._token_source() if callable(self._token_source) else self._token_source
+                if not isinstance(token, str) or not re.fullmatch(r'\s*[!-~]+\s*', token):
+                    raise ValueError('a token must be a str of ASCII characters without spaces')
+                self._token, lifetime = token.strip(), _expiry(token) - time.time()
+                # If it has expired by our clock, that clock may be wrong. The node decides.
+                self._refresh_at = _expiry(token) - min(30, lifetime / 4) if lifetime > 0 else math.inf
+            return self._token
+        finally:
+            lock.release()
+
+    def _attempt(self, url: SplitResult, path: str, data: bytes, token: str, expect: Sequence[str], end: float,
+                 closed: Callable[[], bool]) -> _Reply | dict[str, Any]:
+        """Send the request on a new connection. So a server that is down has surely not received it."""
+        head = (f'POST {url.path.rstrip("/")}/{quote(self._database, safe="")}/bus{path} HTTP/1.1\r\n'
+                f'Host: {url.netloc}\r\nConnection: close\r\nContent-Type: application/json\r\n'
+                f'Content-Length: {len(data)}\r\n' + (f'Authorization: Bearer {token}\r\n\r\n' if token else '\r\n'))
+        sock = None
+        try:
+            with (sock := self._connect(url, min(end, time.monotonic() + self._attempt_timeout), closed)):
+                response, text = _Stream(sock, end, closed).exchange(head.encode() + data)
+        except (OSError, http.client.HTTPException) as error:
+            return _Reply(str(error) or repr(error), in_doubt=sock is not None)
+        status, body = response.status, _load(text)
+        if status == 200 and all(name in body for name in expect):
+            return body
+        details = body['error'] if isinstance(body.get('error'), dict) else {}
+        code, delay = str(details.get('code', '')), response.getheader('Retry-After', '')
+        in_doubt = body.get('outcome') == 'unknown' or not (400 <= status < 500 or code in _UNAVAILABLE)
+        why = f'{details.get("message", "the response is not from a node")} (status {status})'
+        return _Reply(why, in_doubt, status, code, int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0)
+
+    def _connect(self, url: SplitResult, end: float, closed: Callable[[], bool]) -> socket.socket:
+        if not _step(end, closed):
+            raise TimeoutError('there was no time left to connect')
+        address = url.hostname, url.port or (443 if url.scheme == 'https' else 80)
+        sock = socket.create_connection(address, max(0.001, end - time.monotonic()))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock.settimeout(max(0.001, end - time.monotonic()))
+        return self._tls.wrap_socket(sock, server_hostname=url.hostname) if url.scheme == 'https' else sock
+
+
+class Subscription:
+    """An iterator of Message and Gap for one thread. Only close() ends it. It raises RefusedError if access ends.
+
+    `cursor` is the position after the last processed event. An event is processed when you ask for the next one.
+    """
+
+    def __init__(self, client: Client, channels: list[str], start: str, timeout: float) -> None:
+        self.cursor = start
+        self._client, self._channels, self._closed = client, channels, False
+        # Events that were received, and between them the cursors that they lead to.
+        self._queue: collections.deque[Message | Gap | str] = collections.deque()
+        self._poll(timeout, 0)
+        if start == 'now' or len(self._queue) == 1:  # No event lies before the cursor of this response.
+            self.cursor = cast(str, self._queue.pop())
+            self._queue.clear()
+
+    def _poll(self, timeout: float, wait: float) -> None:
+        page = self._client.request('/poll', {'channels': self._channels, 'cursor': self.cursor, 'timeout': wait},
+                                    ['messages', 'cursor'], timeout, wait=wait, closed=lambda: self._closed)
+        entries: list[Message | Gap | str] = [Gap(page['reason'])] if page.get('gap') else []
+        for each in page['messages']:
+            message = Message(each['channel'], each['message'], each['message']['message_id'], each.get('late', False))
+            entries += [message, message.id]
+        self._queue.extend([*entries, page['cursor']])
+
+    def __next__(self) -> Message | Gap:
+        while True:
+            while self._queue and isinstance(self._queue[0], str):
+                self.cursor = self._queue[0]
+                self._queue.popleft()
+            if self._closed:
+                self._queue.clear()
+                raise StopIteration
+            if self._queue:
+                return cast('Message | Gap', self._queue.popleft())
+            with contextlib.suppress(UnreachableError):  # Without a time limit, only close() causes it.
+                self._poll(math.inf, self._client._poll_wait)
+
+    def close(self) -> None:
+        """End the iteration. Any thread or signal handler may call this."""
+        self._closed = True
+
+    def __iter__(self) -> Subscription:
+        return self
+
+    def __enter__(self) -> Subscription:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()

@@ -1,0 +1,89 @@
+import { copyFileSync, cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'tap'
+import { run as runCommand } from '../../support/cli.js'
+import { fromRoot, readText } from '../../support/paths.js'
+import { until } from '../../support/until.js'
+import { requirePackage } from '../debian.js'
+import { codeBlocks, read } from '../docs/markdown.js'
+import { run, source, startSite } from './python.js'
+
+/** File names for the code blocks of the document, in their order. */
+const files = [
+  'install.sh',
+  'bus.py',
+  'publish.py',
+  'again.py',
+  'subscribe.py',
+  'signed.py',
+  'views.py',
+  'publishing.py',
+  'with_asyncio.py',
+]
+
+test('the code in docs/python.md runs with the installed module', async (t) => {
+  for (const name of ['python3-pip', 'python3-setuptools', 'python3-wheel', 'python3-django']) requirePackage(name)
+  const { cluster, folder } = await startSite(t)
+  const blocks = codeBlocks(read('docs/python.md'))
+  t.equal(blocks.length, files.length, 'every block has a file')
+  for (const [i, { code }] of blocks.entries()) {
+    const withPorts = code.replace(/http:\/\/127\.0\.0\.1:740(\d)/g, (all, digit) => cluster.urls[digit] ?? all)
+    writeFileSync(join(folder, files[i] ?? ''), withPorts)
+  }
+  const rights = ['--publish', '*', '--subscribe', '*']
+  const { stdout: token } = await runCommand(['token', '--secret-file', join(folder, 'jwt-secret'), ...rights])
+  const installed = join(folder, 'installed')
+  const options = { cwd: folder, env: { PATH: '/usr/bin', HOME: folder, PYTHONPATH: installed, CARILLON_TOKEN: token } }
+  const python = (file: string) => run(requirePackage('python3'), [file], options)
+
+  await t.test('pip installs it without PyPI', async (t) => {
+    // pip writes into the folder that it builds.
+    cpSync(source, join(folder, 'src/python'), { recursive: true })
+    const command = readFileSync(join(folder, 'install.sh'), 'utf8').trim()
+    await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --target installed`], options)
+    const { version } = JSON.parse(readText('package.json'))
+    t.same(
+      readdirSync(installed).sort(),
+      ['carillon', `carillon-${version}.dist-info`],
+      'with the version of the nodes',
+    )
+    t.ok(readdirSync(join(installed, 'carillon')).includes('py.typed'))
+  })
+
+  await t.test('the module and a program that uses it pass mypy --strict', async (t) => {
+    const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'signed.py']
+    const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
+    t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
+  })
+
+  await t.test('a subscriber continues after Ctrl-C', async (t) => {
+    /** Returns the output up to this order. */
+    const subscribe = async (order: number): Promise<string> => {
+      const running = python('subscribe.py')
+      let output = ''
+      running.child.stdout?.on('data', (text) => {
+        output += text
+      })
+      try {
+        await until(`order ${order}`, () => output.includes(`${order}\n`))
+      } finally {
+        running.child.kill('SIGINT')
+      }
+      await t.rejects(running, /KeyboardInterrupt/)
+      return output
+    }
+    t.match((await python('publish.py')).stdout, /^\S+ 3\n$/)
+    t.equal(await subscribe(18), 'orders 17\norders 18\n')
+    await python('again.py')
+    // Ctrl-C can arrive just after order 18 was printed, before it counts as processed.
+    t.match(await subscribe(19), /^(orders 18\n)?orders 19\n$/)
+  })
+
+  await t.resolves(python('signed.py'), 'a backend signs its own token')
+  t.match((await python('with_asyncio.py')).stdout, /^Message\(channel='chat', .*'text': 'hi'.*\n$/, 'asyncio')
+
+  copyFileSync(fromRoot('test/interop/python/django_site.py'), join(folder, 'django_site.py'))
+  const django = await python('django_site.py')
+  t.equal(django.stdout, '401\nforbidden\nbefore the commit\nafter the commit\n', 'Django')
+  t.match(django.stderr, /may be lost/)
+})

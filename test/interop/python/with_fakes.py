@@ -1,0 +1,192 @@
+"""The module with servers that respond as a healthy node never does."""
+import base64
+import contextlib
+import http.server
+import json
+import logging
+import os
+import socket
+import ssl
+import threading
+import time
+import unittest
+from unittest import mock
+
+import carillon
+
+logging.getLogger('carillon').addHandler(logging.NullHandler())
+
+STORED = 200, '{"message_ids":["1"],"copies":1}'
+EMPTY = 200, '{"messages":[],"cursor":"c"}'
+
+
+def error(status, code, *headers):
+    return (status, json.dumps({'error': {'code': code, 'message': 'the text'}}), *headers)
+
+
+def hang(handler):
+    handler.rfile.read()
+
+
+def cut(handler):
+    pass
+
+
+def drip(handler):
+    with contextlib.suppress(OSError):
+        handler.wfile.write(b'HTTP/1.1 200 OK\r\nX-Slow: ')
+        while True:
+            handler.wfile.write(b'x')
+            time.sleep(0.02)
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        server = self.server
+        server.requests.append(json.loads(self.rfile.read(int(self.headers['Content-Length']))))
+        response = server.responses[min(len(server.requests), len(server.responses)) - 1]
+        if callable(response):
+            return response(self)
+        status, body, *headers = response
+        self.send_response_only(status)
+        for header in headers:
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+
+class Server(http.server.ThreadingHTTPServer):
+    """Gives these responses one after the other, and then repeats the last."""
+
+    def __init__(self, *responses, tls=None):
+        super().__init__(('127.0.0.1', 0), Handler)
+        self.responses, self.requests = responses, []
+        self.url = f'{"https" if tls else "http"}://127.0.0.1:{self.server_port}'
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+
+def connect(*servers, **options):
+    return carillon.Client([server.url for server in servers], **options)
+
+
+def attempts(*servers):
+    return [len(server.requests) for server in servers]
+
+
+class Failover(unittest.TestCase):
+    def test_responses_that_are_not_from_a_node_lead_to_the_next_server(self):
+        others = [Server(response) for response in [
+            (502, 'Bad Gateway'), (200, '<h1>Log in</h1>'), (200, '{}'), (200, '[]'), (302, ''), (413, ''),
+            (403, '{"error":"blocked"}'), error(404, 'NoRoute'), cut]]
+        node = Server(STORED)
+        client = connect(*others, node)
+        client.publish('a', {})
+        self.assertEqual([server.requests for server in others], [node.requests] * len(others))
+        client.publish('a', {})
+        self.assertEqual(attempts(*others, node), [1] * len(others) + [2])
+
+    def test_a_server_that_hangs_or_drips_costs_one_attempt(self):
+        servers = Server(hang), Server(drip), Server(STORED, STORED, EMPTY)
+        client = connect(*servers, attempt_timeout=1)
+        client.publish('a', {})
+        client.publish('a', {})
+        client.subscribe('a')
+        self.assertEqual(attempts(*servers), [1, 1, 3])
+
+    def test_the_time_limit_ends_an_attempt_and_the_next_call_goes_elsewhere(self):
+        slow, node = Server(drip), Server(STORED)
+        client = connect(slow, node, attempt_timeout=3600)
+        with self.assertRaises(carillon.UnknownOutcomeError) as caught:
+            client.publish('a', {}, timeout=0.5)
+        self.assertEqual(caught.exception.key, slow.requests[0]['messages'][0]['key'])
+        client.publish('a', {})
+        self.assertEqual(attempts(slow, node), [1, 1])
+
+    def test_a_refusal_takes_one_attempt(self):
+        servers = Server(error(403, 'forbidden')), Server(STORED)
+        self.assertRaisesRegex(carillon.RefusedError, 'the text', connect(*servers).publish, 'a', {})
+        self.assertEqual(attempts(*servers), [1, 0])
+
+    def test_a_body_that_every_proxy_rejects_is_refused(self):
+        self.assertRaises(carillon.RefusedError, connect(Server((413, '')), Server((413, ''))).publish, 'a', {})
+
+    def test_a_publish_that_may_be_stored_is_never_refused_or_unreachable(self):
+        for first in cut, (502, ''), (503, ''), error(503, 'outcome_unknown'), error(500, 'internal'):
+            for second in error(401, 'unauthorized'), error(503, 'not_ready'):
+                client = connect(Server(first), Server(second))
+                self.assertRaises(carillon.UnknownOutcomeError, client.publish, 'a', {}, timeout=0)
+
+    def test_servers_that_are_down_or_not_ready_are_unreachable(self):
+        with socket.socket() as unused:
+            unused.bind(('127.0.0.1', 0))
+            down = f'http://127.0.0.1:{unused.getsockname()[1]}'
+            client = carillon.Client([down, Server(error(503, 'draining')).url])
+            self.assertRaisesRegex(carillon.UnreachableError, 'refused.*the text', client.publish, 'a', {}, timeout=0)
+
+    def test_retry_after_holds_for_one_node_and_a_rate_limit_for_all(self):
+        busy, node = Server(error(503, 'overloaded', ('Retry-After', '60'))), Server(cut, cut, STORED)
+        connect(busy, node).publish('a', {})
+        self.assertEqual(attempts(busy, node), [1, 3])
+        limited, node = Server(error(429, 'too_many_requests', ('Retry-After', '60'))), Server(STORED)
+        self.assertRaises(carillon.UnreachableError, connect(limited, node).publish, 'a', {})
+        self.assertEqual(attempts(limited, node), [1, 0])
+
+    def test_tls_checks_the_certificate(self):
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(os.environ['CERT'], os.environ['KEY'])
+        node = Server(STORED, tls=tls)
+        self.assertRaisesRegex(carillon.UnreachableError, 'certificate', connect(node).publish, 'a', {}, timeout=0)
+        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        trusting.load_verify_locations(os.environ['CA'])
+        connect(node, ssl_context=trusting).publish('a', {'text': 'x' * 900_000})
+
+
+class Arguments(unittest.TestCase):
+    def test_values_that_are_not_a_json_object_are_not_sent(self):
+        node = Server(STORED)
+        for message in b'{}', '{}', [1], None, {'a': b'x'}, {'a': {1}}, {'a': float('nan')}, {'a': float('inf')}:
+            self.assertRaisesRegex((TypeError, ValueError), 'JSON', connect(node).publish, 'a', message)
+        self.assertEqual(connect(node).publish_batch([]), [])
+        self.assertEqual(node.requests, [])
+
+    def test_servers_are_urls(self):
+        for servers in [], '', 'localhost:7400', ['http://a:port']:
+            self.assertRaises(ValueError, carillon.Client, servers)
+
+
+class Tokens(unittest.TestCase):
+    def test_a_token_is_kept_until_shortly_before_it_expires(self):
+        token = mock.Mock(return_value='a.' + base64.urlsafe_b64encode(b'{"exp":3600}').decode() + '.c')
+        client = connect(Server(STORED), token=token)
+        for now, calls in (0, 1), (3500, 1), (3590, 2):
+            with mock.patch('time.time', return_value=now):
+                client.publish('a', {})
+            self.assertEqual(token.call_count, calls)
+
+    def test_a_failing_function_is_retried_within_the_time_limit(self):
+        node = Server(STORED)
+        connect(node, token=mock.Mock(side_effect=[OSError(), None, 'a\r\nHeader: 1', 'key'])).publish('a', {})
+        client = connect(node, token=mock.Mock(side_effect=OSError('no backend')))
+        self.assertRaisesRegex(carillon.UnreachableError, 'no backend', client.publish, 'a', {}, timeout=0.5)
+        self.assertEqual(attempts(node), [1])
+
+
+class Subscriptions(unittest.TestCase):
+    def test_close_ends_a_poll_or_a_pause(self):
+        for response in hang, error(503, 'overloaded', ('Retry-After', '3600')):
+            subscription = connect(Server(EMPTY, response), poll_wait=3600).subscribe('a')
+            threading.Timer(0.2, subscription.close).start()
+            self.assertEqual((list(subscription), subscription.cursor), ([], 'c'))
+
+    def test_retries_are_logged_and_keep_the_cursor(self):
+        page = '{"messages":[{"channel":"a","message":{"message_id":"d","n":%s}}],"cursor":"d"}' % ('9' * 5000)
+        node = Server(EMPTY, (502, ''), (200, page[:50]), (200, page))
+        with self.assertLogs('carillon') as logs:
+            self.assertEqual(next(connect(node).subscribe('a')).id, 'd')
+        self.assertEqual(len(logs.output), 2)
+        self.assertEqual([request['cursor'] for request in node.requests], ['now', 'c', 'c', 'c'])
+
+
+unittest.main()
