@@ -1,6 +1,7 @@
 import { writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { type Command, Option } from 'commander'
+import { failureFor, tokenOfUser } from '../src/cli/client.js'
 import {
   bytesFrom,
   commandOf,
@@ -12,6 +13,7 @@ import {
 } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
 import { Failure, ProgressLine, print, say } from '../src/cli/terminal.js'
+import { askAnyNode } from '../src/node/ask-node.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { pageOf } from './html.js'
 import { type BenchOptions, planFor, transports, type Workload, workloads } from './plan.js'
@@ -102,6 +104,17 @@ const show = async (results: readonly Result[], flags: BenchFlags): Promise<void
   say(`carillon: the report is in ${flags.html}`)
 }
 
+/** The load repeats every failed request, so a refusal must show before it begins. */
+const checkAccess = async (servers: readonly string[], database: string): Promise<void> => {
+  const path = `/${encodeURIComponent(database)}/bus`
+  const channel = `bench-${process.pid}-check`
+  const requests = { publish: { channel, message: {} }, poll: { channels: [channel], timeout: 0 } }
+  for (const [action, body] of Object.entries(requests)) {
+    const question = { path: `${path}/${action}`, body: JSON.stringify(body), token: tokenOfUser(), timeoutMs: 5000 }
+    await askAnyNode(servers, question).catch((error) => Promise.reject(failureFor(error)))
+  }
+}
+
 /**
  * Measures throughput and latency with load from other processes. Fails if messages were lost, duplicated or
  * reordered.
@@ -111,8 +124,10 @@ const bench = async (given: readonly string[], flags: BenchFlags): Promise<void>
   let nodes: LocalCluster | undefined
   const { signal } = aborting(() => nodes)
   const results: Result[] = []
-  if (flags.server) results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
-  else
+  if (flags.server) {
+    await checkAccess(flags.server, flags.database)
+    results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
+  } else
     for (const count of flags.nodes) {
       nodes = await startCluster({ nodes: count, observers: flags.observers })
       try {
@@ -149,7 +164,11 @@ export const command = (): Command =>
         .argParser(numberFrom(0, 15, true))
         .conflicts('server'),
     )
-    .option('--server <url,…>', 'URLs of running nodes to measure instead', parseServers)
+    .option(
+      '--server <url,…>',
+      'URLs of running nodes to measure instead; CARILLON_TOKEN holds their token',
+      parseServers,
+    )
     .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
     .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
     .option('--publishers <number>', 'number of publishers', numberFrom(0, 10_000, true))

@@ -11,6 +11,11 @@ export const dial = ({ hostname, port, protocol }: URL, localAddress?: string): 
   return tls ? connectTls({ ...where, servername: hostname }) : connect({ ...where, noDelay: true })
 }
 
+/** Load processes inherit the token with the environment. */
+const token = process.env['CARILLON_TOKEN']
+export const credentials = token ? { Authorization: `Bearer ${token}` } : {}
+export const credentialsLine = token ? `Authorization: Bearer ${token}\r\n` : ''
+
 const blank = '\r\n\r\n'
 
 /**
@@ -33,7 +38,7 @@ export class HttpClient {
   post(path: string, body: string, done: Done): void {
     this.#done = done
     const head = `POST ${path} HTTP/1.1\r\nHost: ${this.#url.host}\r\nContent-Type: application/json\r\n`
-    this.#open().write(`${head}Content-Length: ${Buffer.byteLength(body)}${blank}${body}`)
+    this.#open().write(`${head}${credentialsLine}Content-Length: ${Buffer.byteLength(body)}${blank}${body}`)
   }
 
   close(): void {

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Status } from '../src/core/protocol.js'
 import { histogram, type Times, timesOf, unpack } from './histogram.js'
+import { credentials } from './http-client.js'
 import type { Faults } from './message.js'
 import type { Amounts, Plan } from './plan.js'
 import { type Counts, reportMs, Workers } from './workers.js'
@@ -48,7 +49,8 @@ const usageOfProcess = (pid: number): ProcessUsage | undefined => {
   }
 }
 
-const statusOf = async (url: string): Promise<Status> => (await (await fetch(`${url}/cluster`)).json()) as Status
+const statusOf = async (url: string): Promise<Status> =>
+  (await (await fetch(`${url}/cluster`, { headers: credentials })).json()) as Status
 
 const trafficOf = async (urls: readonly string[]): Promise<Omit<Usage, 'processes'>> => {
   try {

@@ -1,5 +1,5 @@
 import { WebSocket } from 'ws'
-import { dial, HttpClient } from './http-client.js'
+import { credentials, credentialsLine, dial, HttpClient } from './http-client.js'
 import { type Mark, read, SequenceCheck } from './message.js'
 import type { Job, Subscription } from './plan.js'
 
@@ -171,12 +171,12 @@ const openEvents: Open = (url, path, query, onEvent, closed) => {
   })
   socket.on('error', () => {})
   socket.on('close', closed)
-  socket.write(`GET ${path}/events?${query} HTTP/1.1\r\nHost: ${server.host}\r\nAccept: text/event-stream\r\n\r\n`)
+  socket.write(`GET ${path}/events?${query} HTTP/1.1\r\nHost: ${server.host}\r\n${credentialsLine}\r\n`)
   return () => socket.destroy()
 }
 
 const openSocket: Open = (url, path, query, onEvent, closed) => {
-  const options = { perMessageDeflate: false, skipUTF8Validation: true }
+  const options = { perMessageDeflate: false, skipUTF8Validation: true, headers: credentials }
   const socket = new WebSocket(`${url.replace(/^http/, 'ws')}${path}/socket?${query}`, 'carillon.v1', options)
   socket.on('message', (data) => onEvent(JSON.parse(String(data))))
   socket.on('error', () => {})

@@ -7,6 +7,7 @@ import {
   UnknownOutcomeError,
   UnreachableError,
 } from '../client/index.js'
+import { type Answer, askAnyNode } from '../node/ask-node.js'
 import { Failure } from './terminal.js'
 
 /** Returns the token from the environment, because every user can read the arguments of a process. */
@@ -22,6 +23,13 @@ export const authorization = (): { readonly Authorization?: string } => {
 export const clientFor = (options: ConnectOptions): Client => {
   const token = tokenOfUser()
   return connect({ ...options, ...(token === undefined ? {} : { token }) })
+}
+
+/** Asks for the state of the cluster, at each server once until one answers. */
+export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<Answer> => {
+  const isAnswer = (json: unknown): boolean =>
+    Array.isArray((json as { readonly members?: unknown } | undefined)?.members)
+  return askAnyNode(servers, { path: '/cluster', token: tokenOfUser(), timeoutMs, isAnswer })
 }
 
 /** Awaits a request of the client. Its errors end the command; `where` returns details for the message. */
@@ -42,7 +50,7 @@ const tokenHint =
 const startHint =
   '\nStart a cluster with `npm start` in the folder of Carillon, or name a running one with --server URL.'
 
-const failureFor = (error: unknown, where?: (error: CarillonError) => string | undefined): unknown => {
+export const failureFor = (error: unknown, where?: (error: CarillonError) => string | undefined): unknown => {
   if (!(error instanceof CarillonError)) return error
   const place = where?.(error)
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { CarillonError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
 import { examine, NoAnswerError } from '../protocols/tryton/doctor.js'
-import { authorization, clientFor, outcomeOf } from './client.js'
+import { askCluster, authorization, outcomeOf } from './client.js'
 import { clientCommandOf, parseServers, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
@@ -61,17 +61,12 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
 
 type Member = Status['members'][number]
 
-const request = { method: 'GET', path: '/cluster' } as const
-
 /** Asks a node for its report. Returns the error if there is none. */
 const reportOf = async ({ url }: Member, timeoutMs: number): Promise<Report | CarillonError> => {
-  const client = clientFor({ servers: [url], discover: false })
   try {
-    return JSON.parse((await client.request(request, { attemptMs: timeoutMs, timeoutMs: 0 })).text)
+    return JSON.parse((await askCluster([url], timeoutMs)).text)
   } catch (error) {
     return error instanceof CarillonError ? error : new CarillonError('bad_response', String(error))
-  } finally {
-    await client.close()
   }
 }
 
@@ -175,51 +170,42 @@ const checkCopies = ({ members, log, refusals = [], warnings = [] }: Report): re
 
 /** Checks a running cluster from outside. Changes nothing. */
 export const examineCluster = async ({ server, database, timeout }: ServerFlags): Promise<readonly Finding[]> => {
-  const client = clientFor({ servers: server })
   const timeoutMs = timeout * 1000
-  try {
-    const first = await outcomeOf(client.request(request, { attemptMs: timeoutMs, timeoutMs: 0 }))
-    const status: Report = JSON.parse(first.text)
-    const events = await checkEvents({ url: first.server, database, timeoutMs })
-    if (status.counters === undefined)
-      return [
-        ...events,
-        check(
-          'This address shows only a part. Run this on a machine of a node, or set an admin token in CARILLON_TOKEN.',
-        ),
-      ]
-    const members = currentMembers(status)
-    const answers = await Promise.all(
-      members.map(async (member) => {
-        const answer = await reportOf(member, timeoutMs)
-        return member.self && isHidden(answer) ? status : answer
-      }),
-    )
-    const reports = answers.filter(isReport)
-    const found = [
-      ...members.flatMap((member, i) => checkMember(member, answers[i] ?? status)),
-      ...checkLinks(status),
-      ...checkVersions(reports),
-      ...checkSecrets(reports),
-      ...checkCopies(status),
-      ...(answers.some(isHidden)
-        ? [
-            check(
-              'Some nodes show their state to admins only. Set CARILLON_TOKEN to an admin token to check them, too.',
-            ),
-          ]
-        : []),
-    ]
-    const count = status.members.length
-    const isWell = found.every(({ state }) => state !== 'wrong')
+  const first = await outcomeOf(askCluster(server, timeoutMs))
+  const status: Report = JSON.parse(first.text)
+  const events = await checkEvents({ url: first.server, database, timeoutMs })
+  if (status.counters === undefined)
     return [
-      ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `All ${count} nodes are ready and connected.`)] : []),
-      ...found,
       ...events,
+      check(
+        'This address shows only a part. Run this on a machine of a node, or set an admin token in CARILLON_TOKEN.',
+      ),
     ]
-  } finally {
-    await client.close()
-  }
+  const members = currentMembers(status)
+  const answers = await Promise.all(
+    members.map(async (member) => {
+      const answer = await reportOf(member, timeoutMs)
+      return member.self && isHidden(answer) ? status : answer
+    }),
+  )
+  const reports = answers.filter(isReport)
+  const found = [
+    ...members.flatMap((member, i) => checkMember(member, answers[i] ?? status)),
+    ...checkLinks(status),
+    ...checkVersions(reports),
+    ...checkSecrets(reports),
+    ...checkCopies(status),
+    ...(answers.some(isHidden)
+      ? [check('Some nodes show their state to admins only. Set CARILLON_TOKEN to an admin token to check them, too.')]
+      : []),
+  ]
+  const count = status.members.length
+  const isWell = found.every(({ state }) => state !== 'wrong')
+  return [
+    ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `All ${count} nodes are ready and connected.`)] : []),
+    ...found,
+    ...events,
+  ]
 }
 
 interface DoctorFlags extends ServerFlags {

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander'
-import { wordsFor } from '../client/retryable-error.js'
+import { wordsFor } from '../client/node-errors.js'
 import { commandOf, localServers, parseServers, secondsFrom } from './flags.js'
 import { Failure } from './terminal.js'
 

@@ -1,4 +1,3 @@
-import { randomUUID } from 'node:crypto'
 import type { Command } from 'commander'
 import { clientFor, outcomeOf } from './client.js'
 import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
@@ -11,12 +10,6 @@ interface NotifyFlags extends ServerFlags {
   readonly client?: string
 }
 
-interface Sent {
-  readonly message_id: string
-}
-
-const isSent = (json: unknown): boolean => typeof (json as Sent | undefined | null)?.message_id === 'string'
-
 /**
  * Shows a notification to a user or in one client.
  * Clients until version 7.4 show messages on `user:ID`. Since 7.8 they show those on `notification:ID`.
@@ -26,19 +19,13 @@ const notify = async (title: string, flags: NotifyFlags): Promise<void> => {
   if ((user === undefined) === (to === undefined)) throw new Failure(2, 'give either --user ID or --client ID')
   const client = clientFor({ servers, database, discover: false })
   const terms = { timeoutMs: timeout * 1000 }
-  const request = {
-    method: 'POST',
-    path: `/${encodeURIComponent(database)}/bus/notify`,
-    headers: { 'idempotency-key': randomUUID() },
-    body: JSON.stringify({ title, body, priority, user, client: to }),
-    isAnswer: isSent,
-  } as const
-  const { json } = await outcomeOf(client.request(request, { ...terms, changes: true }))
+  const notification = { type: 'notification', title, body: body ?? null, priority }
+  const sent = await outcomeOf(client.publish(to === undefined ? `user:${user}` : `client:${to}`, notification, terms))
   if (user !== undefined) {
     const message = { type: 'user-notification', count: 1, content: [body ? `${title}\n${body}` : title] }
     await outcomeOf(client.publish(`notification:${user}`, message, terms))
   }
-  await print((json as Sent).message_id)
+  await print(sent.message_id)
 }
 
 export const command = (): Command =>

@@ -1,10 +1,12 @@
+import { setMaxListeners } from 'node:events'
 import type { TextDecoder } from 'node:util'
 import { type Command, Option } from 'commander'
-import { type CarillonError, type Published, UnreachableError } from '../client/index.js'
+import { type Published, UnknownOutcomeError } from '../client/index.js'
+import { messageOf } from '../runtime/error-message.js'
 import { decoderFor } from '../runtime/text-file.js'
-import { clientFor, keyIn, outcomeOf } from './client.js'
+import { clientFor, failureFor, keyIn, outcomeOf } from './client.js'
 import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
-import { Failure, ignoreClosedOutput, print, printSoon, say } from './terminal.js'
+import { Failure, ignoreClosedOutput, print, say } from './terminal.js'
 
 interface PublishFlags extends ServerFlags {
   readonly key?: string
@@ -30,7 +32,7 @@ async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<readonly s
   let rest = ''
   let decoder: TextDecoder | undefined
   for await (const chunk of input) {
-    decoder ??= decoderFor(chunk)
+    decoder ??= decoderFor(chunk, { fatal: true })
     const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
     rest = lines.pop() ?? ''
     if (rest.length > lineMax) throw new Failure(1, `a line is longer than ${lineMax} characters`)
@@ -40,36 +42,92 @@ async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<readonly s
   if (last !== '') yield [last]
 }
 
-const whereOf = (error: CarillonError, line: number): string => {
-  const key = keyIn(error)
-  if (key !== undefined) return `line ${line}; its key is ${key}`
-  return `line ${line}${error instanceof UnreachableError ? ' and those after it' : ''}`
+/** Writes numbers that rise as in `1-3, 7`. */
+class Ranges {
+  readonly #all: [from: number, to: number][] = []
+
+  /** `after` is the number before it in the input, since empty lines do not count. */
+  add(number: number, after: number): void {
+    const last = this.#all.at(-1)
+    if (last?.[1] === after) last[1] = number
+    else this.#all.push([number, number])
+  }
+
+  toString(): string {
+    return this.#all.map(([from, to]) => (from === to ? from : `${from}-${to}`)).join(', ') || 'none'
+  }
 }
 
-/** Publishes the lines of standard input, and prints their ids in order. */
-const publishLines = async (publish: (json: string) => Promise<Published>): Promise<void> => {
-  if (process.stdin.isTTY) say('carillon: type one JSON object per line; Ctrl-D ends')
-  const pending: { readonly line: number; readonly result: Promise<Published> }[] = []
-  const flush = async (): Promise<void> => {
-    for (const { line, result } of pending.splice(0))
-      await printSoon((await outcomeOf(result, (error) => whereOf(error, line))).message_id)
+type Send = (json: string, signal: AbortSignal) => Promise<Published>
+
+/** Publishes the lines of standard input, and prints their ids in order. After a failure it tells what became of each. */
+class LinePublisher {
+  readonly #published = new Ranges()
+  readonly #unknown: string[] = []
+  readonly #stop = new AbortController()
+  #pending: { readonly line: number; readonly after: number; readonly result: Promise<Published | Error> }[] = []
+  #line = 0
+  #lastSent = 0
+
+  constructor(private readonly send: Send) {
+    setMaxListeners(0, this.#stop.signal)
   }
-  let line = 0
-  for await (const lines of linesOf(process.stdin)) {
-    // Trimming also removes byte order marks, which may occur within joined files.
-    for (const text of lines.map((each) => each.trim())) {
-      line++
-      if (text === '') continue
-      if (!isObject(text)) {
-        await flush()
-        throw new Failure(1, `line ${line} is not a JSON object; the lines before it are published`)
-      }
-      const result = publish(text)
-      // `flush` reports the first error.
-      result.catch(() => {})
-      if (pending.push({ line, result }) === batchMax) await flush()
+
+  async run(): Promise<void> {
+    const interrupt = (): void => {
+      this.#stop.abort(new Failure(130, 'interrupted'))
+      process.stdin.destroy()
     }
-    await flush()
+    process.once('SIGINT', interrupt)
+    try {
+      await this.#publishAll()
+    } catch (error) {
+      const cause = this.#stop.signal.reason ?? error
+      const { exitCode, message } = cause instanceof Failure ? cause : new Failure(1, messageOf(cause))
+      const unknown = this.#unknown.length > 0 ? ` Perhaps published: ${this.#unknown.join(', ')}.` : ''
+      throw new Failure(
+        exitCode,
+        `${message}\nPublished lines: ${this.#published}.${unknown} No other line is published.`,
+      )
+    } finally {
+      process.off('SIGINT', interrupt)
+    }
+  }
+
+  async #publishAll(): Promise<void> {
+    for await (const lines of linesOf(process.stdin)) {
+      // Trimming also removes byte order marks, which may occur within joined files.
+      for (const text of lines.map((each) => each.trim())) {
+        const line = ++this.#line
+        if (text === '') continue
+        if (!isObject(text)) {
+          await this.#flush()
+          throw new Failure(1, `line ${line} is not a JSON object`)
+        }
+        const result = this.send(text, this.#stop.signal).catch((error: Error) => error)
+        this.#pending.push({ line, after: this.#lastSent, result })
+        this.#lastSent = line
+        if (this.#pending.length === batchMax) await this.#flush()
+      }
+      await this.#flush()
+    }
+  }
+
+  /** Waits for all lines that are sent, and throws the first failure among them. */
+  async #flush(): Promise<void> {
+    const ids: string[] = []
+    let failure: unknown
+    for (const { line, after, result } of this.#pending.splice(0)) {
+      const outcome = await result
+      if (outcome instanceof UnknownOutcomeError) this.#unknown.push(`${line} (key ${outcome.key})`)
+      if (outcome instanceof Error) failure ??= failureFor(outcome, () => `line ${line}`)
+      else {
+        this.#published.add(line, after)
+        ids.push(outcome.message_id)
+      }
+    }
+    if (ids.length > 0) await print(ids.join('\n'))
+    if (failure) throw failure
   }
 }
 
@@ -82,7 +140,7 @@ The command line of Windows (cmd) needs double quotes: carillon publish hello "{
 /**
  * Converts the argument to a message. Text other than JSON objects becomes the field `text`. Broken JSON is an error.
  */
-const messageOf = (given: string): string => {
+const jsonOf = (given: string): string => {
   const text = given.trim()
   if (isObject(text)) return text
   // Windows passes single quotes on.
@@ -97,15 +155,17 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   if (words.length > 1) throw new Failure(2, `the message has ${words.length} arguments. ${quotesHint}`)
   const { server: servers, database, key, timeout, ack, minCopies } = flags
   if (given === undefined && key !== undefined) throw new Failure(2, '--key needs a message as argument')
-  const json = given === undefined ? undefined : messageOf(given)
+  const json = given === undefined ? undefined : jsonOf(given)
   const onPublishTrouble = (why: string): void => say(`carillon: not published yet, trying for ${timeout} s: ${why}`)
   // A single message is sent before other nodes could be discovered.
   const client = clientFor({ servers, database, discover: json === undefined, onPublishTrouble })
   const terms = { ack, minCopies, timeoutMs: timeout * 1000, ...(key !== undefined && { key }) }
-  const send = (text: string): Promise<Published> => client.publishText(channel, text, terms)
+  const send = (text: string, signal?: AbortSignal): Promise<Published> =>
+    client.publishText(channel, text, { ...terms, signal })
   try {
     if (json === undefined) {
-      await publishLines(send)
+      if (process.stdin.isTTY) say('carillon: type one JSON object per line; Ctrl-D ends')
+      await new LinePublisher(send).run()
       return
     }
     const { message_id, copies } = await outcomeOf(send(json), (error) => keyWords(keyIn(error) ?? key))

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import type { Command } from 'commander'
-import type { CarillonError, Client } from '../client/index.js'
+import type { CarillonError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
-import { clientFor, outcomeOf } from './client.js'
+import { askCluster, outcomeOf } from './client.js'
 import { addServerFlags, commandOf, type ServerFlags, secondsFrom } from './flags.js'
 import { bold, type Cells, Failure, onInterrupt, print, say, tableOf, whole } from './terminal.js'
 
@@ -110,16 +110,13 @@ interface Answer {
 
 const attemptMs = 2000
 
-const isStatus = (json: unknown): boolean => Array.isArray((json as NodeStatus | undefined | null)?.members)
-
 const adminAdvice = 'set CARILLON_TOKEN to an API key, or give the address of --admin-listen'
 
 const adviceFor = ({ code }: CarillonError): string | undefined => (code === 'unauthorized' ? adminAdvice : undefined)
 
-const ask = async (client: Client): Promise<Answer> => {
-  const request = { method: 'GET', path: '/cluster', isAnswer: isStatus } as const
-  const asked = client.request(request, { attemptMs, timeoutMs: 0 })
-  const { server, text, json } = await outcomeOf(asked, adviceFor)
+const ask = async (servers: readonly string[]): Promise<Answer> => {
+  const { server, text } = await outcomeOf(askCluster(servers, attemptMs), adviceFor)
+  const json: unknown = JSON.parse(text)
   // Clients without admin rights see only where the nodes are.
   if ((json as Partial<NodeStatus>).counters === undefined)
     throw new Failure(
@@ -146,11 +143,11 @@ const show = async (lines: readonly string[]): Promise<void> => {
   await print(isTTY ? redrawn(lines, rows, columns) : [...lines, ''].join('\n'))
 }
 
-const watch = async (client: Client, flags: StatusFlags, everyMs: number): Promise<never> => {
+const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
   let lines: readonly string[] = []
   for (;;) {
     try {
-      const now = await ask(client)
+      const now = await ask(flags.server)
       lines = statusLines(now.status, now.server)
       if (flags.json) await print(now.text.trim())
       else await show(lines)
@@ -166,15 +163,13 @@ const watch = async (client: Client, flags: StatusFlags, everyMs: number): Promi
 
 const status = async (flags: StatusFlags): Promise<void> => {
   const release = onInterrupt(() => {})
-  const client = clientFor({ servers: flags.server })
   try {
-    if (flags.watch !== undefined) await watch(client, flags, (flags.watch === true ? 1 : flags.watch) * 1000)
-    const now = await ask(client)
+    if (flags.watch !== undefined) await watch(flags, (flags.watch === true ? 1 : flags.watch) * 1000)
+    const now = await ask(flags.server)
     await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n').trimEnd())
     if (!now.status.ready) throw new Failure(3, `${now.status.name} is not ready (${now.status.state})`)
   } finally {
     release()
-    await client.close()
   }
 }
 

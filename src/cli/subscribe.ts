@@ -1,20 +1,18 @@
 import { type Command, Option } from 'commander'
-import { onOneLine } from '../client/core/event.js'
-import type { Gap, Message, Status, Subscription, TransportName } from '../client/index.js'
+import type { ConnectOptions, Gap, Message, Status, Subscription } from '../client/index.js'
 import { clientFor, outcomeOf } from './client.js'
 import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
-import { onInterrupt, printSoon, say } from './terminal.js'
+import { onInterrupt, print, say } from './terminal.js'
 
 interface SubscribeFlags extends ServerFlags {
   readonly from: string
   readonly count: number
-  readonly transport: TransportName
+  readonly transport: ConnectOptions['transport']
   readonly quiet: boolean
 }
 
 /** Interval between checks of the node. It detects nodes that stop responding without closing connections. */
 const checkMs = 3000
-const pageMax = 500
 
 const gapWords: { readonly [reason: string]: string } = {
   evicted: 'they were no longer retained',
@@ -29,8 +27,10 @@ const reportGap = ({ reason, oldest }: Gap): void => {
 
 /** Prints the message exactly as published. Parsing and serializing would change large numbers. */
 const lineOf = ({ channel, text = '', late, traceparent }: Message): string => {
+  // Line breaks occur only between the tokens of JSON, because strings escape them.
+  const oneLine = text.replace(/[\r\n]+/g, ' ')
   const trace = traceparent === undefined ? '' : `,"traceparent":"${traceparent}"`
-  return `{"channel":${JSON.stringify(channel)},"message":${onOneLine(text)}${late ? ',"late":true' : ''}${trace}}`
+  return `{"channel":${JSON.stringify(channel)},"message":${oneLine}${late ? ',"late":true' : ''}${trace}}`
 }
 
 /** Reports the server in use, and problems that last longer than one switch. */
@@ -38,6 +38,7 @@ const statusReporter = (channels: readonly string[]): ((status: Status) => void)
   let at = ''
   let waits = 0
   return (status) => {
+    if (status.type === 'ended') return
     if (status.type === 'waiting') {
       if (++waits === 2) say(`carillon: still trying: ${status.server}: ${status.why}`)
       return
@@ -55,7 +56,8 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
   for await (const event of subscription) {
     if (event.type === 'gap') reportGap(event)
     else {
-      await printSoon(lineOf(event))
+      // One line at a time: then the cursor passes only lines that the system has taken.
+      await print(lineOf(event))
       if (++printed === count) return
     }
   }
@@ -64,10 +66,9 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
 const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
   const { server: servers, database, transport, from, count, quiet, timeout } = flags
   const channels = [...new Set(given)]
-  const pageCount = count === 0 ? pageMax : Math.min(pageMax, count)
-  const client = clientFor({ servers, database, transport, checkMs, pageCount })
+  const client = clientFor({ servers, database, transport, checkMs })
   const reporting = quiet ? {} : { onStatus: statusReporter(channels) }
-  const options = { from, text: true, backlog: pageCount, connectMs: timeout * 1000, ...reporting }
+  const options = { from, text: true, connectMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe(channels, options)
   const release = onInterrupt(() => {
     if (!quiet) say(`carillon: continue with --from ${subscription.cursor}`)
@@ -94,9 +95,9 @@ export const command = (): Command =>
     .option('--from <position>', 'now, earliest or a cursor', 'now')
     .option('--count <number>', 'end after this many messages; 0 never ends', numberFrom(0, 1e9, true), 0)
     .addOption(
-      new Option('--transport <name>', 'long polls, server-sent events or WebSocket')
-        .choices(['poll', 'sse', 'ws'])
-        .default('poll'),
+      new Option('--transport <name>', 'WebSocket, server-sent events or long polls; auto takes the first that works')
+        .choices(['auto', 'ws', 'sse', 'poll'])
+        .default('auto'),
     )
     .option('--quiet', 'report only gaps and failures', false)
     .action(subscribe)

@@ -24,19 +24,14 @@ export const print = (text: string): Promise<void> =>
     process.stdout.write(`${text}\n`, () => resolve())
   })
 
-/** Prints data. Returns a promise only if the reader is slow. */
-export const printSoon = (text: string): Promise<void> | undefined => {
-  const { stdout } = process
-  if (stdout.writableNeedDrain) return print(text)
-  stdout.write(`${text}\n`)
-  return undefined
-}
-
 const ignore = (): void => {}
 
 /** Ends the command without a message when nothing reads its data any more, as with `| head -1`. */
 export const exitOnClosedOutput = (): void => {
-  process.stdout.on('error', (error: NodeJS.ErrnoException) => process.exit(error.code === 'EPIPE' ? 0 : 1))
+  process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
+    if (code !== 'EPIPE') say(`carillon: standard output cannot be written: ${message}`)
+    process.exit(code === 'EPIPE' ? 0 : 1)
+  })
   process.stderr.on('error', ignore)
 }
 

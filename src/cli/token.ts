@@ -1,6 +1,6 @@
 import { createPrivateKey, type KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
-import { SignJWT } from 'jose'
+import { signToken } from '../auth/sign-token.js'
 import { readText } from '../runtime/text-file.js'
 import { commandOf, secondsFrom } from './flags.js'
 import { Failure, print, say } from './terminal.js'
@@ -21,11 +21,6 @@ interface TokenFlags {
   readonly expires: number
 }
 
-interface Signer {
-  readonly algorithm: 'HS256' | 'RS256' | 'ES256'
-  readonly key: KeyObject | Uint8Array
-}
-
 const read = async (file: string): Promise<string> => {
   try {
     return await readText(file)
@@ -34,24 +29,22 @@ const read = async (file: string): Promise<string> => {
   }
 }
 
-/** Reads the first line of the file, which nodes use, too. */
-const secretIn = async (file: string): Promise<Signer> => {
-  const secret = (await read(file)).split('\n').find((line) => line.trim() !== '')
-  if (secret === undefined) throw new Failure(1, `there is no secret in ${file}`)
-  return { algorithm: 'HS256', key: Buffer.from(secret.trim()) }
+const secretIn = async (file: string): Promise<string> => {
+  const text = await read(file)
+  if (text.trim() === '') throw new Failure(1, `there is no secret in ${file}`)
+  return text
 }
 
-const keyIn = async (file: string): Promise<Signer> => {
+const keyIn = async (file: string): Promise<KeyObject> => {
   const text = await read(file)
   try {
-    const key = createPrivateKey(text)
-    return { key, algorithm: key.asymmetricKeyType === 'ec' ? 'ES256' : 'RS256' }
+    return createPrivateKey(text)
   } catch {
     throw new Failure(1, `${file} holds no private key as PEM`)
   }
 }
 
-const signerFor = ({ secretFile, keyFile }: TokenFlags): Promise<Signer> => {
+const keyFor = ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
   if (secretFile !== undefined && keyFile === undefined) return secretIn(secretFile)
   if (keyFile !== undefined && secretFile === undefined) return keyIn(keyFile)
   throw new Failure(2, 'give either --secret-file or --key-file')
@@ -59,25 +52,21 @@ const signerFor = ({ secretFile, keyFile }: TokenFlags): Promise<Signer> => {
 
 /** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
-  const { algorithm, key } = await signerFor(flags)
+  const key = await keyFor(flags)
   const { publish, subscribe, databases, admin, expires, subject, issuer, audience, keyId } = flags
   const claims = {
     publish,
     subscribe,
     ...(databases.length > 0 ? { databases } : {}),
     ...(admin ? { admin } : {}),
+    ...(subject === undefined ? {} : { sub: subject }),
+    jti: flags.id,
+    iss: issuer,
+    aud: audience,
   }
   if (publish.length + subscribe.length === 0 && !admin)
     say('carillon: this token allows nothing: add --publish, --subscribe or --admin')
-  const jwt = new SignJWT(claims)
-    .setProtectedHeader({ alg: algorithm, typ: 'JWT', ...(keyId === undefined ? {} : { kid: keyId }) })
-    .setIssuedAt()
-    .setExpirationTime(Math.floor(Date.now() / 1000) + expires)
-  if (subject !== undefined) jwt.setSubject(subject)
-  if (flags.id !== undefined) jwt.setJti(flags.id)
-  if (issuer !== undefined) jwt.setIssuer(issuer)
-  if (audience !== undefined) jwt.setAudience(audience)
-  await print(await jwt.sign(key))
+  await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
 
 export const command = (): Command =>

@@ -1,15 +1,21 @@
-import { Client } from './client.js'
-import type { ConnectOptions } from './options.js'
-import { commonPorts, type Socket } from './ports.js'
+import { type AnyChannels, Client } from './client.js'
+import { messageOf } from './core/failure.js'
+import type { ConnectOptions } from './core/options.js'
+import type { Platform, Socket } from './io.js'
 
 export * from './public.js'
 
-declare const WebSocket: new (url: string, protocol: string) => Socket
+declare const WebSocket: new (url: string, protocols: string[]) => Socket
 
-/** Creates a client for the cluster of these servers. It connects when it is first used. */
-export const connect = (options: ConnectOptions): Client =>
-  new Client(options, {
-    ...commonPorts,
-    openSocket: (url, protocol) => new WebSocket(url, protocol),
-    socketHeaders: false,
-  })
+const platform: Platform = {
+  openSocket: (url, protocols) => new WebSocket(url, protocols),
+  // Browsers do not tell whether a failed request was sent.
+  failureOf: (_url, error) => ({ why: messageOf(error), inDoubt: true }),
+}
+
+/**
+ * Creates a client for the cluster of these servers. It connects when it is first used.
+ * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
+ */
+export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
+  new Client(options, platform)

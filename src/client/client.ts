@@ -1,111 +1,226 @@
-import { ClusterMonitor } from './cluster-monitor.js'
-import { Pool } from './core/pool.js'
-import { ClosedError } from './errors.js'
-import { Http, type Reply, type Request } from './http.js'
-import type { TransportName } from './options.js'
-import { type ConnectOptions, withDefaults } from './options.js'
-import type { Ports } from './ports.js'
-import { type Published, Publisher, type PublishOptions } from './publisher.js'
-import { type RequestTerms, Retrier } from './retry.js'
-import { socket } from './socket.js'
-import { type Handler, type SubscribeOptions, Subscription } from './subscription.js'
-import type { ClientContext, Transport } from './transport.js'
-import { orPoll, poll, sse } from './transport.js'
+/// <reference lib="esnext.disposable" preserve="true" />
+import { type CarillonError, ClosedError } from './core/errors.js'
+import type { Content, Event, Gap, Message } from './core/event.js'
+import { type Input, Machine } from './core/machine.js'
+import type { Effect } from './core/network.js'
+import { type ConnectOptions, checkTime, withDefaults } from './core/options.js'
+import { checkJson, jsonOf, type Publish, type Published, type PublishOptions } from './core/outbox.js'
+import { connectSocket, type Io, type Platform, request } from './io.js'
+import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
-/** A transport for one subscription. */
-const transports: { readonly [Name in TransportName]: () => Transport } = {
-  poll: () => poll,
-  sse: () => orPoll(sse),
-  ws: () => orPoll(socket),
+/** The type of the messages of each channel, as in `{ orders: Order; [user: `user:${string}`]: Note }`. */
+export type AnyChannels = { readonly [channel: string]: Content }
+
+type NameOf<Channels> = keyof Channels & string
+type Names<Name> = Name | readonly Name[]
+
+/** The events of these channels. Checking `event.channel` narrows the type of `event.message`. */
+export type EventOf<Channels, Name extends NameOf<Channels>> =
+  | Gap
+  | (Name extends unknown ? Message<Channels[Name], Name> : never)
+
+const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
+
+/** `crypto.randomUUID` is missing on pages loaded by plain HTTP. */
+const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(hex).join('')
+
+/** In a page, a path such as `/push` is on the page's own host. */
+const absolute = (server: string): string => {
+  const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
+  return page !== undefined && /^\.{0,2}\//.test(server) ? new URL(server, page).href : server
 }
 
-/** Publishes to one cluster and subscribes to its channels, through any of its nodes. */
-export class Client {
-  readonly #context: ClientContext
-  readonly #retrier: Retrier
-  readonly #publisher: Publisher
-  readonly #monitor: ClusterMonitor
-  readonly #subscriptions = new Set<Subscription>()
-  readonly #abort: AbortController
+/** Timers overflow after 24 days. */
+const timerMaxMs = 2 ** 31 - 1
 
-  /** Use `connect` to create a client. */
-  constructor(given: ConnectOptions, ports: Ports) {
-    if (!Array.isArray(given?.servers))
-      throw new TypeError("`servers` must be a list of URLs: connect({ servers: ['http://127.0.0.1:7400'] })")
+/**
+ * Publishes to one cluster and subscribes to its channels, through any of its nodes. All subscriptions share one
+ * connection. Without subscriptions and publishes, the client has no connection and no timer.
+ */
+export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
+  readonly #machine: Machine
+  readonly #options: ConnectOptions
+  readonly #platform: Platform
+  readonly #owner: Owner
+  readonly #open = new Map<number, Io>()
+  readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
+  readonly #keyPrefix = randomText()
+  #keys = 0
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #timerAt = Number.POSITIVE_INFINITY
+  #isTickQueued = false
+  #state: 'open' | 'closing' | 'closed' = 'open'
+  readonly #abort = (): void => void this.close()
+
+  /** Use `connect` to create a client. Throws TypeError for invalid options. */
+  constructor(given: ConnectOptions, platform: Platform) {
     const options = withDefaults(given)
-    if (!(options.transport in transports)) throw new TypeError('transport must be poll, sse or ws')
-    this.#abort = ports.createAbort()
-    this.#context = {
-      ports,
-      http: new Http(ports, given.token),
-      pool: new Pool(options.servers, () => ports.random()),
-      options,
-      path: `/${encodeURIComponent(options.database)}/bus`,
-      signal: this.#abort.signal,
+    const servers = options.servers.map(absolute)
+    this.#machine = new Machine({ ...options, servers }, Math.random, given.onPublishTrouble)
+    this.#options = given
+    this.#platform = platform
+    this.#owner = {
+      step: (input) => this.#step(input),
+      report: (error, onError, isTold) => this.#report(error, onError, isTold),
+      closeMs: options.attemptMs,
     }
-    this.#retrier = new Retrier(this.#context)
-    this.#publisher = new Publisher(this.#context, this.#retrier, given.onPublishTrouble)
-    this.#monitor = new ClusterMonitor(this.#context, this.#subscriptions)
+    given.signal?.addEventListener('abort', this.#abort)
+    if (given.signal?.aborted) this.#abort()
   }
 
   /** URLs of the nodes that the client may use. */
   get servers(): readonly string[] {
-    return this.#context.pool.urls
+    return this.#machine.servers
   }
 
   /**
-   * Publishes a message, which must be an object. Its idempotency key ensures that it is delivered once, even after
-   * retries.
-   * Messages published in the same tick share a request. All messages of a client keep their order.
-   * Throws `RefusedError`, `UnreachableError` (not published), `UnknownOutcomeError` (publish again with its `key`)
-   * or `ClosedError`.
+   * Publishes a JSON object. Its idempotency key ensures that it is delivered once, even after retries. Messages
+   * published in the same tick share a request, and all messages of a client keep their order.
+   * Rejects with `UnknownOutcomeError` if it may be stored: publish it again with the `key` of that error. After
+   * `RefusedError`, `UnreachableError` and `ClosedError`, it is not stored.
    */
-  publish(channel: string, message: object, options: PublishOptions = {}): Promise<Published> {
-    return this.publishText(channel, JSON.stringify(message ?? null), options)
+  publish<Name extends NameOf<Channels>>(
+    channel: Name,
+    message: AnyChannels extends Channels ? object : Channels[Name],
+    options: PublishOptions = {},
+  ): Promise<Published> {
+    return this.#publish(channel, () => jsonOf(message), options)
   }
 
   /** Publishes a message given as JSON text. Subscribers get the same bytes. */
-  publishText(channel: string, json: string, options: PublishOptions = {}): Promise<Published> {
-    if (this.#context.options.discover && !this.#abort.signal.aborted) this.#monitor.checkOnce()
-    return this.#publisher.publish(channel, json, options)
+  publishText(channel: NameOf<Channels>, json: string, options: PublishOptions = {}): Promise<Published> {
+    return this.#publish(channel, () => checkJson(json), options)
+  }
+
+  #publish(channel: string, json: () => string, options: PublishOptions): Promise<Published> {
+    const { signal } = options
+    let cancel = (): void => {}
+    const published = new Promise<Published>((resolve, reject) => {
+      if (this.#state === 'closed') throw new ClosedError()
+      signal?.throwIfAborted()
+      checkTime('timeoutMs', options.timeoutMs)
+      const randomKey = `${this.#keyPrefix}-${(this.#keys++).toString(36)}`
+      const publish: Publish = { channel, json: json(), options, randomKey, resolve, reject }
+      cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
+      signal?.addEventListener('abort', cancel)
+      this.#step({ type: 'publish', publish })
+    })
+    return signal ? published.finally(() => signal.removeEventListener('abort', cancel)) : published
   }
 
   /**
-   * Subscribes to channels, from now on or from a position in `options`.
-   * Returns an async iterator of messages and gaps. A handler, if given, is called for one event at a time; an error
-   * in it ends the subscription (see `done`).
+   * Subscribes to channels, from now on or from a position in `options`. Read the result with `for await`, or pass a
+   * handler. An exception in the handler goes to `onError`, and the subscription goes on.
+   * `subscribe<Order>('orders')` sets the type of the messages.
    */
-  subscribe(channels: string | readonly string[], options?: SubscribeOptions): Subscription
-  subscribe(channels: string | readonly string[], handler: Handler, options?: SubscribeOptions): Subscription
+  subscribe<Name extends NameOf<Channels>>(
+    channels: Names<Name>,
+    options?: SubscribeOptions,
+  ): Subscription<EventOf<Channels, Name>>
+  subscribe<Name extends NameOf<Channels>>(
+    channels: Names<Name>,
+    handler: Handler<EventOf<Channels, Name>>,
+    options?: SubscribeOptions,
+  ): Subscription<EventOf<Channels, Name>>
+  subscribe<Body extends object>(
+    channels: Names<NameOf<Channels>>,
+    options?: SubscribeOptions,
+  ): Subscription<Event<Body>>
+  subscribe<Body extends object>(
+    channels: Names<NameOf<Channels>>,
+    handler: Handler<Event<Body>>,
+    options?: SubscribeOptions,
+  ): Subscription<Event<Body>>
   subscribe(
-    channels: string | readonly string[],
-    first?: Handler | SubscribeOptions,
+    channels: Names<string>,
+    first?: Handler<never> | SubscribeOptions,
     second?: SubscribeOptions,
-  ): Subscription {
-    if (this.#abort.signal.aborted) throw new ClosedError()
-    const [handler, options = {}] = typeof first === 'function' ? [first, second] : [undefined, first]
-    const { transport, discover } = this.#context.options
-    const source = {
-      ...this.#context,
-      transport: transports[transport](),
-      channels: [...new Set(typeof channels === 'string' ? [channels] : channels)],
-    }
-    const subscription = new Subscription(source, options, handler)
-    this.#subscriptions.add(subscription)
+  ): Subscription<unknown> {
+    if (this.#state !== 'open') throw new ClosedError()
+    const [handler, options = {}] =
+      typeof first === 'function' ? [first as Handler<unknown>, second] : [undefined, first]
+    const names: readonly unknown[] = Array.isArray(channels) ? channels : [channels]
+    if (!names.every((name) => typeof name === 'string'))
+      throw new TypeError('channels must be a name or a list of names')
+    if (typeof (options.from ?? '') !== 'string') throw new TypeError("from must be 'now', 'earliest' or a cursor")
+    checkTime('connectMs', options.connectMs)
+    const subscription = new Subscription(this.#owner, [...new Set(names)], options, handler)
     const forget = (): void => void this.#subscriptions.delete(subscription)
+    this.#subscriptions.add(subscription)
     subscription.done.then(forget, forget)
-    if (discover) this.#monitor.start()
     return subscription
   }
 
-  /** Sends any other request, such as `GET /cluster`, to an available node. Throws the same errors as `publish`. */
-  request(request: Request, terms: RequestTerms = {}): Promise<Reply> {
-    return this.#retrier.ask(request, terms)
+  /**
+   * Closes all subscriptions, and resolves when their cursors are saved. Their running handlers may still publish.
+   * Publishes that are unfinished after that fail, with `UnknownOutcomeError` if they were sent.
+   */
+  async close(): Promise<void> {
+    this.#options.signal?.removeEventListener('abort', this.#abort)
+    if (this.#state === 'open') this.#state = 'closing'
+    await Promise.all([...this.#subscriptions].map((subscription) => subscription.close()))
+    this.#state = 'closed'
+    this.#step({ type: 'close' })
   }
 
-  /** Ends all subscriptions. Unfinished publishes fail, mostly with `UnknownOutcomeError`. */
-  async close(): Promise<void> {
-    this.#abort.abort(new ClosedError())
-    await Promise.all([...this.#subscriptions].map((subscription) => subscription.close()))
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  #step(input: Input): void {
+    const ms = performance.now()
+    for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#carryOut(effect)
+    this.#wakeAt(this.#machine.wakeAt, ms)
+  }
+
+  /** One timer serves all time limits. It may fire too early, so most steps leave it as it is. */
+  #wakeAt(at: number, nowMs: number): void {
+    if (at <= nowMs) {
+      if (!this.#isTickQueued) queueMicrotask(() => this.#tick())
+      this.#isTickQueued = true
+    } else if (at < this.#timerAt || at === Number.POSITIVE_INFINITY) {
+      clearTimeout(this.#timer)
+      this.#timerAt = at
+      if (at === Number.POSITIVE_INFINITY) return
+      const ring = (): void => {
+        this.#timerAt = Number.POSITIVE_INFINITY
+        this.#tick()
+      }
+      this.#timer = setTimeout(ring, Math.min(timerMaxMs, Math.ceil(at - nowMs)))
+    }
+  }
+
+  #tick(): void {
+    this.#isTickQueued = false
+    this.#step({ type: 'tick' })
+  }
+
+  #carryOut(effect: Effect): void {
+    const tell = (input: Input): void => this.#step(input)
+    if (effect.type === 'fetch') this.#open.set(effect.io, request(effect, this.#platform, tell))
+    else if (effect.type === 'connect') this.#open.set(effect.io, connectSocket(effect, this.#platform, tell))
+    else if (effect.type === 'send') this.#open.get(effect.io)?.send?.(effect.text)
+    else if (effect.type === 'abort') {
+      this.#open.get(effect.io)?.abort()
+      this.#open.delete(effect.io)
+    } else if (effect.type === 'getToken') this.#getToken(effect)
+    else if (effect.type === 'report') this.#report(effect.error)
+    else queueMicrotask(effect.notify)
+  }
+
+  #getToken({ call, isRefused }: Extract<Effect, { type: 'getToken' }>): void {
+    const { token: source } = this.#options
+    Promise.resolve()
+      .then(() => (typeof source === 'function' ? source(isRefused) : source))
+      .then(
+        (token) => this.#step({ type: 'token', call, token }),
+        (error) => this.#step({ type: 'tokenFailed', call, error }),
+      )
+  }
+
+  #report(error: CarillonError, onError: SubscribeOptions['onError'] = this.#options.onError, isTold = false): void {
+    const log = (what: unknown): void => console.error('carillon:', what)
+    if (onError) Promise.resolve(error).then(onError).catch(log)
+    else if (!isTold) log(error)
   }
 }

@@ -1,248 +1,278 @@
-import type { Entry, Event } from './core/event.js'
-import { ClosedError } from './errors.js'
-import { FailoverStream, type Status, type StreamSource } from './failover-stream.js'
-import type { RetryableError } from './retryable-error.js'
-
-/**
- * Events that were received but not read, and the position of the subscriber.
- * 1. `cursor` only passes events that were processed. An event counts as processed when the next one is requested.
- * After a crash, reading from `cursor` repeats at most one event and misses none.
- * 2. `end` is the position from which a new stream continues.
- */
-export class Backlog {
-  readonly #entries: Entry[] = []
-  #events = 0
-  #cursor: string
-  #end: string
-  #processing: string | undefined
-  readonly #eventsMax: number
-
-  constructor(from: string, eventsMax: number) {
-    this.#cursor = from
-    this.#end = from
-    this.#eventsMax = eventsMax
-  }
-
-  get cursor(): string {
-    return this.#cursor
-  }
-
-  get end(): string {
-    return this.#end
-  }
-
-  /** True if no more events should be fetched. */
-  get isFull(): boolean {
-    return this.#events >= this.#eventsMax
-  }
-
-  add(entries: readonly Entry[]): void {
-    for (const entry of entries) {
-      this.#entries.push(entry)
-      if (entry.event) this.#events++
-      if (entry.cursor !== undefined) this.#end = entry.cursor
-    }
-  }
-
-  take(): Event | undefined {
-    this.#cursor = this.#processing ?? this.#cursor
-    this.#processing = undefined
-    for (;;) {
-      const entry = this.#entries.shift()
-      if (!entry) return undefined
-      if (entry.event) {
-        this.#events--
-        this.#processing = entry.cursor
-        return entry.event
-      }
-      this.#cursor = entry.cursor ?? this.#cursor
-    }
-  }
-}
+import { Backlog } from './core/backlog.js'
+import { CarillonError, ClosedError } from './core/errors.js'
+import type { Event } from './core/event.js'
+import { messageOf } from './core/failure.js'
+import type { Status, Subscriber } from './core/feed.js'
+import type { Input } from './core/machine.js'
 
 /** Stores a cursor, so that a subscription continues where it stopped before a restart. */
 export interface Store {
   /** Returns the stored cursor, or nothing. */
   load(): string | undefined | null | Promise<string | undefined | null>
   /** Called with the latest cursor. The next call waits until this one is done. */
-  save(cursor: string): void | Promise<void>
+  save(cursor: string): unknown
 }
 
 export interface SubscribeOptions {
-  /**
-   * Start position: `now` (default), `earliest` (the oldest kept message) or a cursor. A cursor in `store` has
-   * priority.
-   */
-  readonly from?: string
-  readonly store?: Store
+  /** `now` (default), `earliest` (the oldest kept message) or a cursor. A cursor in `store` has priority. */
+  readonly from?: string | undefined
+  readonly store?: Store | undefined
   /** Closes the subscription when it aborts. */
-  readonly signal?: AbortSignal
-  /** Maximum unread messages. Beyond it, reading pauses; nothing is dropped. */
-  readonly backlog?: number
+  readonly signal?: AbortSignal | undefined
+  /** Unread messages at which this subscription pauses. Nothing is lost, and the others go on. Default: 1,000. */
+  readonly backlog?: number | undefined
   /** Adds `text` to each message: its JSON exactly as published, with numbers beyond 2^53 and repeated keys. */
-  readonly text?: boolean
-  /** Time limit in milliseconds for the first connection. Default: no limit. */
-  readonly connectMs?: number
-  /** Called when the connection changes. */
-  readonly onStatus?: (status: Status) => void
+  readonly text?: boolean | undefined
+  /** Time limit in milliseconds for the first connection. Default: none. */
+  readonly connectMs?: number | undefined
+  /** Called when the subscription is connected, waits for a node, or has ended. */
+  readonly onStatus?: ((status: Status) => unknown) | undefined
+  /** Gets the error that ends the subscription, and errors of its handler and its store, after which it goes on. */
+  readonly onError?: ((error: CarillonError) => unknown) | undefined
 }
 
-/** Called for one event at a time. */
-export type Handler = (event: Event) => void | Promise<void>
+/** Called for one event at a time. The next call waits for its promise. */
+export type Handler<Events = Event> = (event: Events) => unknown
 
-const backlogDefault = 1000
+/** What a subscription needs of its client. */
+export interface Owner {
+  step(input: Input): void
+  /** Passes the error to `onError`, or else to that of the client. `isTold`: the console need not have it. */
+  report(error: CarillonError, onError: SubscribeOptions['onError'], isTold?: boolean): void
+  /** How long `close` waits for the event that is being processed. */
+  readonly closeMs: number
+}
+
+/** A promise with its two ends. A rejection that nobody awaits is fine, because `report` tells it. */
+const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
+  let settle = (_error?: unknown): void => {}
+  const promise = new Promise<void>((resolve, reject) => {
+    settle = (error) => (error ? reject(error) : resolve())
+  })
+  promise.catch(() => {})
+  return { promise, settle }
+}
 
 /**
- * Messages of some channels, in order: `for await (const event of subscription)`.
- * It continues at another node after a failure. It ends when closed, or with an error that every node would return.
+ * The messages and gaps of some channels, in order: `for await (const event of subscription)`. It continues through
+ * failures of nodes and new tokens. It ends when it is closed, or with an error that every node would return.
  */
-export class Subscription implements AsyncIterable<Event> {
-  /** Resolves when the subscription has ended, or rejects with its error. */
-  readonly done: Promise<void>
-  readonly #stream: FailoverStream
-  readonly #abort = new AbortController()
+export class Subscription<Events = Event> implements AsyncIterable<Events>, AsyncDisposable {
+  readonly #owner: Owner
   readonly #options: SubscribeOptions
+  readonly #ready = deferred()
+  readonly #done = deferred()
   #backlog: Backlog
-  #error: unknown
+  #subscriber: Subscriber | undefined
+  /** `failed`: no more events come, and those in the backlog are still handed out. */
+  #state: 'open' | 'failed' | 'closed' = 'open'
+  #error: CarillonError | undefined
   #isRead = false
+  #hasHandler = false
+  /** True while the handler runs without having awaited anything. */
+  #isInHandler = false
+  /** Set from when an event is handed out until it is processed or given up. */
+  #processing: ReturnType<typeof deferred> | undefined
   #wake = (): void => {}
-  #resumeReading = (): void => {}
   #saved: string | undefined
   #saving: Promise<void> | undefined
-  #isConnected = (): void => {}
-  /** Resolves when the subscription is connected. No later message is missed. */
-  readonly ready: Promise<void>
+  #closing: Promise<void> | undefined
+  readonly #abort = (): void => void this.close()
 
-  /** Resolves when the stream has ended. */
-  readonly #ended: Promise<void>
-
-  constructor(source: StreamSource, options: SubscribeOptions, handler?: Handler) {
+  /** Use `Client.subscribe` to create a subscription. */
+  constructor(owner: Owner, channels: readonly string[], options: SubscribeOptions, handler?: Handler<Events>) {
+    this.#owner = owner
     this.#options = options
-    this.#backlog = new Backlog(options.from ?? 'now', options.backlog ?? backlogDefault)
-    const isReady = new Promise<void>((resolve) => {
-      this.#isConnected = resolve
-    })
-    for (const signal of [source.signal, options.signal]) this.#follow(signal)
-    this.#stream = new FailoverStream({
-      ...source,
-      withText: options.text === true,
-      connectMs: options.connectMs,
-      signal: this.#abort.signal,
-      from: () => this.#backlog.end,
-      receive: (entries) => this.#receive(entries),
-      reportStatus: (status) => options.onStatus?.(status),
-    })
-    this.#ended = this.#run()
-    this.ready = Promise.race([isReady, this.#ended])
-    this.done = handler ? this.#handle(handler) : this.#ended
-    // Errors are also thrown where events are read, so unhandled rejections of these promises are ignored.
-    for (const promise of [this.#ended, this.ready]) promise.catch(() => {})
+    this.#backlog = this.#backlogFrom(options.from ?? 'now')
+    options.signal?.addEventListener('abort', this.#abort)
+    if (options.signal?.aborted) this.#abort()
+    else void this.#start(channels)
+    if (handler) void this.#handle(handler)
   }
 
-  /**
-   * Position of the subscriber. A subscription from here returns exactly the unprocessed events. It is `now` until
-   * `ready`.
-   */
+  /** Resolves when the subscription misses no new message, or is closed. Rejects if it ends with an error before. */
+  get ready(): Promise<void> {
+    return this.#ready.promise
+  }
+
+  /** Resolves when the subscription is closed and its cursor is saved. Rejects if it ends with an error. */
+  get done(): Promise<void> {
+    return this.#done.promise
+  }
+
+  /** A subscription from here gets exactly the events that are not processed. It is `from` until `ready`. */
   get cursor(): string {
     return this.#backlog.cursor
   }
 
-  /** Stops reading. Unread messages are dropped; a subscription from `cursor` returns them again. */
+  /**
+   * Hands out no more events. Resolves when the event in the handler is processed and the cursor is saved, so `cursor`
+   * is where the work ended.
+   */
   close(): Promise<void> {
-    this.#abort.abort()
-    this.#resumeReading()
-    this.#wake()
-    return this.#ended.catch(() => {})
+    const isOwnHandler = this.#isInHandler
+    this.#closing ??= this.#close()
+    return isOwnHandler ? Promise.resolve() : this.#closing
   }
 
-  /** The current server. */
-  get server(): string | undefined {
-    return this.#stream.server
-  }
-
-  /** Switches to another node if the subscription uses this one. */
-  leave(server: string, trouble?: RetryableError): void {
-    this.#stream.leave(server, trouble)
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
   }
 
   /**
-   * Reads the events. Only one loop may do so. Leaving it closes the subscription, and its last event does not count
-   * as processed.
+   * Hands out the events. An event counts as processed when the loop asks for the next one. Leaving the loop closes the
+   * subscription, and its last event does not count, because the loop may have failed.
    */
-  async *[Symbol.asyncIterator](): AsyncGenerator<Event, void, void> {
+  async *[Symbol.asyncIterator](): AsyncGenerator<Events, void, void> {
     if (this.#isRead) throw new ClosedError('this subscription is being read already')
     this.#isRead = true
     try {
-      for (;;) {
-        const event = this.#abort.signal.aborted && !this.#error ? undefined : this.#backlog.take()
-        this.#saveCursor()
-        if (!this.#backlog.isFull) this.#resumeReading()
-        if (event) yield event
-        else if (this.#error) throw this.#error
-        else if (this.#abort.signal.aborted) return
+      while (this.#state !== 'closed') {
+        const event = this.#backlog.next
+        if (event) {
+          this.#processing = deferred()
+          yield event as Events
+          this.#processed()
+        } else if (this.#state === 'failed') break
         else
           await new Promise<void>((resolve) => {
             this.#wake = resolve
           })
       }
+      if (this.#error) throw this.#error
     } finally {
+      this.#endProcessing()
       await this.close()
     }
   }
 
-  async #handle(handler: Handler): Promise<void> {
-    for await (const event of this) await handler(event)
+  #backlogFrom(cursor: string): Backlog {
+    return new Backlog(cursor, Math.max(1, this.#options.backlog ?? 1000))
   }
 
-  #follow(signal: AbortSignal | undefined): void {
-    if (signal?.aborted) this.#abort.abort()
-    const follow = (): void => void this.close()
-    signal?.addEventListener('abort', follow, { once: true, signal: this.#abort.signal })
-  }
-
-  async #run(): Promise<void> {
-    const { store, from = 'now' } = this.#options
+  async #start(channels: readonly string[]): Promise<void> {
+    const { store, text = false, connectMs } = this.#options
     try {
-      const stored = await store?.load()
-      if (stored) this.#backlog = new Backlog(stored, this.#options.backlog ?? backlogDefault)
-      this.#saved = stored ?? from
-      await this.#stream.run()
-      await this.#saving
-    } catch (error) {
-      this.#error = error
-      throw error
-    } finally {
-      this.#abort.abort()
+      const stored = store && (await store.load())
+      if (stored && typeof stored !== 'string') throw new TypeError('a cursor is a string')
+      if (stored) this.#backlog = this.#backlogFrom(stored)
+    } catch (cause) {
+      const error = new CarillonError('store_failed', `the cursor could not be loaded: ${messageOf(cause)}`, { cause })
+      // The caller may not have the subscription yet.
+      queueMicrotask(() => this.#changed({ type: 'ended', error }))
+      return
+    }
+    this.#saved = this.cursor
+    if (this.#state !== 'open') return
+    const received = (): void => {
       this.#wake()
+      this.#save()
+    }
+    const changed = (status: Status): void => this.#changed(status)
+    this.#subscriber = { channels, backlog: this.#backlog, withText: text, connectMs, received, changed }
+    this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
+  }
+
+  async #handle(handler: Handler<Events>): Promise<void> {
+    this.#hasHandler = true
+    try {
+      for await (const event of this) {
+        try {
+          await this.#call(handler, event)
+        } catch (cause) {
+          this.#report('handler_failed', 'the handler failed, and the subscription goes on', cause)
+        }
+      }
+    } catch {
+      // The error that ends the subscription is reported when it happens.
     }
   }
 
-  async #receive(entries: readonly Entry[]): Promise<void> {
-    this.#backlog.add(entries)
-    this.#isConnected()
-    this.#wake()
-    if (this.#backlog.isFull && !this.#abort.signal.aborted)
-      await new Promise<void>((resolve) => {
-        this.#resumeReading = resolve
-      })
+  #call(handler: Handler<Events>, event: Events): unknown {
+    this.#isInHandler = true
+    try {
+      return handler(event)
+    } finally {
+      this.#isInHandler = false
+    }
   }
 
-  /** Saves the cursor if it has changed. Only one call of `save` runs at a time. */
-  #saveCursor(): void {
+  #processed(): void {
+    const wasFull = this.#backlog.isFull
+    this.#backlog.processed()
+    if (wasFull && !this.#backlog.isFull && this.#state === 'open') this.#owner.step({ type: 'resume' })
+    this.#save()
+    this.#endProcessing()
+  }
+
+  #endProcessing(): void {
+    this.#processing?.settle()
+    this.#processing = undefined
+  }
+
+  #changed(status: Status): void {
+    if (this.#state !== 'open') return
+    if (status.type === 'connected') this.#ready.settle()
+    this.#tell(status)
+    if (status.type !== 'ended' || !status.error) return
+    const { onError, onStatus } = this.#options
+    this.#state = 'failed'
+    this.#error = status.error
+    this.#ready.settle(status.error)
+    // A loop gets the error as an exception.
+    this.#owner.report(status.error, onError, onStatus !== undefined || (this.#isRead && !this.#hasHandler))
+    this.#wake()
+    if (!this.#isRead) void this.close()
+  }
+
+  #tell(status: Status): void {
+    const tell = async (): Promise<unknown> => await this.#options.onStatus?.(status)
+    tell().catch((cause) => this.#report('handler_failed', 'onStatus failed', cause))
+  }
+
+  #report(code: string, what: string, cause: unknown): void {
+    this.#owner.report(new CarillonError(code, `${what}: ${messageOf(cause)}`, { cause }), this.#options.onError)
+  }
+
+  /** Saves the cursor until the saved one is the latest. Only one call of `save` runs at a time. */
+  #save(): void {
     const { store } = this.#options
-    const { cursor } = this.#backlog
-    if (!store || this.#saving || cursor === this.#saved || this.#saved === undefined) return
-    this.#saved = cursor
-    this.#saving = Promise.resolve(store.save(cursor)).then(
-      () => {
-        this.#saving = undefined
-        this.#saveCursor()
-      },
-      (error) => {
-        this.#error = error
-        this.#abort.abort()
-        this.#wake()
-      },
-    )
+    if (!store || this.#saving || this.#saved === undefined || this.#saved === this.cursor) return
+    const { cursor } = this
+    const saved = (isSaved: boolean): void => {
+      this.#saving = undefined
+      if (isSaved) this.#saved = cursor
+      if (cursor !== this.cursor) this.#save()
+    }
+    this.#saving = Promise.resolve()
+      .then(() => store.save(cursor))
+      .then(
+        () => saved(true),
+        (cause) => {
+          this.#report('store_failed', 'the cursor could not be saved', cause)
+          saved(false)
+        },
+      )
+  }
+
+  async #close(): Promise<void> {
+    const { signal, store } = this.#options
+    this.#state = 'closed'
+    signal?.removeEventListener('abort', this.#abort)
+    if (this.#subscriber) this.#owner.step({ type: 'unsubscribe', subscriber: this.#subscriber })
+    this.#wake()
+    // The code that processes the event may itself await `close`, so the wait has a limit.
+    const processing = this.#hasHandler || store ? this.#processing?.promise : undefined
+    let timer: ReturnType<typeof setTimeout> | undefined
+    await new Promise<void>((resolve) => {
+      if (processing) timer = setTimeout(resolve, this.#owner.closeMs)
+      void Promise.resolve(processing).then(resolve)
+    })
+    clearTimeout(timer)
+    this.#save()
+    while (this.#saving) await this.#saving
+    if (!this.#error) this.#tell({ type: 'ended' })
+    this.#ready.settle()
+    this.#done.settle(this.#error)
   }
 }

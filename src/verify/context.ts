@@ -1,8 +1,7 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createWriteStream, openSync, type WriteStream } from 'node:fs'
-import type { Http } from '../client/http.js'
-import type { Ports } from '../client/ports.js'
+import { setTimeout } from 'node:timers/promises'
 import type { HistoryRecord } from './checker/history.js'
 
 type Untimed<L> = L extends HistoryRecord ? Omit<L, 'at'> : never
@@ -62,8 +61,7 @@ export interface RunContext {
   readonly channels: readonly string[]
   /** The path `/{database}/bus`. */
   readonly path: string
-  readonly http: Http
-  readonly ports: Ports
+  readonly token: string | undefined
   readonly recorder: Recorder
   /** Published texts by message name. */
   readonly texts: Map<string, string>
@@ -74,7 +72,9 @@ export const attemptMs = 1500
 
 export const sumOf = (text: string): string => createHash('sha256').update(text).digest('base64url').slice(0, 16)
 
-export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
+/** Resolves after this time, or when the signal aborts. */
+export const sleep = (ms: number, signal?: AbortSignal): Promise<void> =>
+  setTimeout(ms, undefined, { signal }).catch(() => {})
 
 /** Returns the name of the last message of a channel. A subscriber that received it is done. */
 export const lastOf = (channel: string): string => `last of ${channel}`

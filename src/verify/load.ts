@@ -1,5 +1,4 @@
-import { pause } from '../client/ports.js'
-import { lastOf, type RunContext, type Target } from './context.js'
+import { lastOf, type RunContext, sleep, type Target } from './context.js'
 import type { Prng } from './prng.js'
 import { Publisher } from './publisher.js'
 import { Subscriber } from './subscriber.js'
@@ -75,7 +74,7 @@ export class Load {
     const over = new AbortController()
     const allRead = Promise.all(this.#reading).then(() => over.abort())
     const ended = AbortSignal.any([signal, over.signal])
-    for (let before = -1; !ended.aborted && before < this.delivered; await pause(context.ports, silenceMs, ended))
+    for (let before = -1; !ended.aborted && before < this.delivered; await sleep(silenceMs, ended))
       before = this.delivered
     this.halt()
     await allRead

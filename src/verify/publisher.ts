@@ -1,10 +1,10 @@
-import { RefusedError } from '../client/errors.js'
-import { RetryableError } from '../client/retryable-error.js'
-import { subprotocol } from '../client/socket.js'
+import { RefusedError } from '../client/core/errors.js'
+import { AttemptFailed, askNode } from '../node/ask-node.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { Result } from './checker/history.js'
 import { attemptMs, type RunContext, sleep, sumOf, type Target } from './context.js'
 import type { Prng } from './prng.js'
+import { openSocket } from './transports.js'
 
 /** Result of one attempt to publish. `isFinal` means that a retry would be refused, too. */
 type Outcome = Pick<Result, 'outcome' | 'id' | 'copies' | 'duplicate' | 'why'> & { readonly isFinal?: true }
@@ -24,14 +24,14 @@ const acknowledged = ({ message_id: id, copies, duplicate }: Published): Outcome
 
 /** Publishes with one HTTP request to one node. */
 const byHttp = async (context: RunContext, { url }: Target, body: string): Promise<Outcome> => {
-  const request = { method: 'POST', path: `${context.path}/publish`, body } as const
+  const { path, token } = context
   try {
-    const { text } = await context.http.send(url, request, attemptMs, new AbortController().signal)
+    const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptMs })
     return acknowledged(JSON.parse(text))
   } catch (error) {
     const why = messageOf(error)
     if (error instanceof RefusedError) return { outcome: 'refused', why, isFinal: true }
-    if (error instanceof RetryableError && !error.inDoubt) return { outcome: 'refused', why }
+    if (error instanceof AttemptFailed && !error.failure.inDoubt) return { outcome: 'refused', why }
     return { outcome: 'unknown', why }
   }
 }
@@ -51,8 +51,7 @@ const outcomeOf = (reply: SocketReply): Outcome => {
 
 /** Publishes with one frame on a new WebSocket. */
 const bySocket = async (context: RunContext, { url }: Target, body: string): Promise<Outcome> => {
-  const headers = await context.http.headers()
-  const socket = context.ports.openSocket(`${url.replace(/^http/, 'ws')}${context.path}/socket`, subprotocol, headers)
+  const socket = openSocket(url, context)
   let isSent = false
   const outcome = await new Promise<Outcome>((resolve) => {
     const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })

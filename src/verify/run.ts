@@ -1,13 +1,12 @@
-import { RefusedError } from '../client/errors.js'
-import { Http } from '../client/http.js'
-import { nodePorts } from '../client/node-ports.js'
-import { pause } from '../client/ports.js'
+import { randomBytes } from 'node:crypto'
+import { RefusedError } from '../client/core/errors.js'
 import type { Status } from '../core/protocol.js'
+import { askNode } from '../node/ask-node.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { ProcessEvents } from '../runtime/supervised-process.js'
 import { judge, type Verdict } from './checker/verdict.js'
-import { attemptMs, Recorder, type RunContext, type Target, UnavailableError } from './context.js'
+import { attemptMs, Recorder, type RunContext, sleep, type Target, UnavailableError } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
 import { type FaultKind, Faults } from './faults.js'
 import { Load } from './load.js'
@@ -80,14 +79,13 @@ class Verification {
     this.#recorder = new Recorder(options.history)
     const targets = 'plans' in nodes ? nodes.plans : nodes.targets
     // Random channel names separate this run from other users of the nodes.
-    const room = `verify-${nodePorts.makeKey().slice(0, 12)}`
+    const room = `verify-${randomBytes(6).toString('hex')}`
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
     this.#context = {
       targets,
       channels,
       path: `/${encodeURIComponent(database)}/bus`,
-      http: new Http(nodePorts, token),
-      ports: nodePorts,
+      token,
       recorder: this.#recorder,
       texts: new Map(),
     }
@@ -183,7 +181,7 @@ class Verification {
     this.#runningMs = performance.now()
     const faults = this.#faultsOf()
     const striking = faults?.run()
-    await pause(nodePorts, durationMs, AbortSignal.any([signal, this.#load.enough]))
+    await sleep(durationMs, AbortSignal.any([signal, this.#load.enough]))
     faults?.stop()
     if (signal.aborted) this.#load.halt()
     await this.#load.stop()
@@ -220,12 +218,10 @@ class Verification {
  */
 export const verify = (options: VerifyOptions): Promise<Verdict> => new Verification(options).run()
 
-const never = new AbortController().signal
-
 /** Returns the name of the node, or its host if the status is not accessible. */
-const nameOf = async (http: Http, url: string): Promise<string> => {
+const nameOf = async (url: string, token: string | undefined): Promise<string> => {
   try {
-    const { text } = await http.send(url, { method: 'GET', path: '/cluster' }, attemptMs, never)
+    const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptMs })
     // A token of a client shows only where the nodes are.
     const { name }: Partial<Status> = JSON.parse(text)
     return name ?? new URL(url).host
@@ -240,16 +236,15 @@ const nameOf = async (http: Http, url: string): Promise<string> => {
  * Throws `UnavailableError`, or the `RefusedError` of the first node that does not allow it.
  */
 export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly Target[]> => {
-  const http = new Http(nodePorts, token)
   const path = `/${encodeURIComponent(database)}/bus`
-  const channel = `verify-${nodePorts.makeKey().slice(0, 12)}`
+  const channel = `verify-${randomBytes(6).toString('hex')}`
   const ask = (url: string, route: string, body: object): Promise<unknown> =>
-    http.send(url, { method: 'POST', path: `${path}/${route}`, body: JSON.stringify(body) }, 4 * attemptMs, never)
+    askNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptMs })
   const target = async (url: string): Promise<Target> => {
     try {
       await ask(url, 'poll', { channels: [channel], cursor: 'now', timeout: 0 })
       await ask(url, 'publish', { channel, message: { n: 'probe' } })
-      return { url, name: await nameOf(http, url) }
+      return { url, name: await nameOf(url, token) }
     } catch (error) {
       if (error instanceof RefusedError) throw error
       throw new UnavailableError(messageOf(error), { cause: error })

@@ -1,13 +1,9 @@
-import type { Entry, Message } from '../client/core/event.js'
-import type { TransportName } from '../client/options.js'
-import { socket } from '../client/socket.js'
-import type { StreamRequest, Transport } from '../client/transport.js'
-import { poll, sse } from '../client/transport.js'
+import type { Message } from '../client/core/event.js'
+import type { TransportName } from '../client/core/options.js'
 import { messageOf } from '../runtime/error-message.js'
-import { attemptMs, lastOf, type RunContext, sleep, sumOf, type Target } from './context.js'
+import { lastOf, type RunContext, sleep, sumOf, type Target } from './context.js'
 import type { Prng } from './prng.js'
-
-const transports: { readonly [name in TransportName]: Transport } = { poll, sse, ws: socket }
+import { type Entry, type Reading, transports } from './transports.js'
 
 interface SubscriberOptions {
   readonly name: string
@@ -91,7 +87,7 @@ export class Subscriber {
     context.recorder.add({ type: 'read', ...at, cursor: this.#cursor })
     try {
       let left = answers
-      for await (const entries of transports[transport](this.#request(node, current.signal))) {
+      for await (const entries of transports[transport](this.#reading(node, current.signal))) {
         if (!this.#handle(entries, at) || --left === 0 || this.#missing.size === 0) return
       }
     } catch (error) {
@@ -100,15 +96,14 @@ export class Subscriber {
       await sleep(random.between(pauseMs.least, pauseMs.most))
     } finally {
       clearTimeout(timer)
+      current.abort()
     }
   }
 
-  #request({ url: server }: Target, signal: AbortSignal): StreamRequest {
+  #reading({ url: server }: Target, signal: AbortSignal): Reading {
     const { random, context, channels } = this.#options
-    const { ports, http, path } = context
-    const times = { attemptMs, waitMs: 1000, silenceMs: 2 * attemptMs }
-    const options = { ...times, pageCount: random.pick([1, 3, 10, 500]) }
-    return { ports, http, path, channels, server, options, from: this.#cursor, withText: true, signal }
+    const { path, token } = context
+    return { server, path, token, channels, from: this.#cursor, limit: random.pick([1, 3, 10, 500]), signal }
   }
 
   /**

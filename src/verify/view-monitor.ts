@@ -1,5 +1,6 @@
-import { RefusedError } from '../client/errors.js'
+import { RefusedError } from '../client/core/errors.js'
 import type { Status } from '../core/protocol.js'
+import { askNode } from '../node/ask-node.js'
 import { type RunContext, sleep, type Target } from './context.js'
 
 const everyMs = 150
@@ -99,8 +100,7 @@ export class ViewMonitor {
 
   async #ask({ url, adminUrl = url }: Target): Promise<ReportedView> {
     try {
-      const request = { method: 'GET', path: '/cluster' } as const
-      const { text } = await this.#context.http.send(adminUrl, request, timeoutMs, new AbortController().signal)
+      const { text } = await askNode(adminUrl, { path: '/cluster', token: this.#context.token, timeoutMs })
       const { view, ready = false }: Partial<Status> = JSON.parse(text)
       if (view) return { view: view.id, members: view.members, ready }
       this.isRefused = true

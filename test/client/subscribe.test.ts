@@ -1,304 +1,192 @@
 import { test } from 'tap'
-import type { Event, Status, Subscription } from '../../src/client/index.js'
-import { type Asked, broken, json, refusal, refused, type Said, World } from './world.js'
+import { Backlog, backlogSizes } from '../../src/client/core/backlog.js'
+import { elementsOf, memberOf } from '../../src/client/core/event.js'
+import { feedLimits } from '../../src/client/core/feed.js'
+import { type Consumer, errorReply, servers, World } from './world.js'
 
-/** Numbered messages. A cursor is the number of the last one read. Polls at the end wait. */
-class Log {
-  size: number
-  constructor(size: number) {
-    this.size = size
-  }
+const transports = ['ws', 'sse', 'poll'] as const
+const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
+const transportsOf = ({ statuses }: Consumer): string[] =>
+  statuses.flatMap((status) => (status.type === 'connected' ? status.transport : []))
 
-  readonly poll = ({ body }: Pick<Asked, 'body'>): Said | 'hang' => {
-    const { cursor, limit, timeout }: { cursor: string; limit: number; timeout: number } = JSON.parse(body)
-    const at = cursor === 'now' ? this.size : cursor === 'earliest' ? 0 : Number(cursor.slice(1))
-    const last = Math.min(this.size, at + limit)
-    const messages = Array.from({ length: last - at }, (_, i) => {
-      const n = at + i + 1
-      return { channel: 'a', message: { message_id: `c${n}`, n } }
-    })
-    return messages.length === 0 && timeout > 0 ? 'hang' : json({ messages, cursor: `c${last}` })
-  }
+/** Publishes one message every 100 ms. */
+const tick = (world: World, count: number): void => {
+  for (const n of numbers(count)) world.after(100 * n, () => world.append({ channel: 'a', n }))
 }
 
-const numbers = (events: readonly Event[]): unknown[] =>
-  events.map((event) => (event.type === 'message' ? event.message['n'] : event.type))
+for (const transport of transports) {
+  test(`${transport}: a slow subscription stops no other, and holds few messages`, (t) => {
+    const world = new World({ transport })
+    const slow = world.subscribe(['a'], { from: 'earliest', eventMs: 2000, backlog: 10 })
+    const quick = world.subscribe(['a'], { from: 'earliest' })
+    tick(world, 100)
+    world.run(5050)
+    t.same(quick.numbers, numbers(51))
+    t.equal(slow.backlog.end, 'c10', 'it has paused')
+    world.run(200_000)
+    t.same(slow.numbers, numbers(100))
+    t.same(transportsOf(slow), [transport], 'pauses are no change of state')
+    t.end()
+  })
 
-const take = async (subscription: Subscription, count: number, into: Event[] = []): Promise<Event[]> => {
-  for await (const event of subscription) if (into.push(event) === count) break
-  return into
+  test(`${transport}: a subscription that is refused, or finds no room, leaves the others alone`, (t) => {
+    const world = Object.assign(new World({ transport }), { forbidden: ['secret'] })
+    const good = world.subscribe(['a'])
+    world.run(100)
+    const [secret, full, wrong] = [
+      world.subscribe(['secret']),
+      world.subscribe(['full']),
+      world.subscribe(['a'], { from: '?x' }),
+    ]
+    tick(world, 20)
+    world.run(5000)
+    t.same(good.numbers, numbers(20))
+    t.equal(good.statuses.length, 1)
+    t.match(secret.statuses, [{ type: 'ended', error: { name: 'RefusedError', code: 'forbidden', status: 403 } }])
+    t.match(wrong.statuses, [{ type: 'ended', error: { code: 'bad_cursor' } }])
+    t.match(full.statuses.at(-1), { type: 'waiting' })
+    t.end()
+  })
+
+  test(`${transport}: all subscriptions live through many tokens, with one call for each`, (t) => {
+    const world = Object.assign(new World({ transport, token: () => '' }), { tokenSeconds: 8 })
+    const consumers = numbers(5).map(() => world.subscribe(['a'], { from: 'earliest' }))
+    for (const n of numbers(600)) world.after(100 * n, () => world.publish('a', n))
+    world.run(60_500)
+    for (const consumer of consumers) t.same([consumer.numbers, consumer.statuses.length], [numbers(600), 1])
+    t.ok(world.tokenCalls.length <= 13, `${world.tokenCalls.length} calls`)
+    if (transport === 'ws') t.equal(world.of('ws').length, 1, 'the socket stays')
+    t.end()
+  })
+
+  test(`${transport}: a silent node is left`, (t) => {
+    const world = new World({ transport })
+    const consumer = world.subscribe(['a'])
+    world.run(100)
+    world.set(world.wires[0]?.server ?? '', 'paused')
+    tick(world, 3)
+    world.run(41_000)
+    t.same(consumer.numbers, [0, 1, 2])
+    t.match(consumer.statuses, [{ type: 'connected' }, { type: 'waiting', why: /no answer/ }, { transport }])
+    t.end()
+  })
 }
 
-test('starts now or at a given position', async (t) => {
-  const log = new Log(3)
-  const world = new World(log.poll)
-  const client = world.connect()
-  const now = client.subscribe(['a', 'b', 'a'])
-  t.equal(now.cursor, 'now')
-  await now.ready
-  t.same(world.bodies()[0], { channels: ['a', 'b'], cursor: 'now', limit: 500, timeout: 0 })
-  await world.settle()
-  t.match(world.bodies()[1], { cursor: 'c3', timeout: 25 })
-  t.same(numbers(await take(client.subscribe('a', { from: 'earliest' }), 3)), [1, 2, 3])
-  t.same(numbers(await take(client.subscribe('a', { from: 'c1' }), 2)), [2, 3])
-  await client.close()
-  await now.done
+test('auto takes the best transport that opens, and later tries the best again', (t) => {
+  const world = new World()
+  world.blocked.set('ws', 'fails').set('sse', 'hangs')
+  const consumer = world.subscribe(['a'], { from: 'earliest' })
+  tick(world, 1000)
+  world.run(6000)
+  t.same(transportsOf(consumer), ['poll'])
+  world.blocked.delete('sse')
+  world.run(feedLimits.upgrade.firstMs)
+  world.blocked.clear()
+  world.run(2 * feedLimits.upgrade.firstMs + 5000)
+  t.same(transportsOf(consumer), ['poll', 'sse', 'ws'])
+  t.same(consumer.numbers, numbers(1000))
+  t.end()
 })
 
-test('the stored cursor covers processed events only', async (t) => {
-  const log = new Log(3)
-  const world = new World(log.poll)
-  const kept: string[] = []
-  const store = { load: () => kept.at(-1), save: (cursor: string) => void kept.push(cursor) }
-  const first = world.connect().subscribe('a', { from: 'earliest', store })
-  const events: Event[] = []
-  for await (const event of first) {
-    events.push(event)
-    await world.settle()
-    t.equal(first.cursor, ['earliest', 'c1', 'c2'][events.length - 1], 'what is in hand is not behind it')
-    if (events.length === 3) break
+test('an outage does not change the transport, and the client waits longer after each round', (t) => {
+  for (const illness of ['dead', errorReply(503, 'not_ready'), { status: 502, text: '' }] as const) {
+    const world = new World()
+    const consumer = world.subscribe(['a'])
+    world.run(2000)
+    for (const server of servers) world.set(server, illness)
+    world.run(300_000)
+    t.ok(world.wires.length < 700, `${world.wires.length} attempts`)
+    world.set('http://b', 'up')
+    world.run(50_000)
+    t.match(consumer.statuses.at(-1), { type: 'connected', server: 'http://b', transport: 'ws' })
   }
-  t.same(kept, ['c1', 'c2'])
-  const second = world.connect().subscribe('a', { from: 'earliest', store })
-  t.same(numbers(await take(second, 1)), [3], 'the one in hand comes again')
-  const third = world.connect().subscribe('a', { store })
-  const reading = take(third, 2)
-  await world.settle()
-  t.equal(kept.at(-1), 'c3')
-  await third.close()
-  t.same(numbers(await reading), [3])
+  t.end()
 })
 
-test('the first position is stored, so nothing is missed before the first message', async (t) => {
-  const world = new World(new Log(7).poll)
-  const kept: string[] = []
-  let done = (): void => {}
-  const save = (cursor: string): Promise<void> => {
-    kept.push(cursor)
-    return new Promise((resolve) => {
-      done = resolve
-    })
+test('connectMs limits the first connection only', (t) => {
+  const world = new World()
+  const early = world.subscribe(['a'], { connectMs: 1000 })
+  world.run(100)
+  for (const server of servers) world.set(server, 'dead')
+  const late = world.subscribe(['a'], { connectMs: 1000 })
+  world.run(5000)
+  t.match(late.statuses.at(-1), { type: 'ended', error: { code: 'unreachable', message: /connection refused/ } })
+  t.match(early.statuses.at(-1), { type: 'waiting' })
+  t.end()
+})
+
+test('a token function that fails is reported once, and called again with back-off', (t) => {
+  for (const tokenFunction of ['fails', 'hangs', 'forges'] as const) {
+    const world = Object.assign(new World({ token: () => '' }), { tokenFunction })
+    const consumer = world.subscribe(['a'])
+    world.run(120_000)
+    t.match(world.reports, { length: 1, 0: { code: tokenFunction === 'forges' ? 'unauthorized' : 'token_failed' } })
+    t.match(consumer.statuses.at(-1), { type: 'waiting' })
+    t.ok(world.tokenCalls.length < 60, `${world.tokenCalls.length} calls`)
+    world.tokenFunction = 'works' as never
+    world.run(20_000)
+    t.match(consumer.statuses.at(-1), { type: 'connected' })
   }
-  const subscription = world.connect().subscribe('a', { store: { load: () => undefined, save } })
-  const reading = take(subscription, 1)
-  await world.settle()
-  t.same(kept, ['c7'])
-  t.same(kept.length, 1, 'one at a time')
-  done()
-  await subscription.close()
-  await reading
+  t.end()
 })
 
-test('a store that fails ends it', async (t) => {
-  const world = new World(new Log(7).poll)
-  const error = new Error('disk full')
-  const save = (): Promise<void> => Promise.reject(error)
-  const subscription = world.connect().subscribe('a', { from: 'earliest', store: { load: () => null, save } })
-  await t.rejects(take(subscription, 10), error)
-  const load = (): Promise<string> => Promise.reject(error)
-  await t.rejects(world.connect().subscribe('a', { store: { load, save } }).ready, error)
+test('a channel that the token lacks gets one new token', (t) => {
+  const world = Object.assign(new World({ token: () => '' }), { forbidden: ['granted', 'secret'] })
+  world.subscribe(['a'])
+  world.run(1000)
+  world.forbidden = ['secret']
+  const [granted, secret] = [world.subscribe(['granted']), world.subscribe(['secret'])]
+  world.run(1000)
+  t.match(granted.statuses, [{ type: 'connected' }])
+  t.match(secret.statuses, [{ type: 'ended', error: { code: 'forbidden' } }])
+  t.same(world.tokenCalls, [false, true])
+  t.end()
 })
 
-test('reading pauses when the backlog is full, and nothing is dropped', async (t) => {
-  const log = new Log(100)
-  const world = new World(log.poll)
-  const subscription = world.connect({ pageCount: 10 }).subscribe('a', { from: 'earliest', backlog: 25 })
-  await world.settle()
-  t.equal(world.asked.length, 3, 'three pages are more than it takes')
-  const events = await take(subscription, 100)
-  t.same(
-    numbers(events),
-    Array.from({ length: 100 }, (_, i) => i + 1),
-  )
+test('a fixed token that is refused ends the subscriptions', (t) => {
+  const world = new World({ token: 'fixed' })
+  for (const server of servers) world.set(server, errorReply(401, 'unauthorized'))
+  const consumer = world.subscribe(['a'])
+  world.run(1000)
+  t.match(consumer.statuses, [{ type: 'ended', error: { code: 'unauthorized' } }])
+  t.equal(world.machine.wakeAt, Number.POSITIVE_INFINITY)
+  t.end()
 })
 
-test('gaps and late messages are values', async (t) => {
-  const page = { cursor: 'c2', gap: true, reason: 'evicted', oldest: 'c1' }
-  const messages = [{ channel: 'a', message: { message_id: 'c1', n: 1 }, late: true }]
-  const world = new World(() => json({ ...page, messages }))
-  const events = await take(world.connect().subscribe('a', { from: 'old' }), 2)
-  t.same(events, [
-    { type: 'gap', reason: 'evicted', oldest: 'c1' },
-    { type: 'message', channel: 'a', message: { message_id: 'c1', n: 1 }, id: 'c1', late: true },
-  ])
+test('discovery finds other nodes, leaves a crowded one, and notices a silent one early', (t) => {
+  const world = new World({ servers: ['http://a'], discover: true })
+  world.loads = new Map(Object.entries({ 'http://a': 1000, 'http://b': 10 }))
+  const consumer = world.subscribe(['a'])
+  world.run(300_000)
+  t.same(world.machine.servers, ['http://a', 'http://b'])
+  t.match(consumer.statuses.at(-1), { server: 'http://b' })
+  world.set('http://b', 'paused')
+  world.run(19_000)
+  t.match(consumer.statuses.at(-1), { type: 'connected', server: 'http://a' })
+  t.end()
 })
 
-test('a handler is called for one after the other', async (t) => {
-  const world = new World(new Log(3).poll)
-  const client = world.connect()
-  const seen: unknown[] = []
-  let underWay = 0
-  const subscription = client.subscribe(
-    'a',
-    async (event) => {
-      t.equal(underWay++, 0)
-      await world.settle()
-      underWay--
-      seen.push(...numbers([event]))
-      if (seen.length === 3) void subscription.close()
-    },
-    { from: 'earliest' },
-  )
-  await subscription.done
-  t.same(seen, [1, 2, 3])
-  const error = new Error('my fault')
-  const failing = client.subscribe('a', () => Promise.reject(error), { from: 'earliest' })
-  await t.rejects(failing.done, error)
-  await client.close()
+test('behind a proxy, discovery asks once', (t) => {
+  const world = new World({ servers: ['http://a'], discover: true })
+  world.subscribe(['a'])
+  world.run(300_000)
+  t.equal(world.of('other').length, 1)
+  t.end()
 })
 
-test('is read by one only, and ended by a signal', async (t) => {
-  const world = new World(new Log(3).poll)
-  const abort = new AbortController()
-  const subscription = world.connect().subscribe('a', { from: 'earliest', signal: abort.signal })
-  const events: Event[] = []
-  const reading = take(subscription, 10, events)
-  await world.settle()
-  t.equal(events.length, 3)
-  await t.rejects(take(subscription, 1), { code: 'closed' })
-  abort.abort()
-  await reading
-  await subscription.done
-  const never = world.connect().subscribe('a', { signal: AbortSignal.abort() })
-  t.same(await take(never, 1), [])
+test('a backlog is also limited by its size', (t) => {
+  const backlog = new Backlog('c0', 1000)
+  const gap = { type: 'gap', reason: 'evicted' } as const
+  backlog.add(gap, 'c1', backlogSizes.pause)
+  t.same([backlog.isFull, backlog.isOverfull], [true, false])
+  backlog.add(gap, 'c2', backlogSizes.drop)
+  t.ok(backlog.isOverfull)
+  t.end()
 })
 
-test('continues at another node with its cursor, wherever the first one fails', async (t) => {
-  const log = new Log(2)
-  const statuses: Status[] = []
-  let down = ''
-  const world = new World((asked) => {
-    if (down === '') down = asked.server
-    if (asked.server === down && log.size === 3) return broken()
-    const said = log.poll(asked)
-    return asked.server === down && said === 'hang' ? broken() : said
-  })
-  const client = world.connect({ servers: ['http://a', 'http://b'] })
-  const subscription = client.subscribe('a', { from: 'earliest', onStatus: (status) => statuses.push(status) })
-  const events: Event[] = []
-  const reading = take(subscription, 3, events)
-  await world.settle()
-  log.size = 3
-  t.same(numbers(events), [1, 2])
-  t.match(statuses, [
-    { type: 'connected', server: down },
-    { type: 'waiting', why: 'socket hang up', ms: 125 },
-  ])
-  await world.advance(124)
-  t.equal(events.length, 2)
-  await world.advance(1)
-  await reading
-  t.same(numbers(events), [1, 2, 3])
-  t.match(statuses[2], { type: 'connected', server: down === 'http://a' ? 'http://b' : 'http://a' })
-  t.match(world.bodies().at(-2), { cursor: 'c2' })
-})
-
-test('waits longer after each failure, and continues when a node is back', async (t) => {
-  const log = new Log(1)
-  let isUp = false
-  const world = new World((asked) => (isUp ? log.poll(asked) : refusal(503, 'not_ready', {}, { 'retry-after': '1' })))
-  const waits: number[] = []
-  const subscription = world.connect().subscribe('a', {
-    from: 'earliest',
-    onStatus: (status) => status.type === 'waiting' && waits.push(status.ms),
-  })
-  const reading = take(subscription, 1)
-  await world.advance(15_000)
-  t.same(waits.slice(0, 6), [500, 500, 500, 1000, 2000, 4000], 'not sooner than it was told to, in the mean')
-  isUp = true
-  await world.advance(10_000)
-  t.same(numbers(await reading), [1])
-})
-
-test('ends after a final refusal, or if the first connection takes too long', async (t) => {
-  const world = new World(() => refusal(400, 'bad_cursor'))
-  const subscription = world.connect().subscribe('a', { from: 'nonsense' })
-  await t.rejects(subscription.ready, { code: 'bad_cursor' })
-  await t.rejects(take(subscription, 1), { name: 'RefusedError', code: 'bad_cursor', status: 400 })
-  const nobody = new World(refused)
-  const servers = ['http://a', 'http://b']
-  const lost = t.rejects(take(nobody.connect({ servers }).subscribe('a', { connectMs: 3000 }), 1), {
-    code: 'unreachable',
-    message: /http:\/\/[ab]: connection refused; http:\/\/[ab]: connection refused$/,
-  })
-  await nobody.advance(3000)
-  await lost
-})
-
-test('an answer that is no page is a fault of that node', async (t) => {
-  const log = new Log(1)
-  const world = new World((asked) => (asked.server === 'http://a' ? { body: '<h1>Welcome</h1>' } : log.poll(asked)))
-  world.prng = 0
-  const reading = take(world.connect({ servers: ['http://a', 'http://b'] }).subscribe('a', { from: 'earliest' }), 1)
-  await world.advance(1000)
-  t.same(numbers(await reading), [1])
-})
-
-const cluster = (...loads: readonly number[]): Said =>
-  json({
-    members: loads.map((subscribers, i) => ({ url: `http://${'abc'[i]}`, state: 'alive', ready: true, subscribers })),
-  })
-
-test('discovers other nodes and moves away from an overloaded one', async (t) => {
-  const log = new Log(1)
-  let loads = [10, 10, 10]
-  const world = new World((asked) => {
-    if (asked.path === '/cluster') return cluster(...loads)
-    if (asked.path === '/readyz') return asked.server === 'http://c' ? refused() : {}
-    return log.poll(asked)
-  })
-  const statuses: Status[] = []
-  const client = world.connect({ discover: true, waitMs: 3_600_000 })
-  const subscription = client.subscribe('a', { onStatus: (status) => statuses.push(status) })
-  await world.advance(0)
-  t.same(client.servers, ['http://a', 'http://b'], 'what is out of reach is left alone')
-  await world.advance(60_000)
-  t.same(statuses, [{ type: 'connected', server: 'http://a' }])
-  const looksAt = (url: string): number[] =>
-    world.asked.filter(({ path, server }) => path === '/cluster' && server === url).map(({ atMs }) => atMs)
-  t.same(looksAt('http://a'), [0, 10_000, 20_000, 30_000, 40_000, 50_000, 60_000])
-  t.same(looksAt('http://b'), [20_000, 50_000], 'it may have observers')
-  loads = [1000, 0, 0]
-  world.prng = 0.2
-  await world.advance(10_000)
-  t.match(statuses[1], { type: 'connected', server: 'http://b' })
-  t.equal(statuses.length, 2, 'without a pause')
-  log.size = 2
-  await client.close()
-  await subscription.done
-})
-
-test('leaves an unresponsive node before its stream times out', async (t) => {
-  const log = new Log(1)
-  let isDead = false
-  const world = new World((asked) => {
-    if (isDead && asked.server === 'http://a') return 'hang'
-    return asked.path === '/cluster' ? cluster(1, 1) : log.poll(asked)
-  })
-  world.prng = 0
-  const statuses: Status[] = []
-  const client = world.connect({ servers: ['http://a', 'http://b'], discover: true })
-  client.subscribe('a', { onStatus: (status) => statuses.push(status) })
-  await world.advance(1000)
-  isDead = true
-  await world.advance(7500)
-  t.match(statuses, [
-    { type: 'connected', server: 'http://a' },
-    { type: 'waiting', server: 'http://a', why: 'no answer within 3 s' },
-    { type: 'connected', server: 'http://b' },
-  ])
-  await client.close()
-})
-
-test('where there is nothing to learn, and nowhere else to go, a look changes nothing', async (t) => {
-  const log = new Log(1)
-  for (const said of ['hang', refused(), refusal(404, 'not_found'), { body: '<h1>' }, json(null), json({})] as const) {
-    const world = new World((asked) => (asked.path === '/cluster' ? said : log.poll(asked)))
-    const statuses: Status[] = []
-    const client = world.connect({ discover: true, waitMs: 3_600_000 })
-    client.subscribe('a', { onStatus: (status) => statuses.push(status) })
-    await world.advance(30_000)
-    t.same(statuses, [{ type: 'connected', server: 'http://a' }])
-    await client.close()
-  }
+test('parts of JSON text keep every byte', (t) => {
+  const text = '{"a":"frames", "frames": [{"n":12345678901234567890,"s":"]\\",{"}, [1, 2]]}'
+  t.same(elementsOf(text, 'frames'), ['{"n":12345678901234567890,"s":"]\\",{"}', '[1, 2]'])
+  t.equal(memberOf(text, 'b'), undefined)
+  t.end()
 })

@@ -1,224 +1,439 @@
-import { Client } from '../../src/client/client.js'
-import type { ConnectOptions } from '../../src/client/options.js'
-import type { FetchReply, FetchRequest, Ports, Socket } from '../../src/client/ports.js'
+import { Backlog } from '../../src/client/core/backlog.js'
+import type { CarillonError } from '../../src/client/core/errors.js'
+import type { Event } from '../../src/client/core/event.js'
+import type { HttpReply } from '../../src/client/core/failure.js'
+import type { Status, Subscriber } from '../../src/client/core/feed.js'
+import { type Input, Machine } from '../../src/client/core/machine.js'
+import type { Effect } from '../../src/client/core/network.js'
+import { type ConnectOptions, type TransportName, withDefaults } from '../../src/client/core/options.js'
+import type { Publish, Published, PublishOptions } from '../../src/client/core/outbox.js'
+import { Prng } from '../../src/verify/prng.js'
 
-export interface Asked {
+// The core of the client in virtual time, with a model of a cluster, a token endpoint and an application around it.
+
+export const servers = ['http://a', 'http://b', 'http://c'] as const
+
+export interface Stored {
+  readonly channel: string
+  readonly n: number
+  readonly key?: string
+}
+
+/** `mute`: it handles requests, but its responses are lost. A reply is what a proxy says in its place. */
+export type Health = 'up' | 'dead' | 'paused' | 'mute' | HttpReply
+
+interface Wanted {
+  readonly subscription: number
+  readonly channels: readonly string[]
+  readonly from: string
+}
+
+/** A request or socket that the client has opened. */
+export interface Wire {
+  readonly io: number
   readonly server: string
-  /** The path and query, without the server. */
-  readonly path: string
-  readonly method: string
-  readonly headers: { readonly [name: string]: string }
-  readonly body: string
+  readonly kind: TransportName | 'publish' | 'other'
   readonly atMs: number
+  readonly body: string
+  token: string
+  /** When the last frame on it arrives. Later ones do not pass it. */
+  lastMs: number
+  isServed: boolean
+  /** The index in the log at which each subscription is. */
+  readonly positions: Map<number, { readonly channels: readonly string[]; at: number }>
 }
 
-export interface Said {
-  readonly status?: number
-  readonly headers?: { readonly [name: string]: string }
-  readonly body?: string | Stream
-  /** The URL after a redirect. */
-  readonly url?: string
+export const errorReply = (status: number, code: string, more: object = {}): HttpReply => ({
+  status,
+  text: JSON.stringify({ error: { code, message: `because of ${code}` }, ...more }),
+})
+
+const kinds: { readonly [name: string]: Wire['kind'] } = {
+  socket: 'ws',
+  events: 'sse',
+  poll: 'poll',
+  publish: 'publish',
 }
 
-/** `hang` never answers. An error is thrown by `fetch`. */
-export type Script = (asked: Asked) => Said | 'hang' | Error
-
-/** A body that arrives in pieces. */
-export class Stream {
-  readonly #chunks: Uint8Array[] = []
-  #isOver = false
-  #error: unknown
-  #wake = (): void => {}
-  /** How often the client asked for another piece. */
-  reads = 0
-
-  push(text: string): void {
-    this.#chunks.push(new TextEncoder().encode(text))
-    this.#wake()
-  }
-
-  end(error?: unknown): void {
-    this.#isOver = true
-    this.#error = error
-    this.#wake()
-  }
-
-  getReader(): ReturnType<NonNullable<FetchReply['body']>['getReader']> {
-    return { read: () => this.#read(), cancel: () => Promise.resolve() }
-  }
-
-  async #read(): Promise<{ done: boolean; value?: Uint8Array }> {
-    this.reads++
-    for (;;) {
-      const value = this.#chunks.shift()
-      if (value) return { done: false, value }
-      if (this.#error) throw this.#error
-      if (this.#isOver) return { done: true }
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve
-      })
-    }
-  }
-}
-
-/** A WebSocket whose other end is the test. */
-export class FakeSocket implements Socket {
-  onopen: Socket['onopen'] = null
-  onmessage: Socket['onmessage'] = null
-  onclose: Socket['onclose'] = null
-  onerror: Socket['onerror'] = null
-  pause?: () => void
-  resume?: () => void
-  readonly sent: string[] = []
-  closed: number | undefined
+/** A subscription of the application. It processes one event in `eventMs`. */
+export class Consumer implements Subscriber {
+  readonly backlog: Backlog
+  readonly withText = false
+  readonly events: Event[] = []
+  readonly statuses: Status[] = []
+  isClosed = false
+  #isBusy = false
 
   constructor(
-    readonly url: string,
-    readonly protocol: string,
-    readonly headers: { readonly [name: string]: string },
-  ) {}
-
-  send(text: string): void {
-    this.sent.push(text)
+    private readonly world: World,
+    readonly channels: readonly string[],
+    from: string,
+    public eventMs: number,
+    eventsMax: number,
+    readonly connectMs: number | undefined,
+  ) {
+    this.backlog = new Backlog(from, eventsMax)
   }
 
-  close(code?: number): void {
-    this.closed ??= code ?? 0
+  get numbers(): readonly unknown[] {
+    return this.events.map((event) => event.message?.['n'] ?? 'gap')
   }
 
-  open(): void {
-    this.onopen?.(undefined as never)
+  changed(status: Status): void {
+    this.statuses.push(status)
   }
 
-  say(told: object): void {
-    this.onmessage?.({ data: JSON.stringify(told) } as never)
-  }
-
-  hangUp(code: number, reason = ''): void {
-    this.onclose?.({ code, reason } as never)
-  }
-
-  fail(message: string): void {
-    this.onerror?.({ message } as never)
-  }
-}
-
-const flush = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
-
-/** A clock that only the test moves, servers with scripted answers, and constant random numbers. */
-export class World implements Ports {
-  readonly asked: Asked[] = []
-  readonly sockets: FakeSocket[] = []
-  prng = 0.5
-  /** True for Node.js, whose sockets send pings. Browsers send none. */
-  socketHeaders = true
-  #now = 0
-  #keys = 0
-  #timers: { readonly at: number; readonly ring: () => void }[] = []
-  readonly #script: Script
-
-  constructor(script: Script) {
-    this.#script = script
-  }
-
-  connect(options: Partial<ConnectOptions> = {}): Client {
-    return new Client({ servers: ['http://a'], discover: false, ...options }, this)
-  }
-
-  now(): number {
-    return this.#now
-  }
-
-  random(): number {
-    return this.prng
-  }
-
-  createAbort(): AbortController {
-    return new AbortController()
-  }
-
-  makeKey(): string {
-    return `key-${++this.#keys}`
-  }
-
-  after(ms: number, ring: () => void): () => void {
-    // Timers of Node.js and browsers ignore fractions, too.
-    const timer = { at: this.#now + Math.trunc(ms), ring }
-    this.#timers.push(timer)
-    return () => {
-      this.#timers = this.#timers.filter((other) => other !== timer)
-    }
-  }
-
-  openSocket(url: string, protocol: string, headers: { readonly [name: string]: string }): Socket {
-    const socket = new FakeSocket(url, protocol, headers)
-    this.sockets.push(socket)
-    return socket
-  }
-
-  fetch(url: string, { method, headers, body = '', signal }: FetchRequest): Promise<FetchReply> {
-    const { origin } = new URL(url)
-    const asked = { server: origin, path: url.slice(origin.length), method, headers, body, atMs: this.#now }
-    this.asked.push(asked)
-    return new Promise((resolve, reject) => {
-      const stop = (): void => {
-        if (said !== 'hang' && !(said instanceof Error) && said.body instanceof Stream) said.body.end(signal.reason)
-        reject(signal.reason)
-      }
-      const said = signal.aborted ? new Error('aborted') : this.#script(asked)
-      signal.addEventListener('abort', stop)
-      if (said instanceof Error) reject(said)
-      else if (said !== 'hang') resolve(replyOf(said))
+  received(): void {
+    const event = this.backlog.next
+    if (this.#isBusy || !event) return
+    this.#isBusy = true
+    this.world.after(this.eventMs, () => {
+      this.#isBusy = false
+      if (this.isClosed) return
+      const wasFull = this.backlog.isFull
+      this.events.push(event)
+      this.backlog.processed()
+      if (wasFull && !this.backlog.isFull) this.world.step({ type: 'resume' })
+      this.received()
     })
   }
 
-  /** Runs all pending promises without letting time pass. */
-  async settle(): Promise<void> {
-    for (let i = 0; i < 10; i++) await flush()
+  close(): void {
+    this.isClosed = true
+    this.world.step({ type: 'unsubscribe', subscriber: this })
+  }
+}
+
+export interface Sent extends Publish {
+  readonly atMs: number
+  endMs?: number
+  published?: Published
+  error?: CarillonError
+}
+
+export class World {
+  ms = 0
+  machine: Machine
+  readonly prng: Prng
+  readonly log: Stored[] = []
+  /** Messages before this index are evicted. */
+  floor = 0
+  readonly health = new Map<string, Health>()
+  /** Transports that a proxy does not let through. */
+  readonly blocked = new Map<Wire['kind'], 'hangs' | 'fails'>()
+  /** What the token function does, how long its tokens last, and the channels that they lack. */
+  tokenFunction: 'works' | 'fails' | 'hangs' | 'slow' | 'forges' = 'works'
+  tokenSeconds = 3600
+  forbidden: readonly string[] = []
+  /** How far the client's calendar is ahead. */
+  skewMs = 0
+  readonly tokenCalls: boolean[] = []
+  readonly open = new Map<number, Wire>()
+  readonly wires: Wire[] = []
+  readonly reports: CarillonError[] = []
+  readonly troubles: string[] = []
+  /** Called after each step of the core. */
+  onStep: () => void = () => {}
+  /** Nodes name each other with these loads, or behind a proxy not at all. */
+  loads: ReadonlyMap<string, number> | undefined
+  #tasks: { readonly atMs: number; readonly run: () => void }[] = []
+  #keys = 0
+
+  constructor(
+    private readonly options: Partial<ConnectOptions> = {},
+    seed = '1',
+  ) {
+    this.prng = new Prng(seed)
+    this.machine = this.#newMachine()
   }
 
-  async advance(ms: number): Promise<void> {
-    const end = this.#now + ms
-    await this.settle()
-    for (;;) {
-      const due = this.#timers.filter(({ at }) => at <= end).sort((a, b) => a.at - b.at)[0]
-      if (!due) break
-      this.#timers = this.#timers.filter((other) => other !== due)
-      this.#now = Math.max(this.#now, due.at)
-      due.ring()
-      await this.settle()
+  #newMachine(): Machine {
+    const options = withDefaults({ servers, discover: false, ...this.options })
+    return new Machine(options, this.prng.next, (why) => this.troubles.push(why))
+  }
+
+  /** Replaces the client, as a restart of its program does. */
+  restart(): void {
+    this.machine = this.#newMachine()
+  }
+
+  after(ms: number, run: () => void): void {
+    const atMs = this.ms + ms
+    this.#tasks.splice(this.#tasks.findLastIndex((task) => task.atMs <= atMs) + 1, 0, { atMs, run })
+  }
+
+  /** Lets time pass. */
+  run(ms: number): void {
+    const endMs = this.ms + ms
+    for (let steps = 0; ; steps++) {
+      if (steps > 1_000_000) throw new Error('the client does not come to rest')
+      const [task] = this.#tasks
+      const nextMs = Math.max(this.ms, Math.min(task?.atMs ?? Number.POSITIVE_INFINITY, this.machine.wakeAt))
+      if (nextMs > endMs) break
+      this.ms = nextMs
+      if (task && task.atMs <= nextMs) this.#tasks.shift()?.run()
+      else this.step({ type: 'tick' })
     }
-    this.#now = end
+    this.ms = endMs
   }
 
-  /** The bodies of all requests to the bus. */
-  bodies(): readonly { readonly [name: string]: unknown }[] {
-    return this.asked.filter(({ body }) => body !== '').map(({ body }) => JSON.parse(body))
+  step(input: Input): void {
+    const { machine } = this
+    for (const effect of machine.step(input, { ms: this.ms, wall: this.ms + this.skewMs }))
+      this.#carryOut(effect, machine)
+    this.onStep()
+  }
+
+  subscribe(
+    channels: readonly string[],
+    { from = 'now', eventMs = 0, backlog = 1000, connectMs = undefined as number | undefined } = {},
+  ): Consumer {
+    const subscriber = new Consumer(this, channels, from, eventMs, backlog, connectMs)
+    this.step({ type: 'subscribe', subscriber })
+    return subscriber
+  }
+
+  publish(channel: string, n: number, options: PublishOptions = {}): Sent {
+    const end = (result: Partial<Sent>): void => {
+      if (publish.endMs !== undefined) throw new Error(`publish ${n} has two results`)
+      Object.assign(publish, result, { endMs: this.ms })
+    }
+    const publish: Sent = {
+      channel,
+      json: JSON.stringify({ n }),
+      options,
+      randomKey: `key-${this.#keys++}`,
+      atMs: this.ms,
+      resolve: (published) => end({ published }),
+      reject: (error) => end({ error: error as CarillonError }),
+    }
+    this.step({ type: 'publish', publish })
+    return publish
+  }
+
+  /** Another client publishes. */
+  append(...messages: readonly Stored[]): void {
+    this.log.push(...messages)
+    for (const wire of this.open.values()) this.#push(wire)
+  }
+
+  set(server: string, health: Health): void {
+    this.health.set(server, health)
+    for (const wire of this.open.values()) {
+      if (wire.server !== server) continue
+      if (health === 'up') this.#push(wire)
+      else if (health === 'dead' || typeof health === 'object') this.#fail(wire, 'the connection was reset')
+    }
+  }
+
+  of(kind: Wire['kind']): readonly Wire[] {
+    return this.wires.filter((wire) => wire.kind === kind)
+  }
+
+  #carryOut(effect: Effect, machine: Machine): void {
+    if (effect.type === 'notify') this.after(0, effect.notify)
+    else if (effect.type === 'report') this.reports.push(effect.error)
+    else if (effect.type === 'getToken') this.#getToken(effect.call, effect.isRefused, machine)
+    else if (effect.type === 'abort') this.open.delete(effect.io)
+    else if (effect.type === 'send') {
+      const wire = this.open.get(effect.io)
+      if (!wire) throw new Error('the client sends on a closed socket')
+      this.#later(wire, () => this.#received(wire, JSON.parse(effect.text)))
+    } else {
+      const { host, pathname } = new URL(effect.url)
+      const token = effect.type === 'connect' ? effect.token : (effect.headers['authorization']?.slice(7) ?? '')
+      const wire: Wire = {
+        io: effect.io,
+        server: `http://${host}`,
+        kind: kinds[pathname.split('/').at(-1) ?? ''] ?? 'other',
+        atMs: this.ms,
+        body: (effect.type === 'fetch' && effect.body) || '',
+        token,
+        lastMs: 0,
+        isServed: false,
+        positions: new Map(),
+      }
+      this.open.set(wire.io, wire)
+      this.wires.push(wire)
+      // A request arrives even if the client has given up on it.
+      this.#later(wire, () => this.#arrived(wire))
+    }
+  }
+
+  #getToken(call: number, isRefused: boolean, machine: Machine): void {
+    const { tokenFunction: way } = this
+    const iat = Math.floor(this.ms / 1000)
+    const claims = { iat, exp: iat + this.tokenSeconds, forbidden: this.forbidden, call, isForged: way === 'forges' }
+    const token = `h.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.s`
+    const input: Input =
+      way === 'fails' ? { type: 'tokenFailed', call, error: new Error('502') } : { type: 'token', call, token }
+    this.tokenCalls.push(isRefused)
+    if (way !== 'hangs') this.after(way === 'slow' ? 7000 : 5, () => machine === this.machine && this.step(input))
+  }
+
+  #claimsOf({ token }: Wire): {
+    readonly exp: number
+    readonly forbidden: readonly string[]
+    readonly isForged?: boolean
+  } {
+    if (typeof this.options.token !== 'function') return { exp: Number.POSITIVE_INFINITY, forbidden: this.forbidden }
+    return JSON.parse(Buffer.from(token.split('.')[1] ?? '', 'base64url').toString())
+  }
+
+  #isAdmitted(wire: Wire): boolean {
+    const { exp, isForged } = this.#claimsOf(wire)
+    return !isForged && this.ms < exp * 1000
+  }
+
+  /** Keeps the order on a wire. */
+  #later(wire: Wire, run: () => void): void {
+    wire.lastMs = Math.max(wire.lastMs, this.ms + this.prng.whole(1, 20))
+    this.after(wire.lastMs - this.ms, run)
+  }
+
+  #tell(wire: Wire, input: Input): void {
+    if (this.health.get(wire.server) !== 'mute')
+      this.#later(wire, () => this.open.get(wire.io) === wire && this.step(input))
+  }
+
+  #fail(wire: Wire, why: string, inDoubt = true): void {
+    wire.isServed = false
+    this.#tell(wire, { type: 'failed', io: wire.io, failure: { why, inDoubt } })
+  }
+
+  /** Browsers do not show why a socket was refused. */
+  #reply(wire: Wire, reply: HttpReply): void {
+    wire.isServed = false
+    if (wire.kind === 'ws') this.#fail(wire, 'the WebSocket failed')
+    else this.#tell(wire, { type: 'response', io: wire.io, reply })
+  }
+
+  #answer(wire: Wire, body: object): void {
+    this.#reply(wire, { status: 200, text: JSON.stringify(body) })
+  }
+
+  #send(wire: Wire, frames: readonly object[]): void {
+    const texts = frames.map((frame) => JSON.stringify(frame))
+    if (texts.length > 0) this.#tell(wire, { type: 'frames', io: wire.io, texts })
+  }
+
+  #arrived(wire: Wire): void {
+    const health = this.health.get(wire.server) ?? 'up'
+    const block = this.blocked.get(wire.kind)
+    if (health === 'paused' || block === 'hangs') return
+    if (health === 'dead') this.#fail(wire, 'connection refused', false)
+    else if (block) this.#reply(wire, { status: 400, text: 'no' })
+    else if (typeof health === 'object') this.#reply(wire, health)
+    else if (wire.kind === 'other')
+      this.#answer(wire, { members: [...(this.loads ?? [])].map(([url, subscribers]) => ({ url, subscribers })) })
+    else if (!this.#isAdmitted(wire)) this.#reply(wire, errorReply(401, 'unauthorized'))
+    else if (wire.kind === 'publish') this.#store(wire)
+    else if (wire.kind === 'poll') this.#poll(wire)
+    else this.#stream(wire)
+  }
+
+  #store(wire: Wire): void {
+    const messages: readonly { channel: string; key: string; message: { n: number } }[] = JSON.parse(wire.body).messages
+    if (messages.some(({ channel }) => this.#claimsOf(wire).forbidden.includes(channel))) {
+      this.#reply(wire, errorReply(403, 'forbidden'))
+      return
+    }
+    const indexOf = (key: string): number => this.log.findIndex((stored) => stored.key === key)
+    const duplicates = messages.flatMap(({ key }, i) => (indexOf(key) < 0 ? [] : [i]))
+    this.append(
+      ...messages
+        .filter(({ key }) => indexOf(key) < 0)
+        .map(({ channel, key, message: { n } }) => ({ channel, key, n })),
+    )
+    this.#answer(wire, { message_ids: messages.map(({ key }) => `c${indexOf(key) + 1}`), copies: 3, duplicates })
+  }
+
+  /** Returns the frames with which a subscription begins. */
+  #begin(wire: Wire, { subscription, channels, from }: Wanted): readonly object[] {
+    const refusal = (code: string) => [{ type: 'error', subscription, error: { code, message: code } }]
+    if (channels.some((channel) => this.#claimsOf(wire).forbidden.includes(channel))) return refusal('forbidden')
+    if (channels.includes('full')) return refusal('overloaded')
+    const at = from === 'now' ? this.log.length : from === 'earliest' ? this.floor : Number(from.slice(1))
+    if (Number.isNaN(at)) return refusal('bad_cursor')
+    wire.positions.set(subscription, { channels, at })
+    return wire.kind === 'poll' ? [] : [{ type: 'subscribed', subscription, cursor: `c${at}` }]
+  }
+
+  /** Returns the frames of all new messages, and moves the positions. */
+  #read(wire: Wire): readonly object[] {
+    return [...wire.positions].flatMap(([subscription, position]) => {
+      const { channels, at } = position
+      const isWanted = ({ channel }: Stored): boolean => channels.includes(channel)
+      const from = Math.max(at, this.floor)
+      const gaps = this.log.slice(at, from).some(isWanted)
+        ? [{ type: 'gap', subscription, reason: 'evicted', cursor: `c${from}` }]
+        : []
+      position.at = this.log.length
+      const frameOf = ({ channel, n }: Stored, i: number) => ({
+        type: 'message',
+        subscription,
+        channel,
+        message: { message_id: `c${from + i + 1}`, n },
+      })
+      return [...gaps, ...this.log.slice(from).flatMap((stored, i) => (isWanted(stored) ? frameOf(stored, i) : []))]
+    })
+  }
+
+  #heartbeats(wire: Wire): readonly object[] {
+    return [...wire.positions].map(([subscription, { at }]) => ({ type: 'heartbeat', subscription, cursor: `c${at}` }))
+  }
+
+  #isServing(wire: Wire): boolean {
+    return wire.isServed && this.open.get(wire.io) === wire && this.health.get(wire.server) !== 'paused'
+  }
+
+  #push(wire: Wire): void {
+    if (!this.#isServing(wire)) return
+    // A connection that has lost bytes delivers no later ones.
+    if (this.health.get(wire.server) === 'mute') wire.isServed = false
+    const frames = this.#read(wire)
+    if (wire.kind !== 'poll') this.#send(wire, frames)
+    else if (frames.length > 0) this.#answer(wire, { frames: [...frames, ...this.#heartbeats(wire)] })
+  }
+
+  #poll(wire: Wire): void {
+    const { subscriptions, timeout }: { subscriptions: readonly Wanted[]; timeout: number } = JSON.parse(wire.body)
+    const first = [...subscriptions.flatMap((wanted) => this.#begin(wire, wanted)), ...this.#read(wire)]
+    const end = (): void => this.#answer(wire, { frames: [...first, ...this.#read(wire), ...this.#heartbeats(wire)] })
+    wire.isServed = true
+    if (first.length > 0) end()
+    else
+      this.after(
+        Math.min(timeout * 1000, this.#claimsOf(wire).exp * 1000 - this.ms),
+        () => this.#isServing(wire) && end(),
+      )
+  }
+
+  #stream(wire: Wire): void {
+    wire.isServed = this.health.get(wire.server) !== 'mute'
+    if (wire.kind === 'ws') this.#tell(wire, { type: 'opened', io: wire.io })
+    else
+      for (const wanted of JSON.parse(wire.body).subscriptions) this.#received(wire, { type: 'subscribe', ...wanted })
+    const check = (seconds: number): void => {
+      if (!wire.isServed || this.open.get(wire.io) !== wire) return
+      this.after(1000, () => check(seconds + 1))
+      this.#push(wire)
+      if (!this.#isServing(wire)) return
+      if (!this.#isAdmitted(wire)) {
+        this.#send(wire, [{ error: { code: 'unauthorized', message: 'the token has expired' } }])
+        this.#fail(wire, 'the stream ended')
+      } else if (seconds % 25 === 0) this.#send(wire, this.#heartbeats(wire))
+    }
+    check(1)
+  }
+
+  #received(wire: Wire, frame: Wanted & { readonly type: string; readonly token: string }): void {
+    this.#push(wire)
+    // A node that was paused has lost nothing. For simplicity, this one gives the connection up.
+    if (!this.#isServing(wire)) wire.isServed = false
+    else if (frame.type === 'subscribe') this.#send(wire, [...this.#begin(wire, frame), ...this.#read(wire)])
+    else if (frame.type === 'unsubscribe') wire.positions.delete(frame.subscription)
+    else if (this.#isAdmitted({ ...wire, token: frame.token })) wire.token = frame.token
+    else this.#send(wire, [{ type: 'error', id: 0, error: { code: 'unauthorized', message: 'refused' } }])
   }
 }
-
-const replyOf = ({ status = 200, headers = {}, body = '{}', url }: Said): FetchReply => ({
-  status,
-  ...(url === undefined ? {} : { redirected: true, url }),
-  headers: { get: (name) => headers[name] ?? null },
-  body: typeof body === 'string' ? null : body,
-  text: () => Promise.resolve(typeof body === 'string' ? body : ''),
-})
-
-export const json = (value: unknown, status = 200, headers: Said['headers'] = {}): Said => ({
-  status,
-  headers: headers ?? {},
-  body: JSON.stringify(value),
-})
-
-export const refusal = (status: number, code: string, more: object = {}, headers: Said['headers'] = {}): Said =>
-  json({ error: { code, message: `this is ${code}` }, ...more }, status, headers)
-
-/** The error of `fetch` in Node.js if no server listens. */
-export const refused = (): Error => {
-  const cause = Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED' })
-  return new TypeError('fetch failed', { cause })
-}
-
-/** The connection broke after the request was sent. */
-export const broken = (): Error => new TypeError('fetch failed', { cause: new Error('socket hang up') })

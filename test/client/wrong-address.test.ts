@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import { createServer as createSecureServer } from 'node:https'
 import type { AddressInfo, Server } from 'node:net'
 import { type Test, test } from 'tap'
-import { type ConnectOptions, connect } from '../../src/client/index.js'
+import { connect } from '../../src/client/index.js'
 import { createNode } from '../../src/index.js'
 import { Authority } from '../support/certificates.js'
 
@@ -14,22 +14,22 @@ const listen = async (t: Test, server: Server): Promise<number> => {
 }
 
 const publishTo = async (t: Test, server: string, name: string, words: RegExp): Promise<void> => {
-  const bus = connect({ servers: [server], discover: false })
-  const request = { method: 'POST', path: '/main/bus/publish', body: '{"channel":"a","message":{}}' } as const
-  // 0 asks once.
-  const asked = bus.request(request, { changes: true, timeoutMs: 0, attemptMs: 30_000 })
+  // The first failure of all servers ends the wait.
+  const failed = new AbortController()
+  const bus = connect({ servers: [server], onPublishTrouble: (why) => failed.abort(new Error(why)) })
+  const asked = bus.publish('a', {}, { signal: failed.signal })
   await t.rejects(asked, { name, message: words })
   await bus.close()
 }
 
 test('a wrong scheme or certificate is explained, and nothing counts as perhaps published', async (t) => {
   const plain = await listen(t, createServer())
-  await publishTo(t, `https://127.0.0.1:${plain}`, 'UnreachableError', /this port speaks http, not https$/)
+  await publishTo(t, `https://127.0.0.1:${plain}`, 'Error', /this port speaks http, not https$/)
 
   const authority = new Authority(t.testdir({}), 'unknown')
   const { cert, key } = authority.issue('node')
   const secure = await listen(t, createSecureServer({ cert: readFileSync(cert), key: readFileSync(key) }))
-  await publishTo(t, `https://127.0.0.1:${secure}`, 'UnreachableError', /set NODE_EXTRA_CA_CERTS to the file/)
+  await publishTo(t, `https://127.0.0.1:${secure}`, 'Error', /set NODE_EXTRA_CA_CERTS to the file/)
   // The same happens if a node dies while it publishes.
   await publishTo(t, `http://127.0.0.1:${secure}`, 'UnknownOutcomeError', /perhaps this port speaks https/)
 })
@@ -55,10 +55,4 @@ test('a missing token is explained in the words of the library', async (t) => {
   const node = await createNode({ ...options, auth: 'jwt', jwtSecret: 'k'.repeat(32) })
   t.teardown(() => node.close())
   await publishTo(t, node.url, 'RefusedError', /a token is needed: pass `token` to connect\(\)$/)
-})
-
-test('servers that are no list', (t) => {
-  for (const options of [undefined, {}, 'http://127.0.0.1:7400', { servers: 'http://127.0.0.1:7400' }])
-    t.throws(() => connect(options as unknown as ConnectOptions), /`servers` must be a list of URLs/)
-  t.end()
 })

@@ -52,7 +52,7 @@ test('one client can have many subscriptions and requests, without a warning of 
   for (const transport of ['poll', 'sse', 'ws'] as const) {
     const client = connect({ servers: [node.url], transport })
     for (let i = 0; i < 20; i++) client.subscribe(`channel-${i}`, () => {})
-    await Promise.all(Array.from({ length: 20 }, () => client.request({ method: 'GET', path: '/cluster' })))
+    await Promise.all(Array.from({ length: 20 }, () => client.publish('a', {})))
     await client.close()
   }
   process.off('warning', listen)

@@ -17,14 +17,7 @@ const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
 /** One node with a heap of 192 MiB for all tests of this file. Each attack must leave it as it was. */
 const start = async (): Promise<{ readonly cli: Cli; readonly port: number; readonly url: string }> => {
   const port = await freePort()
-  const args = [
-    '--listen',
-    `${host}:${port}`,
-    '--peer-listen',
-    `${host}:0`,
-    '--max-channels=5000',
-    '--stream-heartbeat=1',
-  ]
+  const args = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--max-channels', '5000']
   const cli = Cli.start(
     { core: { subscriptionsMax: 100_000 } },
     args,
@@ -50,37 +43,33 @@ const serves = async (t: Test): Promise<void> => {
   t.same([published.status, read.status], [200, 200], 'others are served')
 }
 
-/** Opens connections one after the other, so that the queue of the port does not overflow. */
-const openMany = async (t: Test, count: number): Promise<readonly RawConnection[]> => {
-  const wires: RawConnection[] = []
-  while (wires.length < count) wires.push(await RawConnection.open(port))
-  t.teardown(() => {
-    for (const wire of wires) wire.close()
-  })
-  return wires
+const open = async (t: Test): Promise<RawConnection> => {
+  const wire = await RawConnection.open(port)
+  t.teardown(() => wire.close())
+  return wire
 }
 
 const pollOf = (channels: readonly string[], timeout = 60): string => JSON.stringify({ channels, timeout })
 const names = (count: number, of = ''): readonly string[] => Array.from({ length: count }, (_, i) => `${of} ${i}`)
 
 test('what comes behind an event stream is not kept', async (t) => {
-  const wire = await RawConnection.open(port)
+  const wire = await open(t)
   wire.send('GET', '/main/bus/events?channel=a')
   await eventually('it begins', async () => wire.rest.includes('position'))
   wire.write(Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'))
   await serves(t)
-  t.ok(wire.socket.writableLength > 0, 'the node does not read it')
-  // The node notices this when it writes a heartbeat.
-  wire.close()
+  await wire.closed
+  t.equal(await refusals('stream_input'), 1)
   await eventually('it is gone', async () => (await gauge('streams')) === 0)
 })
 
-test('subscriptions: subscribers on many channels are refused, and a message to all of them costs little', async (t) => {
-  const wires = await openMany(t, 125)
+test('subscriptions: readers on many channels are refused, and a message to all of them costs little', async (t) => {
+  const wires = await Promise.all(names(25).map(() => open(t)))
   for (const [i, wire] of wires.entries())
-    wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, `${i % 25}`)]))
+    for (const of of ['a', 'b', 'c', 'd', 'e'])
+      wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, (i % 5) + of)]))
   const taken = async (): Promise<number> => (await gauge('subscribers')) + (await refusals('subscriptions'))
-  await eventually('all are taken or refused', async () => (await taken()) === wires.length)
+  await eventually('all are taken or refused', async () => (await taken()) === 5 * wires.length)
   t.ok((await refusals('subscriptions')) > 0)
   t.ok((await gauge('subscriptions')) <= 100_000)
   await serves(t)
@@ -89,10 +78,11 @@ test('subscriptions: subscribers on many channels are refused, and a message to 
   t.equal((await send('/main/bus/poll', { channels: ['a'], timeout: 0 })).status, 200)
 })
 
-test('a batch for subscribers with different channels keeps nobody else waiting', async (t) => {
-  const wires = await openMany(t, 90)
+test('a batch for readers with different channels keeps nobody else waiting', async (t) => {
+  const wires = await Promise.all(names(9).map(() => open(t)))
   const all = names(1000)
-  for (const [i, wire] of wires.entries()) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
+  for (const [i, wire] of wires.entries())
+    for (let j = 0; j < 10; j++) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== 10 * i + j)))
   await eventually('all wait', async () => (await gauge('subscribers')) === 90)
   const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
   await serves(t)
@@ -104,21 +94,18 @@ test('a batch for subscribers with different channels keeps nobody else waiting'
 
 test('polls that end in the same moment are taken up to a limit, and all are answered', async (t) => {
   const [refused, bytes] = [await refusals('subscriptions'), await gauge('memory_bytes')]
-  const channels = names(40)
+  const channels = names(12)
   // On a slow machine, the moment may come before the limit is reached. The next round then has more time.
   for (let ms = 2000; (await refusals('subscriptions')) === refused; ms *= 2) {
-    const wires = await openMany(t, 3000)
+    const wires = await Promise.all(names(40).map(() => open(t)))
     const endMs = performance.now() + ms
     for (const wire of wires) {
       const poll = pollOf(channels, Math.max(0, Math.round(endMs - performance.now())) / 1000)
-      wire.send('POST', '/crowd/bus/poll', poll)
+      for (let i = 0; i < 250; i++) wire.send('POST', '/crowd/bus/poll', poll)
     }
     await serves(t)
     await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('subscribers')) === 0)
-    for (const wire of wires) {
-      await wire.reply()
-      wire.close()
-    }
+    for (const wire of wires) for (let i = 0; i < 250; i++) await wire.reply()
   }
   await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
 })
@@ -135,9 +122,10 @@ test('channels: one database leaves room for others', async (t) => {
   await serves(t)
 })
 
-test('memory: subscribers, channels and keys are refused before the heap is full, and then taken again', async (t) => {
-  const wires = await openMany(t, 3000)
-  for (const [i, wire] of wires.entries()) wire.send('POST', '/main/bus/poll', pollOf(names(25, `${i}`.padEnd(200))))
+test('memory: readers, channels and keys are refused before the heap is full, and then taken again', async (t) => {
+  const wires = await Promise.all(names(170).map(() => open(t)))
+  const poll = pollOf(['a'])
+  for (const wire of wires) for (let i = 0; i < 250; i++) wire.send('POST', '/main/bus/poll', poll)
   await eventually('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
   t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have room')

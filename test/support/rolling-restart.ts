@@ -1,6 +1,6 @@
 import type { Test } from 'tap'
+import type { TransportName } from '../../src/client/core/options.js'
 import { type Client, type ConnectOptions, connect, type Event, type Status } from '../../src/client/index.js'
-import type { TransportName } from '../../src/client/options.js'
 import type { TestProcesses } from './node-processes.js'
 import { until } from './until.js'
 

@@ -145,7 +145,7 @@ export class ChannelPanel {
         onStatus: (status) => {
           if (this.#subscription !== subscription) return
           if (status.type === 'connected') this.#showState(`Connected to ${this.#poller.nameOf(status.server)}`, 'good')
-          else this.#showState(`${status.why}; trying another node`, 'warn')
+          else if (status.type === 'waiting') this.#showState(`${status.why}; trying another node`, 'warn')
         },
       })
       this.#subscription = subscription
@@ -238,7 +238,6 @@ export class ChannelPanel {
     this.#client = connect({
       servers: this.#poller.responding,
       database,
-      transport: 'sse',
       publishMs,
       checkMs: 5000,
       ...(token !== '' && { token }),

@@ -57,7 +57,6 @@ class Person {
     this.#client = connect({
       servers: [server],
       database,
-      transport: 'sse',
       checkMs: 3000,
       ...(token === '' ? {} : { token }),
     })
@@ -92,6 +91,7 @@ class Person {
   }
 
   #showStatus(status: Status): void {
+    if (status.type === 'ended') return
     const name = this.#options.nameOf(status.server)
     if (status.type === 'waiting') {
       this.#lostAtMs ??= performance.now()

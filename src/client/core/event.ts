@@ -1,13 +1,16 @@
-/** Content of a message: a JSON object with the id that the node added. */
+import { parseJson } from './failure.js'
+
+/** A message whose type the program has not named. */
 export interface Content {
-  readonly message_id: string
-  readonly [name: string]: unknown
+  // biome-ignore lint/suspicious/noExplicitAny: like the result of JSON.parse
+  readonly [name: string]: any
 }
 
-export interface Message {
+export interface Message<Body = Content, Channel extends string = string> {
   readonly type: 'message'
-  readonly channel: string
-  readonly message: Content
+  readonly channel: Channel
+  /** The published object, with the id that the node added. */
+  readonly message: Body & { readonly message_id: string }
   /** Id of the message. It is also a cursor: reading from it returns the messages after this one. */
   readonly id: string
   /** True if the message belongs before earlier ones. It comes from the other side of a network split. */
@@ -28,105 +31,68 @@ export interface Gap {
   readonly reason: string
   /** Id of the oldest message that is still kept. */
   readonly oldest?: string
+  // These let a handler destructure any event.
+  readonly channel?: undefined
+  readonly message?: undefined
+  readonly id?: undefined
 }
 
 /** An event of a subscription. */
-export type Event = Message | Gap
+export type Event<Body = Content> = Message<Body> | Gap
 
-/** An event and the cursor after it. Without an event, it only moves the cursor. */
-export interface Entry {
-  readonly event?: Event
+/** What a node sends on any transport. Each type has some of these members. */
+export interface Frame
+  extends Partial<Pick<Message, 'channel' | 'message' | 'late' | 'traceparent'> & Pick<Gap, 'reason' | 'oldest'>> {
+  readonly type?: string
+  readonly subscription?: number
+  /** Of the request that this frame answers. */
+  readonly id?: unknown
   readonly cursor?: string
+  readonly error?: { readonly code?: string; readonly message?: string }
+  readonly retry_after?: number
 }
 
-type MessageJson = Pick<Message, 'channel' | 'message' | 'traceparent'> & { readonly late?: boolean }
-
-type GapJson = Partial<Pick<Gap, 'reason' | 'oldest'>>
-
-interface PageJson extends GapJson {
-  readonly messages: readonly MessageJson[]
-  readonly cursor: string
-  readonly gap?: boolean
+/** Returns undefined for text that no node sends. A subscription must not take its cursor from such text. */
+export const frameOf = (text: string): Frame | undefined => {
+  const frame = parseJson(text) as Frame | null | undefined
+  const cursor = frame?.type === 'message' ? frame.message?.message_id : (frame?.cursor ?? '')
+  return (typeof frame?.type === 'string' || frame?.error) && typeof cursor === 'string' ? frame : undefined
 }
 
-const messageEntry = ({ channel, message, late, traceparent }: MessageJson, text: string | undefined): Entry => {
-  const id = message.message_id
-  const extras = { ...(traceparent !== undefined && { traceparent }), ...(text !== undefined && { text }) }
-  return { event: { type: 'message', channel, message, id, late: late === true, ...extras }, cursor: id }
+/** Returns the event in a frame, if it has one. With the `text` of the frame, a message gets its own text. */
+export const eventOf = (frame: Frame, text: string | undefined): Event | undefined => {
+  const { type, channel = '', message, late = false, traceparent, reason = '', oldest } = frame
+  if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
+  if (type !== 'message' || !message) return undefined
+  const own = text === undefined ? undefined : memberOf(text, 'message')
+  const extras = { ...(traceparent !== undefined && { traceparent }), ...(own !== undefined && { text: own }) }
+  return { type, channel, message, id: message.message_id, late, ...extras }
 }
-
-/** `cursor` is the position after the gap. It is undefined if messages of the same response follow. */
-const gapEntry = ({ reason = '', oldest }: GapJson, cursor: string | undefined): Entry => ({
-  event: { type: 'gap', reason, ...(oldest === undefined ? {} : { oldest }) },
-  ...(cursor === undefined ? {} : { cursor }),
-})
-
-/** Parses the response to a poll. */
-export const readPage = (text: string, withText: boolean): { readonly entries: Entry[]; readonly cursor: string } => {
-  const page: PageJson = JSON.parse(text)
-  const { cursor, messages } = page
-  if (typeof cursor !== 'string' || !Array.isArray(messages)) throw new TypeError('this is no answer to a poll')
-  const texts = withText ? elementsOf(text, 'messages') : []
-  const entries = page.gap ? [gapEntry(page, undefined)] : []
-  messages.forEach((each, i) => {
-    entries.push(messageEntry(each, withText ? memberOf(texts[i] ?? '', 'message') : undefined))
-  })
-  entries.push({ cursor })
-  return { entries, cursor }
-}
-
-export const readMessage = (text: string, withText: boolean): Entry =>
-  messageEntry(JSON.parse(text), withText ? memberOf(text, 'message') : undefined)
-
-export const readGap = (text: string, cursor: string | undefined): Entry => gapEntry(JSON.parse(text), cursor)
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.
 // Parsing and serializing would change numbers beyond 2^53 and drop repeated keys.
 
-/** Returns the index after the string that begins at `start`. */
-const skipString = (text: string, start: number): number => {
-  let i = start + 1
-  while (text[i] !== '"') i += text[i] === '\\' ? 2 : 1
-  return i + 1
-}
-
-/** Returns the texts between the top-level commas of an array or object. */
-const parts = (text: string): readonly string[] => {
-  const found: string[] = []
+/** Returns the texts between the commas and colons of an array or object: its elements, or names and values in turn. */
+const partsOf = (text: string): readonly string[] => {
+  const parts: string[] = []
   let depth = 0
   let start = 0
-  for (let i = 0; i < text.length; ) {
-    const char = text[i]
-    if (char === '"') {
-      i = skipString(text, i)
-      continue
+  for (const { 0: token, index } of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]/g)) {
+    if (token === '[' || token === '{') depth++
+    if (depth === 1 && token.length === 1) {
+      parts.push(text.slice(start, index).trim())
+      start = index + 1
     }
-    if (char === '[' || char === '{') {
-      if (depth === 0) start = i + 1
-      depth++
-    } else if (char === ']' || char === '}') {
-      depth--
-      if (depth === 0) found.push(text.slice(start, i))
-    } else if (char === ',' && depth === 1) {
-      found.push(text.slice(start, i))
-      start = i + 1
-    }
-    i++
+    if (token === ']' || token === '}') depth--
   }
-  return found.map((part) => part.trim()).filter((part) => part !== '')
+  return parts.filter(Boolean)
 }
 
-/** Returns the text of the member `name` of an object. */
+/** Returns the text of a member of an object that a node has written. */
 export const memberOf = (text: string, name: string): string | undefined => {
-  for (const part of parts(text)) {
-    const end = skipString(part, 0)
-    if (JSON.parse(part.slice(0, end)) === name) return part.slice(part.indexOf(':', end) + 1).trim()
-  }
-  return undefined
+  const parts = partsOf(text)
+  return parts.find((_, i) => i % 2 === 1 && parts[i - 1] === `"${name}"`)
 }
 
 /** Returns the text of each element of the array in the member `name`. */
-export const elementsOf = (text: string, name: string): readonly string[] => parts(memberOf(text, name) ?? '')
-
-/** Joins the lines of JSON text. Line breaks only occur between tokens, because strings escape them. */
-export const onOneLine = (text: string): string => text.replace(/[\r\n]+/g, ' ')
+export const elementsOf = (text: string, name: string): readonly string[] => partsOf(memberOf(text, name) ?? '')

@@ -38,9 +38,12 @@ const loopback = /^https?:\/\/(localhost|127\.\d+\.\d+\.\d+|\[::1\])(:|$)/
 
 /** Normalizes the URL of a node. Returns undefined if it is invalid. */
 export const normal = (url: string): string | undefined => {
-  if (!/^https?:\/\//i.test(url) || !URL.canParse(url)) return undefined
-  const { origin, pathname } = new URL(url)
-  return origin + pathname.replace(/\/+$/, '')
+  try {
+    const { origin, pathname } = new URL(url)
+    return /^https?:\/\//i.test(url) ? origin + pathname.replace(/\/+$/, '') : undefined
+  } catch {
+    return undefined
+  }
 }
 
 /** The observers, if there are any. */
@@ -66,10 +69,11 @@ export class Pool {
     this.#random = random
     for (const server of servers) {
       const url = normal(server)
-      if (url === undefined) throw new TypeError(`"${server}" is no URL such as http://127.0.0.1:7400`)
+      if (url === undefined)
+        throw new TypeError(`"${server}" is not a URL like http://127.0.0.1:7400; only a page may give a path`)
       this.#add(url, true)
     }
-    if (this.#nodes.size === 0) throw new TypeError('servers must name one at least')
+    if (this.#nodes.size === 0) throw new TypeError('servers must name at least one URL')
   }
 
   /** URLs of the nodes that the client may use. */

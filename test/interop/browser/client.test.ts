@@ -4,8 +4,8 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
+import type { TransportName } from '../../../src/client/core/options.js'
 import { connect } from '../../../src/client/index.js'
-import type { TransportName } from '../../../src/client/options.js'
 import type { Node } from '../../../src/index.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { fromRoot } from '../../support/paths.js'
@@ -99,7 +99,7 @@ test('in a browser, on every transport, through the end of a node', async (t) =>
   }
 })
 
-test('in a browser, a WebSocket at nodes that ask for tokens: with a ticket, again at the next node', async (t) => {
+test('in a browser, a WebSocket at nodes that ask for tokens: again at the next node', async (t) => {
   const nodes = await startNodes(t, 2, { corsOrigin: ['*'], auth: 'jwt', jwtSecret })
   const servers = nodes.map(({ url }) => url)
   const token = await mint({ subscribe: ['a'], publish: ['a'] })

@@ -1,7 +1,9 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
+import { signToken } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
+import { startNode } from '../../support/test-nodes.js'
 
 // Nodes and workers as processes, on a machine that may be busy.
 tap.setTimeout(300_000)
@@ -87,4 +89,15 @@ test('with an observer, loses nothing', async (t) => {
   t.equal(code, 0, stderr)
   const { results }: Output = JSON.parse(stdout)
   t.match(results, [{ nodes: 2, faults: { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 } }])
+})
+
+test('a node that asks for tokens gets CARILLON_TOKEN, and a refusal ends the command', async (t) => {
+  const jwtSecret = 'k'.repeat(32)
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
+  const args = ['bench', 'mixed', '--server', url, ...brief, '--json']
+  t.match(await run(args), { code: 1, stderr: /CARILLON_TOKEN/ })
+  const env = { CARILLON_TOKEN: await signToken({ publish: 'bench-*', subscribe: 'bench-*' }, jwtSecret) }
+  const { code, stdout } = await run(args, '', env)
+  const { results }: Output = JSON.parse(stdout)
+  t.ok(code === 0 && results.every(({ delivered }) => delivered > 0))
 })

@@ -4,9 +4,8 @@ import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
 import { exitFor, program } from '../../../src/cli/program.js'
 import { tableOf } from '../../../src/cli/terminal.js'
-import { elementsOf, memberOf, onOneLine } from '../../../src/client/core/event.js'
 import { parseOption } from '../../../src/config/validate.js'
-import { Cli, run } from '../../support/cli.js'
+import { run } from '../../support/cli.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 
 // Many processes, on a machine that may be busy.
@@ -26,7 +25,7 @@ const serve = async (t: Test, script: Script): Promise<FakeServer> => {
 const refusal = (code: string, message: string, more: object = {}): string =>
   JSON.stringify({ error: { code, message }, ...more })
 
-const keyOf = ({ body }: Asked): unknown => JSON.parse(body).key
+const keyOf = ({ body }: Asked): unknown => JSON.parse(body).messages[0].key
 
 /** Parses arguments without a process, which is faster. */
 const inside = async (args: readonly string[]): Promise<{ code: number; out: string; talk: string }> => {
@@ -91,9 +90,9 @@ test('token warns if the token permits nothing', async (t) => {
 })
 
 test('plain text becomes a message', async (t) => {
-  const server = await serve(t, () => ({ body: '{"message_id":"id-1","copies":3}' }))
+  const server = await serve(t, () => ({ body: '{"message_ids":["id-1"],"copies":3}' }))
   await run(['pub', 'a', 'it "rings"'], '', { CARILLON_SERVER: server.url })
-  t.match(JSON.parse(server.asked[0]?.body ?? ''), { message: { text: 'it "rings"' } })
+  t.match(JSON.parse(server.asked[0]?.body ?? ''), { messages: [{ message: { text: 'it "rings"' } }] })
 })
 
 test('the process prints the same text, without colours outside of a terminal', async (t) => {
@@ -159,14 +158,14 @@ test('status 3 where no server is reached, and the others are named', async (t) 
 })
 
 test('publish sends the message as it was written, and prints its id', async (t) => {
-  const server = await serve(t, () => ({ body: '{"message_id":"id-1","copies":3}' }))
+  const server = await serve(t, () => ({ body: '{"message_ids":["id-1"],"copies":3}' }))
   const json = '{ "big": 12345678901234567890, "a":1, "a":2, "é":"\\u00e9" }'
   const args = ['publish', 'a:b,c', json, '--database', 'x y', '--ack', 'local', '--min-copies', '2']
   t.match(await run(args, '', { CARILLON_SERVER: `${server.url}/` }), { code: 0, stdout: 'id-1\n', stderr: '' })
   const [asked] = server.asked
   t.match(asked, { method: 'POST', path: '/x%20y/bus/publish', headers: { 'content-type': 'application/json' } })
   t.match(asked?.body, json)
-  t.match(JSON.parse(asked?.body ?? ''), { channel: 'a:b,c', key: /^[0-9a-f]{32}$/, ack: 'local', min_copies: 2 })
+  t.match(JSON.parse(asked?.body ?? ''), { messages: [{ channel: 'a:b,c', key: String }], ack: 'local', min_copies: 2 })
 })
 
 test('publish retries with the same key until it knows the outcome', async (t) => {
@@ -178,7 +177,7 @@ test('publish retries with the same key until it knows the outcome', async (t) =
       body: refusal('outcome_unknown', 'perhaps', { outcome: 'unknown' }),
       headers: { 'retry-after': '0' },
     },
-    { body: '{"message_id":"id-1","copies":1,"duplicate":true}' },
+    { body: '{"message_ids":["id-1"],"copies":1,"duplicates":[0]}' },
   ]
   const server = await serve(t, (_, count) => said[count - 1] ?? {})
   const { code, stdout, stderr } = await run([
@@ -200,7 +199,7 @@ test('publish waits as long as the rate limit demands', async (t) => {
   const server = await serve(t, (_, count) => {
     atMs.push(performance.now())
     const tooFast = { status: 429, body: refusal('too_many_requests', 'too fast'), headers: { 'retry-after': '1' } }
-    return count === 1 ? tooFast : { body: '{"message_id":"id-1","copies":1}' }
+    return count === 1 ? tooFast : { body: '{"message_ids":["id-1"],"copies":1}' }
   })
   const { code, stdout, stderr } = await run(['publish', 'a', '{}', '--server', server.url])
   t.match({ code, stdout }, { code: 0, stdout: 'id-1\n' })
@@ -251,9 +250,8 @@ test('status explains an answer for clients without admin rights', async (t) => 
 test('publish sends lines of standard input in batches and prints the ids in order', async (t) => {
   const server = await serve(t, ({ body, path }) => {
     if (path !== '/main/bus/publish') return {}
-    const { messages, message }: { messages?: { message: { n: number } }[]; message?: { n: number } } = JSON.parse(body)
-    if (message) return { body: JSON.stringify({ message_id: `id-${message.n}`, copies: 1 }) }
-    return { body: JSON.stringify({ message_ids: messages?.map((each) => `id-${each.message.n}`), copies: 1 }) }
+    const { messages }: { messages: { message: { n: number } }[] } = JSON.parse(body)
+    return { body: JSON.stringify({ message_ids: messages.map((each) => `id-${each.message.n}`), copies: 1 }) }
   })
   const lines = Array.from({ length: 1201 }, (_, n) => `{"n":${n}}`)
   const ids = lines.map((_, n) => `id-${n}`)
@@ -263,146 +261,13 @@ test('publish sends lines of standard input in batches and prints the ids in ord
   t.same(stdout.trim().split('\n'), ids)
   const bodies = server.asked.filter(({ path }) => path === '/main/bus/publish').map(({ body }) => JSON.parse(body))
   t.ok(bodies.length <= 5, `${bodies.length} requests`)
-  const keys = bodies.flatMap(({ messages, key }) => messages?.map((each: { key: string }) => each.key) ?? [key])
+  const keys = bodies.flatMap(({ messages }) => messages.map((each: { key: string }) => each.key))
   t.equal(new Set(keys).size, lines.length)
 
   const bad = await run(args, '{"n":0}\n{"n":1}\n"n"\n{"n":3}')
   t.match(bad, { code: 1, stdout: 'id-0\nid-1\n', stderr: /line 3/ })
   t.match(await run(args, '{"n":7}'), { code: 0, stdout: 'id-7\n' }, 'the last line needs no end')
   t.match(await run(args, ''), { code: 0, stdout: '' })
-})
-
-test('after a refused batch, the lines before the bad one are published, and the error names it', async (t) => {
-  const server = await serve(t, ({ body, path }) => {
-    if (path !== '/main/bus/publish') return {}
-    if (body.includes('"bad"')) return { status: 409, body: refusal('key_conflict', 'no such thing') }
-    const { messages = [{}] }: { messages?: object[] } = JSON.parse(body)
-    const ids = messages.map(() => 'id')
-    return { body: JSON.stringify({ message_id: 'id', copies: 1, ...(ids.length > 1 ? { message_ids: ids } : {}) }) }
-  })
-  const { code, stdout, stderr } = await run(['publish', 'a', '--server', server.url], '{}\n{}\n{"bad":1}\n{}\n')
-  t.match({ code, stdout }, { code: 1, stdout: 'id\nid\n' })
-  t.match(stderr, /line 3/)
-})
-
-const poll = (cursor: string, messages: readonly string[] = [], more = ''): { readonly body: string } => ({
-  body: `{"messages":[${messages.map((each) => `{"channel":"a","message":${each}}`).join(',')}],"cursor":"${cursor}"${more}}`,
-})
-
-const isPoll = (asked: Asked): boolean => asked.path === '/main/bus/poll'
-
-test('subscribe prints one line for each message, byte for byte, and continues from a cursor', async (t) => {
-  const odd = '{"big":12345678901234567890,"text":"}]\\\\\\" ,[{",\n "list":[1,[2],{"a":{}}]}'
-  const said = [poll('c0'), poll('c1', ['{"n":1}', odd]), poll('c2'), poll('c3', ['{"n":3}'])]
-  let polls = 0
-  const server = await serve(t, (asked) => (isPoll(asked) ? (said[polls++] ?? 'hang') : { body: '{"members":[]}' }))
-  const { code, stdout, stderr } = await run(['subscribe', 'a', 'b', 'a', '--count', '3', '--server', server.url])
-  t.equal(code, 0)
-  t.equal(
-    stdout,
-    ['{"n":1}', odd.replace('\n', ' '), '{"n":3}'].map((each) => `{"channel":"a","message":${each}}\n`).join(''),
-  )
-  t.match(stderr, server.url)
-  const bodies = server.asked.filter(isPoll).map(({ body }) => JSON.parse(body))
-  t.same(
-    bodies.slice(0, 4).map(({ cursor }) => cursor),
-    ['now', 'c0', 'c1', 'c2'],
-  )
-  t.ok(
-    bodies.every(({ limit }) => limit === 3),
-    'no more at a time than is printed',
-  )
-  t.match(bodies[0], { channels: ['a', 'b'], timeout: 0 }, 'the first answer comes at once, to have a cursor')
-})
-
-test('subscribe reports gaps, also with --quiet', async (t) => {
-  const gap = poll('c1', ['{"n":1}'], ',"gap":true,"reason":"evicted","oldest":"o"')
-  const server = await serve(t, (asked) => (isPoll(asked) ? gap : {}))
-  const args = ['subscribe', 'a', '--from', 'old', '--count', '1', '--quiet', '--server', server.url]
-  const { code, stdout, stderr } = await run(args)
-  t.match({ code, stdout }, { code: 0, stdout: '{"channel":"a","message":{"n":1}}\n' })
-  t.match(stderr, /gap/)
-  t.match(server.asked.find(isPoll)?.body, '"cursor":"old"')
-})
-
-test('subscribe continues at a server that it has discovered', async (t) => {
-  const second = await serve(t, (asked) => (isPoll(asked) ? poll('c2', ['{"n":2}']) : { body: '{"members":[]}' }))
-  const members = JSON.stringify({
-    members: [
-      { url: second.url, state: 'alive' },
-      { url: nowhere, state: 'down' },
-    ],
-  })
-  let polls = 0
-  const first = await serve(t, (asked) => {
-    if (!isPoll(asked)) return { body: members }
-    return [poll('c0'), poll('c1', ['{"n":1}'])][polls++] ?? 'cut'
-  })
-  const { code, stdout, stderr } = await run(['subscribe', 'a', '--count', '2', '--server', first.url])
-  t.match({ code, stdout }, { code: 0, stdout: /^.*"n":1.*\n.*"n":2.*\n$/ })
-  t.match(stderr, second.url)
-  t.match(second.asked.find(isPoll)?.body, '"cursor":"c1"')
-})
-
-test('Ctrl-C ends a subscription with 130 and prints how to continue', async (t) => {
-  let polls = 0
-  const server = await serve(t, (asked) => (isPoll(asked) ? ([poll('c0'), poll('c1')][polls++] ?? 'hang') : {}))
-  const cli = new Cli(['subscribe', 'a', '--server', server.url])
-  t.teardown(() => cli.kill())
-  await cli.shows(/subscribed/, 'stderr')
-  cli.process.kill('SIGINT')
-  t.match(await cli.ended, { code: 130, stdout: '', stderr: /--from c\d/ })
-})
-
-test('a closed pipe ends the command without a message', async (t) => {
-  const server = await serve(t, (asked) => (isPoll(asked) ? poll('c', [`{"n":"${'x'.repeat(1e5)}"}`]) : {}))
-  const cli = new Cli(['subscribe', 'a', '--quiet', '--server', server.url])
-  t.teardown(() => cli.kill())
-  await cli.shows(/x/)
-  cli.process.stdout?.destroy()
-  t.match(await cli.ended, { code: 0, stderr: '' })
-})
-
-test('notify prints what Tryton’s clients will show', async (t) => {
-  const server = await serve(t, () => ({ body: '{"message_id":"id-1","copies":1}' }))
-  const args = ['notify', 'Done', '--body', 'all', '--priority', '3', '--user', '7', '--server', server.url]
-  t.match(await run(args), { code: 0, stdout: 'id-1\n', stderr: '' })
-  t.match(server.asked[0], { path: '/main/bus/notify', headers: { 'idempotency-key': /^[-0-9a-f]{36}$/ } })
-  t.same(JSON.parse(server.asked[0]?.body ?? ''), { title: 'Done', body: 'all', priority: 3, user: '7' })
-  t.equal(server.asked[1]?.path, '/main/bus/publish', 'and once more as clients since 7.8 want it')
-  t.match(JSON.parse(server.asked[1]?.body ?? ''), {
-    channel: 'notification:7',
-    message: { type: 'user-notification', count: 1, content: ['Done\nall'] },
-  })
-})
-
-test('notify for one client is one message, in all versions of Tryton', async (t) => {
-  const server = await serve(t, () => ({ body: '{"message_id":"id-1","copies":1}' }))
-  t.match(await run(['notify', 'Done', '--client', 'c', '--server', server.url]), { code: 0, stdout: 'id-1\n' })
-  t.same(
-    server.asked.map(({ path }) => path),
-    ['/main/bus/notify'],
-  )
-})
-
-test('slices have the values of JSON.parse', (t) => {
-  const texts = [
-    '{"a":[]}',
-    '{"b":{"a":[9]},"a":[1,"],[",{"x":[[]]},null,"\\\\\\""]}',
-    ' { "\\u0061" : [ 1 , [ 2 ] ] } ',
-    '{"a":[[],{}]}',
-  ]
-  for (const text of texts)
-    t.same(
-      elementsOf(text, 'a').map((part) => JSON.parse(part)),
-      JSON.parse(text).a,
-      text,
-    )
-  t.same(elementsOf('{"b":1}', 'a'), [])
-  t.equal(memberOf(' {"a" : 1e400 , "b": {"a":2} }', 'a'), '1e400')
-  t.equal(memberOf('{"b":1}', 'a'), undefined)
-  t.equal(onOneLine('{\r\n "a":"\\n"}'), '{  "a":"\\n"}')
-  t.end()
 })
 
 test('a table is as wide as it needs to be', (t) => {

@@ -16,7 +16,7 @@ const serve = async (t: Test, script: Script): Promise<FakeServer> => {
 }
 
 const page = '<!doctype html><title>Welcome</title>'
-const published = { body: '{"message_id":"id-1","copies":1}' }
+const published = { body: '{"message_ids":["id-1"],"copies":1}' }
 
 test('publish tries other servers after any answer of a proxy, with one line for each error', async (t) => {
   const well = await serve(t, () => published)
@@ -28,7 +28,7 @@ test('publish tries other servers after any answer of a proxy, with one line for
     t.ok([1, 3].includes(alone.code ?? 0), `status ${alone.code}`)
     t.match(alone.stderr, /^(carillon: .*\n){2}$/, 'the trouble, and the error')
     t.equal(
-      new Set(odd.asked.map(({ body }) => JSON.parse(body || '{}').key)).size <= 2,
+      new Set(odd.asked.map(({ body }) => JSON.parse(body).messages[0].key)).size <= 2,
       true,
       'one key for each command',
     )
@@ -75,7 +75,7 @@ test('a file of JSON lines, and a message, may begin with a byte order mark', as
   const server = await serve(t, ({ body }) => {
     const { messages = [{}] }: { messages?: object[] } = JSON.parse(body || '{}')
     const ids = messages.map((_, i) => `id-${i}`)
-    return { body: JSON.stringify({ ...(ids.length > 1 ? { message_ids: ids } : { message_id: 'id-0' }), copies: 1 }) }
+    return { body: JSON.stringify({ message_ids: ids, copies: 1 }) }
   })
   const args = ['publish', 'a', '--server', server.url]
   t.match(await run(args, '\uFEFF{"n":1}\r\n\uFEFF{"n":2}\r\n'), { code: 0, stdout: 'id-0\nid-1\n', stderr: '' })

@@ -19,11 +19,11 @@ export class RefusedError extends CarillonError {
   constructor(
     code: string,
     message: string,
-    /** HTTP status, or 0 for an error on a WebSocket. */
+    /** The HTTP status of this refusal, or 0 if the client itself has refused. */
     readonly status: number,
     readonly server: string,
   ) {
-    super(code, `${server} refused: ${message}`)
+    super(code, server === '' ? message : `${server} refused: ${message}`)
   }
 }
 
@@ -52,8 +52,9 @@ export class UnknownOutcomeError extends CarillonError {
   constructor(
     readonly why: string,
     readonly key?: string,
+    options?: ErrorOptions,
   ) {
-    super('outcome_unknown', `the outcome is unknown: ${why}`)
+    super('outcome_unknown', `the outcome is unknown: ${why}`, options)
   }
 }
 

@@ -1,0 +1,95 @@
+import { Discovery } from './discovery.js'
+import { ClosedError } from './errors.js'
+import { Feed, type Subscriber } from './feed.js'
+import { type Effect, Network, type NetworkInput, type Now } from './network.js'
+import type { ClientOptions } from './options.js'
+import { Outbox, type Publish } from './outbox.js'
+import { Tokens } from './tokens.js'
+
+/** What the user does takes effect with the next `tick`, so that the calls of one moment share their requests. */
+type UserInput =
+  | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: Subscriber }
+  /** A backlog that was full has room again. */
+  | { readonly type: 'resume' }
+  | { readonly type: 'publish'; readonly publish: Publish }
+  | { readonly type: 'cancel'; readonly publish: Publish; readonly reason: unknown }
+  /** Ends all publishes. The shell ends the subscriptions first. */
+  | { readonly type: 'close' }
+
+export type Input =
+  | UserInput
+  | NetworkInput
+  | { readonly type: 'token'; readonly call: number; readonly token: unknown }
+  | { readonly type: 'tokenFailed'; readonly call: number; readonly error: unknown }
+  | { readonly type: 'tick' }
+
+/**
+ * The client as a state machine without clock, timer, socket or promise: `step(input, now)` returns effects.
+ * Inputs record facts. Then each part compares what it has with what it needs, and acts on the difference.
+ */
+export class Machine {
+  readonly #network: Network
+  readonly #tokens: Tokens
+  readonly #feed: Feed
+  readonly #outbox: Outbox
+  readonly #discovery: Discovery
+
+  /** `random` returns a number in [0, 1). Throws TypeError for invalid servers or an invalid token. */
+  constructor(options: ClientOptions, random: () => number, onPublishTrouble: (why: string) => void = () => {}) {
+    const network = new Network(options, random)
+    this.#network = network
+    this.#tokens = new Tokens(network)
+    this.#feed = new Feed(network, this.#tokens)
+    this.#outbox = new Outbox(network, this.#tokens, onPublishTrouble)
+    this.#discovery = new Discovery(network, this.#tokens, this.#feed)
+  }
+
+  /** When the next `tick` is due. Infinity if the client has nothing to do. */
+  get wakeAt(): number {
+    return this.#network.wakeAt
+  }
+
+  /** URLs of the nodes that the client may use. */
+  get servers(): readonly string[] {
+    return this.#network.pool.urls
+  }
+
+  step(input: Input, now: Now): readonly Effect[] {
+    const network = this.#network
+    network.now = now
+    network.effects = []
+    if ('io' in input) network.receive(input)
+    else if (input.type === 'token') this.#tokens.received(input.call, input.token)
+    else if (input.type === 'tokenFailed') this.#tokens.failed(input.call, input.error)
+    else if (input.type !== 'tick') return this.#takeFromUser(input)
+    this.#evaluate()
+    return network.effects
+  }
+
+  #takeFromUser(input: UserInput): readonly Effect[] {
+    const network = this.#network
+    if (input.type === 'subscribe') this.#feed.add(input.subscriber)
+    else if (input.type === 'unsubscribe') this.#feed.remove(input.subscriber)
+    else if (input.type === 'resume') this.#feed.review()
+    else if (input.type === 'publish') this.#outbox.add(input.publish)
+    else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
+    else {
+      this.#outbox.cancel(new ClosedError())
+      this.#discovery.close()
+    }
+    network.wakeAt = network.now.ms
+    return network.effects
+  }
+
+  #evaluate(): void {
+    const network = this.#network
+    network.wakeAt = Number.POSITIVE_INFINITY
+    network.expire()
+    this.#feed.evaluate()
+    this.#outbox.evaluate()
+    this.#discovery.evaluate(!this.#outbox.isEmpty)
+    // The last subscription may have ended in this step, after it had asked for a later one.
+    if (this.#feed.isEmpty && this.#outbox.isEmpty) network.wakeAt = Number.POSITIVE_INFINITY
+    network.watch()
+  }
+}

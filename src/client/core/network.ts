@@ -1,0 +1,173 @@
+import type { CarillonError } from './errors.js'
+import { type Failure, failureOfReply, type HttpReply } from './failure.js'
+import type { ClientOptions } from './options.js'
+import { Pool } from './pool.js'
+
+/** What the shell does for the core. `io` numbers a request or a socket. */
+export type Effect =
+  | {
+      readonly type: 'fetch'
+      readonly io: number
+      readonly url: string
+      readonly method: string
+      readonly headers: { readonly [name: string]: string }
+      readonly body: string | undefined
+      /** If true, a successful response is an event stream, and arrives as `frames`. */
+      readonly isStream: boolean
+    }
+  | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
+  | { readonly type: 'send'; readonly io: number; readonly text: string }
+  /** Ends a request or socket, if it is still open. Each gets this effect once. */
+  | { readonly type: 'abort'; readonly io: number }
+  | { readonly type: 'getToken'; readonly call: number; readonly isRefused: boolean }
+  /** An error that no call of the user returns. */
+  | { readonly type: 'report'; readonly error: CarillonError }
+  /** Calls a function that came with an input. So the user's code never runs inside a step. */
+  | { readonly type: 'notify'; readonly notify: () => void }
+
+/** What the shell tells about a request or socket. */
+export type NetworkInput = { readonly io: number } & (
+  | { readonly type: 'response'; readonly reply: HttpReply }
+  | { readonly type: 'opened' }
+  /** JSON texts from a socket or an event stream. None is a sign of life. */
+  | { readonly type: 'frames'; readonly texts: readonly string[] }
+  | { readonly type: 'failed'; readonly failure: Failure }
+)
+
+export interface Now {
+  /** Monotonic time in milliseconds. */
+  readonly ms: number
+  /** Calendar time in milliseconds, only to read the expiry of tokens. */
+  readonly wall: number
+}
+
+/** A POST if it has a body, and otherwise a GET. */
+interface Request {
+  readonly path: string
+  readonly body?: string
+}
+
+/** Where an attempt goes. An empty token is none. */
+export interface Attempt {
+  readonly server: string
+  readonly token: string
+}
+
+export interface Listener {
+  /** A response with status 2xx. */
+  answered?(reply: HttpReply): void
+  opened?(): void
+  frames?(texts: readonly string[]): void
+  failed(failure: Failure): void
+}
+
+/** A request or socket that is open. */
+export interface Exchange {
+  readonly io: number
+  readonly path: string
+  readonly listener: Listener
+  /** It fails when nothing has arrived for `limitMs` after `sinceMs`. */
+  sinceMs: number
+  limitMs: number
+}
+
+/** What all parts of the core share: the time, the effects of the current step, the nodes, and open exchanges. */
+export class Network {
+  now: Now = { ms: 0, wall: 0 }
+  effects: Effect[] = []
+  /** The earliest time that `isDue` was asked about, and that has not come. */
+  wakeAt = Number.POSITIVE_INFINITY
+  readonly pool: Pool
+  /** The path `/{database}/bus`. */
+  readonly path: string
+  readonly #open = new Map<number, Exchange>()
+  #lastIo = 0
+
+  constructor(
+    readonly options: ClientOptions,
+    readonly random: () => number,
+  ) {
+    this.pool = new Pool(options.servers, random)
+    this.path = `/${encodeURIComponent(options.database)}/bus`
+  }
+
+  /** True if this time has come. Otherwise the core will get a step then. All time limits work this way. */
+  isDue(ms: number): boolean {
+    if (ms <= this.now.ms) return true
+    this.wakeAt = Math.min(this.wakeAt, ms)
+    return false
+  }
+
+  /** Returns a random delay whose limit doubles with each failure, so that clients do not all return at once. */
+  backoffMs(failures: number, hintMs = 0): number {
+    const { firstMs, maxMs } = this.options.backoff
+    return this.random() * Math.min(maxMs, Math.max(hintMs, firstMs * 2 ** Math.min(failures, 30)))
+  }
+
+  notify(notify: () => void): void {
+    this.effects.push({ type: 'notify', notify })
+  }
+
+  fetch({ server, token }: Attempt, request: Request, limitMs: number, listener: Listener): Exchange {
+    const { path, body } = request
+    const method = body === undefined ? 'GET' : 'POST'
+    const exchange = this.#add(path, limitMs, listener)
+    const headers = {
+      ...(token !== '' && { authorization: `Bearer ${token}` }),
+      ...(body !== undefined && { 'content-type': 'application/json' }),
+    }
+    const isStream = listener.frames !== undefined
+    this.effects.push({ type: 'fetch', io: exchange.io, url: server + path, method, headers, body, isStream })
+    return exchange
+  }
+
+  connect({ server, token }: Attempt, path: string, listener: Listener): Exchange {
+    const exchange = this.#add(path, this.options.attemptMs, listener)
+    this.effects.push({ type: 'connect', io: exchange.io, url: server.replace(/^http/, 'ws') + path, token })
+    return exchange
+  }
+
+  #add(path: string, limitMs: number, listener: Listener): Exchange {
+    const exchange = { io: ++this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs }
+    this.#open.set(exchange.io, exchange)
+    return exchange
+  }
+
+  send({ io }: Exchange, frame: object): void {
+    this.effects.push({ type: 'send', io, text: JSON.stringify(frame) })
+  }
+
+  /** Its listener hears nothing more. */
+  abort(exchange: Exchange | undefined): void {
+    if (exchange && this.#open.delete(exchange.io)) this.effects.push({ type: 'abort', io: exchange.io })
+  }
+
+  receive(input: NetworkInput): void {
+    const exchange = this.#open.get(input.io)
+    if (!exchange) return
+    const { listener } = exchange
+    exchange.sinceMs = this.now.ms
+    if (input.type === 'opened') listener.opened?.()
+    else if (input.type === 'frames') listener.frames?.(input.texts)
+    else {
+      this.abort(exchange)
+      if (input.type === 'failed') listener.failed(input.failure)
+      else if (input.reply.status < 300 && listener.answered) listener.answered(input.reply)
+      else listener.failed(failureOfReply(exchange.path, input.reply))
+    }
+  }
+
+  /** Ends the exchanges that have exceeded their time limit. */
+  expire(): void {
+    for (const exchange of this.#open.values()) {
+      if (exchange.sinceMs + exchange.limitMs > this.now.ms) continue
+      this.abort(exchange)
+      exchange.listener.failed({ why: `no answer within ${exchange.limitMs / 1000} s`, inDoubt: true })
+    }
+  }
+
+  /** Asks for a step at the next time limit of an exchange. */
+  watch(): void {
+    for (const { sinceMs, limitMs } of this.#open.values()) this.wakeAt = Math.min(this.wakeAt, sinceMs + limitMs)
+  }
+}

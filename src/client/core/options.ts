@@ -1,0 +1,87 @@
+import type { CarillonError } from './errors.js'
+
+/** How messages arrive: by WebSocket, server-sent events or long polls. */
+export type TransportName = 'ws' | 'sse' | 'poll'
+
+/** A token, or a function that gets one. `isRefused` is true if a node has refused the last one. */
+export type Token = string | ((isRefused: boolean) => string | PromiseLike<string>)
+
+/** Limits of the random delay after a failure. It doubles from `firstMs` up to `maxMs`. */
+export interface BackoffOptions {
+  readonly firstMs: number
+  readonly maxMs: number
+}
+
+/** Options of a client. Times are in milliseconds. */
+export interface ConnectOptions {
+  /** URLs of nodes, or of a proxy in front of them. One reachable node is enough. A page may give a path: `/push`. */
+  readonly servers: readonly string[]
+  /** The database whose channels are used. Default: `main`. */
+  readonly database?: string | undefined
+  /** `auto` (default) takes WebSocket, else an event stream, else long polls. `ws` and `sse` fall back to long polls. */
+  readonly transport?: 'auto' | TransportName | undefined
+  /**
+   * A function is called when the client needs its first token, shortly before that expires, and after a refusal. If
+   * it fails or hangs, it is called again.
+   */
+  readonly token?: Token | undefined
+  /** Finds the other nodes and balances clients between them. Nodes behind a proxy name none. Default: true. */
+  readonly discover?: boolean | undefined
+  /** Time limit for one node before another is tried, and for the token function. Default: 5 s. */
+  readonly attemptMs?: number | undefined
+  /** Time limit for a publish over all nodes. Default: 30 s. */
+  readonly publishMs?: number | undefined
+  /** How long a poll waits for messages. Default: 25 s. */
+  readonly waitMs?: number | undefined
+  /** A stream that is silent for this long is replaced. Default: 40 s. */
+  readonly silenceMs?: number | undefined
+  /** Approximate interval between checks of the cluster. Default: 10 s. */
+  readonly checkMs?: number | undefined
+  /** Default: 250 ms to 10 s. */
+  readonly backoff?: BackoffOptions | undefined
+  /** Gets errors that no call returns, unless a subscription has its own `onError`. Default: the console. */
+  readonly onError?: ((error: CarillonError) => void) | undefined
+  /** Called once when all nodes have failed to accept a message, and the client will try again. */
+  readonly onPublishTrouble?: ((why: string) => void) | undefined
+  /** Closes the client when it aborts. */
+  readonly signal?: AbortSignal | undefined
+}
+
+const defaults = {
+  database: 'main',
+  transport: 'auto' as 'auto' | TransportName,
+  discover: true,
+  attemptMs: 5000,
+  publishMs: 30_000,
+  waitMs: 25_000,
+  silenceMs: 40_000,
+  checkMs: 10_000,
+  backoff: { firstMs: 250, maxMs: 10_000 } as BackoffOptions,
+}
+
+export type ClientOptions = Readonly<typeof defaults> & Pick<ConnectOptions, 'servers' | 'token'>
+
+/** The transports that each choice tries, in this order. */
+export const transportsFor: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {
+  auto: ['ws', 'sse', 'poll'],
+  ws: ['ws', 'poll'],
+  sse: ['sse', 'poll'],
+  poll: ['poll'],
+}
+
+/** Throws TypeError unless the value is missing or a time. `NaN` would switch a time limit off. */
+export const checkTime = (name: string, ms: unknown): void => {
+  if (ms !== undefined && !(typeof ms === 'number' && ms >= 0))
+    throw new TypeError(`${name} must be a number of milliseconds`)
+}
+
+/** Fills in the defaults. An option that is `undefined` counts as missing. Throws TypeError for invalid ones. */
+export const withDefaults = (given: ConnectOptions): ClientOptions => {
+  if (!Array.isArray(given?.servers))
+    throw new TypeError("servers must be a list of URLs: connect({ servers: ['http://127.0.0.1:7400'] })")
+  const entries = Object.entries(given).filter(([, value]) => value !== undefined)
+  for (const [name, value] of entries) if (name.endsWith('Ms')) checkTime(name, value)
+  const options = { ...defaults, ...Object.fromEntries(entries) } as ClientOptions
+  if (!Object.hasOwn(transportsFor, options.transport)) throw new TypeError('transport must be auto, ws, sse or poll')
+  return options
+}

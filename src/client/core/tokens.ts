@@ -1,0 +1,120 @@
+import { CarillonError } from './errors.js'
+import { messageOf, parseJson } from './failure.js'
+import type { Network } from './network.js'
+
+/** A token is replaced when a quarter of its time is left, or this much if that is less. */
+const marginMaxMs = 30_000
+/** A function may return the same token again. Then it is called no more often than this. */
+const refreshMinMs = 500
+
+const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
+
+/** Returns the claims of a JSON Web Token, or none for another token. */
+const claimsOf = (token: string): { readonly exp?: unknown; readonly iat?: unknown } => {
+  try {
+    return parseJson(atob((token.split('.')[1] ?? '').replace(/-/g, '+').replace(/_/g, '/'))) ?? {}
+  } catch {
+    return {}
+  }
+}
+
+/**
+ * Returns how long a token lasts. The clock of a user's device may be wrong, so the whole lifetime is the limit, and
+ * replaces a time that has passed. Infinity means until a node refuses it.
+ */
+const lifeMsOf = (token: string, wallMs: number): number => {
+  const { exp, iat } = claimsOf(token)
+  const wholeMs = (Number(exp) - Number(iat)) * 1000
+  const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0)
+  return Math.min(...times)
+}
+
+/** Keeps one token for all requests, and gets the next one from the user's function. */
+export class Tokens {
+  /** Why there is no token, if the function has failed. */
+  why = ''
+  /** True if a function can replace a refused token. */
+  readonly canRenew: boolean
+  #token: string | undefined
+  #refreshMs = Number.POSITIVE_INFINITY
+  #expiresMs = Number.POSITIVE_INFINITY
+  #isRefused = false
+  /** Numbers of the last call, and of the call that gave the token. */
+  #calls = 0
+  #givenBy = 0
+  /** Set while the last call has not returned. */
+  #returnByMs: number | undefined
+  #failures = 0
+  #retryMs = 0
+
+  constructor(private readonly network: Network) {
+    const token = network.options.token ?? ''
+    this.canRenew = typeof token === 'function'
+    if (typeof token === 'function') return
+    this.#token = typeof token === 'string' ? token.trim() : undefined
+    if (!isValid(this.#token)) throw new TypeError('token must be text without spaces, or a function that returns it')
+  }
+
+  /** Returns the token to use now, or undefined while there is none. It asks for the next one when that is due. */
+  get(): string | undefined {
+    const { network } = this
+    if (this.#token === undefined || network.isDue(this.#refreshMs)) this.#call()
+    return network.isDue(this.#expiresMs) ? undefined : this.#token
+  }
+
+  /** True if this token is the current one and has not expired. */
+  isLive(token: string): boolean {
+    return token === this.#token && this.network.now.ms < this.#expiresMs
+  }
+
+  /** Many requests may have used the same token. Only the first refusal counts. */
+  refuse(token: string): void {
+    if (!this.canRenew || token !== this.#token) return
+    this.#token = undefined
+    this.#isRefused = true
+  }
+
+  #call(): void {
+    const { network } = this
+    const { attemptMs } = network.options
+    if (this.#returnByMs !== undefined) {
+      if (!network.isDue(this.#returnByMs)) return
+      this.failed(this.#calls, `it has not returned within ${attemptMs / 1000} s`)
+    }
+    if (!network.isDue(this.#retryMs)) return
+    this.#returnByMs = network.now.ms + attemptMs
+    network.isDue(this.#returnByMs)
+    network.effects.push({ type: 'getToken', call: ++this.#calls, isRefused: this.#isRefused })
+  }
+
+  /** Takes the result of a call, also of one that was too slow. */
+  received(call: number, value: unknown): void {
+    const { ms, wall } = this.network.now
+    const token = typeof value === 'string' ? value.trim() : value
+    if (call <= this.#givenBy) return
+    if (!isValid(token)) {
+      this.failed(call, 'it must return the token as text without spaces')
+      return
+    }
+    const lifeMs = lifeMsOf(token, wall)
+    this.#token = token
+    this.#givenBy = call
+    this.#expiresMs = ms + lifeMs
+    this.#refreshMs = ms + Math.max(refreshMinMs, lifeMs - Math.min(marginMaxMs, lifeMs / 4))
+    this.#isRefused = false
+    this.#returnByMs = undefined
+    this.#failures = 0
+    this.why = ''
+  }
+
+  /** Reports the first failure of a series. */
+  failed(call: number, cause: unknown): void {
+    const { network } = this
+    if (call !== this.#calls || this.#returnByMs === undefined) return
+    this.#returnByMs = undefined
+    this.why = `the token function failed: ${messageOf(cause)}`
+    if (this.#failures === 0)
+      network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.why, { cause }) })
+    this.#retryMs = network.now.ms + network.backoffMs(this.#failures++)
+  }
+}

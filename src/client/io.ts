@@ -1,0 +1,126 @@
+import type { Failure, HttpReply } from './core/failure.js'
+import type { Effect, NetworkInput } from './core/network.js'
+
+/** A WebSocket of a browser or of the package `ws`. */
+export interface Socket {
+  onopen: ((event: never) => void) | null
+  onmessage: ((event: never) => void) | null
+  onclose: ((event: never) => void) | null
+  onerror: ((event: never) => void) | null
+  send(text: string): void
+  close(): void
+  /** Only `ws` has it. Its `close` would keep a process alive while the node is silent. */
+  terminate?(): void
+}
+
+/** What differs between browsers and Node.js. */
+export interface Platform {
+  openSocket(url: string, protocols: string[]): Socket | Promise<Socket>
+  failureOf(url: string, error: unknown): Failure
+}
+
+/** An open request or socket. */
+export interface Io {
+  send?(text: string): void
+  abort(): void
+}
+
+type Tell = (input: NetworkInput) => void
+type Fetch = Extract<Effect, { type: 'fetch' }>
+
+export const subprotocol = 'carillon.v1'
+
+/** Browsers cannot set headers of a WebSocket, so the token is offered as a subprotocol, in base64url. */
+const protocolsFor = (token: string): string[] => {
+  const encoded = btoa(token).replace(/\+/g, '-').replace(/\//g, '_').replace(/=/g, '')
+  return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
+}
+
+export const connectSocket = (
+  { io, url, token }: Extract<Effect, { type: 'connect' }>,
+  platform: Platform,
+  tell: Tell,
+): Io => {
+  let socket: Socket | undefined
+  let isAborted = false
+  const failed = (error: unknown): void => tell({ type: 'failed', io, failure: platform.failureOf(url, error) })
+  const abort = (): void => {
+    isAborted = true
+    if (socket?.terminate) socket.terminate()
+    else socket?.close()
+  }
+  const begin = async (): Promise<void> => {
+    socket = await platform.openSocket(url, protocolsFor(token))
+    socket.onopen = () => tell({ type: 'opened', io })
+    socket.onmessage = ({ data }: { data: unknown }) => tell({ type: 'frames', io, texts: [String(data)] })
+    // Browsers give no reason.
+    socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
+    socket.onclose = ({ code, reason }: { code: number; reason: string }) => failed(reason || `closed with ${code}`)
+    if (isAborted) abort()
+  }
+  begin().catch(failed)
+  return { send: (text) => socket?.send(text), abort }
+}
+
+/**
+ * True for a redirect from HTTP to HTTPS on the same host and path. The request is then repeated there, because
+ * redirects turn POST into GET and drop the token.
+ */
+const isMoveToHttps = (from: string, { redirected, url }: Response): boolean => {
+  if (!redirected || !from.startsWith('http:') || !url.startsWith('https:')) return false
+  const [before, after] = [new URL(from), new URL(url)]
+  return before.hostname === after.hostname && before.pathname + before.search === after.pathname + after.search
+}
+
+const responseTo = async ({ url, method, headers, body }: Fetch, signal: AbortSignal): Promise<Response> => {
+  const request = { method, headers, body: body ?? null, signal }
+  const response = await fetch(url, request)
+  if (response.ok || !isMoveToHttps(url, response)) return response
+  await response.text()
+  return fetch(response.url, request)
+}
+
+export const replyOf = async (response: Response): Promise<HttpReply> => ({
+  status: response.status,
+  text: await response.text(),
+  retryAfter: response.headers.get('retry-after'),
+  upgrade: response.headers.get('upgrade'),
+  redirectedTo: response.redirected ? response.url : undefined,
+})
+
+/** Maximum characters of one event. */
+const eventMax = 2 ** 25
+
+/** Passes on the data of the events in each chunk, until the stream ends. Nodes end lines with a line feed only. */
+const readEvents = async (body: ReadableStream<Uint8Array>, received: (texts: string[]) => void): Promise<void> => {
+  const reader = body.getReader()
+  const decoder = new TextDecoder()
+  let rest = ''
+  for (let chunk = await reader.read(); !chunk.done && rest.length < eventMax; chunk = await reader.read()) {
+    const events = (rest + decoder.decode(chunk.value, { stream: true })).split('\n\n')
+    rest = events.pop() ?? ''
+    const dataOf = (event: string): string[] =>
+      event.split('\n').flatMap((line) => (line.startsWith('data: ') ? line.slice(6) : []))
+    received(events.map((event) => dataOf(event).join('\n')).filter(Boolean))
+  }
+}
+
+/** Sends a request. Unlike an EventSource, `fetch` can send a token and a body with a request for events. */
+export const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
+  const { io, url, isStream } = effect
+  const controller = new AbortController()
+  let isDone = false
+  const run = async (): Promise<void> => {
+    const response = await responseTo(effect, controller.signal)
+    const { ok, body, headers } = response
+    if (isStream && ok && body && /^text\/event-stream/i.test(headers.get('content-type') ?? '')) {
+      await readEvents(body, (texts) => tell({ type: 'frames', io, texts }))
+      throw new Error('the stream ended')
+    }
+    const reply = await replyOf(response)
+    isDone = true
+    tell({ type: 'response', io, reply })
+  }
+  run().catch((error) => tell({ type: 'failed', io, failure: platform.failureOf(url, error) }))
+  return { abort: () => isDone || controller.abort() }
+}

@@ -1,0 +1,52 @@
+import type { Failure } from './core/failure.js'
+
+const speaksHttp = 'this port speaks http, not https'
+const unknownAuthority =
+  'the authority of its certificate is unknown; set NODE_EXTRA_CA_CERTS to the file of that authority'
+
+/** Errors of Node.js for failed connections, with words for those that say too little. The request was not sent. */
+const notSent: ReadonlyMap<string, string | undefined> = new Map([
+  ['ECONNREFUSED', 'connection refused'],
+  ['ENOTFOUND', undefined],
+  ['EAI_AGAIN', undefined],
+  ['EHOSTUNREACH', undefined],
+  ['ENETUNREACH', undefined],
+  ['UND_ERR_CONNECT_TIMEOUT', undefined],
+  ['ERR_SSL_WRONG_VERSION_NUMBER', undefined],
+  ['UNABLE_TO_VERIFY_LEAF_SIGNATURE', unknownAuthority],
+  ['UNABLE_TO_GET_ISSUER_CERT_LOCALLY', unknownAuthority],
+  ['SELF_SIGNED_CERT_IN_CHAIN', unknownAuthority],
+  ['DEPTH_ZERO_SELF_SIGNED_CERT', unknownAuthority],
+  ['CERT_HAS_EXPIRED', undefined],
+  ['ERR_TLS_CERT_ALTNAME_INVALID', undefined],
+])
+
+const causeOf = (error: unknown): unknown => (error instanceof Error && error.cause) || error
+
+const codeOf = (error: unknown): string => {
+  const cause = causeOf(error)
+  // A host name with several addresses fails with an AggregateError of all attempts.
+  const first = cause instanceof AggregateError ? cause.errors[0] : cause
+  return first instanceof Error && 'code' in first ? String(first.code) : ''
+}
+
+/** True if the server closed the connection without an answer. Ports with TLS do so on a plain request. */
+const isClosedUnread = (cause: unknown): boolean => {
+  const { message, socket } = cause as { message?: string; socket?: { bytesRead?: number } }
+  return message === 'socket hang up' || socket?.bytesRead === 0
+}
+
+/** Describes an error of a connection, and what to do if it has a usual cause. */
+export const wordsFor = (server: string, error: unknown): string => {
+  const cause = causeOf(error)
+  if (!(cause instanceof Error)) return String(cause)
+  if (/SSL routines.*wrong version number/.test(cause.message)) return speaksHttp
+  const hint = /^(http|ws):/.test(server) && isClosedUnread(cause) ? '; perhaps this port speaks https' : ''
+  return (notSent.get(codeOf(error)) ?? cause.message) + hint
+}
+
+/** Describes an error of `fetch` or of `ws`. Unlike browsers, Node.js tells why a connection has failed. */
+export const failureOfError = (url: string, error: unknown): Failure => ({
+  why: wordsFor(url, error),
+  inDoubt: !notSent.has(codeOf(error)),
+})

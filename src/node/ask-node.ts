@@ -1,0 +1,69 @@
+import { RefusedError, UnreachableError } from '../client/core/errors.js'
+import { type Failure, failureOfReply, parseJson } from '../client/core/failure.js'
+import { replyOf } from '../client/io.js'
+import { failureOfError } from '../client/node-errors.js'
+
+/** A POST if it has a body, and otherwise a GET. */
+export interface Question {
+  readonly path: string
+  readonly body?: string
+  readonly token?: string | undefined
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal
+  /** Checks the JSON of a 2xx response, which may be a page of a proxy. */
+  readonly isAnswer?: (json: unknown) => boolean
+}
+
+export interface Answer {
+  readonly server: string
+  readonly text: string
+}
+
+/** One node has not answered, or not as it should. */
+export class AttemptFailed extends UnreachableError {
+  constructor(
+    server: string,
+    readonly failure: Failure,
+  ) {
+    super(`${server}: ${failure.why}`)
+  }
+}
+
+export const headersFor = (token: string | undefined): { readonly authorization?: string } =>
+  token === undefined ? {} : { authorization: `Bearer ${token}` }
+
+/** Sends one request to one node, for tools that must know what each node says. Throws RefusedError or AttemptFailed. */
+export const askNode = async (server: string, question: Question): Promise<Answer> => {
+  const { path, body, token, timeoutMs, isAnswer } = question
+  const late = new AbortController()
+  const timer = setTimeout(() => late.abort(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs)
+  const signal = question.signal ? AbortSignal.any([late.signal, question.signal]) : late.signal
+  const headers = { ...headersFor(token), ...(body !== undefined && { 'content-type': 'application/json' }) }
+  const request = { method: body === undefined ? 'GET' : 'POST', headers, body: body ?? null, signal }
+  let failure: Failure
+  try {
+    const reply = await replyOf(await fetch(server + path, request))
+    if (reply.status < 300 && isAnswer?.(parseJson(reply.text)) !== false) return { server, text: reply.text }
+    failure = failureOfReply(path, reply)
+  } catch (error) {
+    failure = failureOfError(server, error)
+  } finally {
+    clearTimeout(timer)
+  }
+  const { isRefusal, code = 'refused', why, status = 0 } = failure
+  throw isRefusal ? new RefusedError(code, why, status, server) : new AttemptFailed(server, failure)
+}
+
+/** Asks each server once, until one answers. Throws RefusedError or UnreachableError. */
+export const askAnyNode = async (servers: readonly string[], question: Question): Promise<Answer> => {
+  const reasons: string[] = []
+  for (const server of servers) {
+    try {
+      return await askNode(server.replace(/\/+$/, ''), question)
+    } catch (error) {
+      if (!(error instanceof AttemptFailed)) throw error
+      reasons.push(error.why)
+    }
+  }
+  throw new UnreachableError(reasons.join('; '))
+}

@@ -1,0 +1,77 @@
+import { on } from 'node:events'
+import { EventSourceParserStream } from 'eventsource-parser/stream'
+import { WebSocket } from 'ws'
+import { type Event, elementsOf, eventOf, type Frame } from '../client/core/event.js'
+import type { TransportName } from '../client/core/options.js'
+import { subprotocol } from '../client/io.js'
+import { askNode, headersFor } from '../node/ask-node.js'
+import { attemptMs, type RunContext } from './context.js'
+
+// These read as plain clients do: one cursor for a request, at one node, without retries. So every response of a node
+// is recorded as it is, and the client library hides nothing.
+
+/** An event and the cursor after it. Without an event, it only moves the cursor. */
+export interface Entry {
+  readonly event?: Event | undefined
+  readonly cursor?: string | undefined
+}
+
+export interface Reading extends Pick<RunContext, 'path' | 'token'> {
+  readonly server: string
+  readonly channels: readonly string[]
+  readonly from: string
+  /** Maximum messages in the response to a poll. */
+  readonly limit: number
+  /** Ends the reading, also at a node that is silent. */
+  readonly signal: AbortSignal
+}
+
+/** Yields what one node sends, until it fails. */
+type Transport = (reading: Reading) => AsyncGenerator<readonly Entry[]>
+
+const entryOf = (type: string | undefined, text: string, cursor?: string): Entry => {
+  const frame: Frame = { type, ...JSON.parse(text) }
+  if (frame.error) throw new Error(frame.error.message)
+  return { event: eventOf(frame, text), cursor: frame.message?.message_id ?? cursor ?? frame.cursor }
+}
+
+const poll: Transport = async function* ({ server, path, token, channels, from, limit, signal }) {
+  let cursor = from
+  // The first request returns at once, and gives a position.
+  for (let timeout = 0; ; timeout = 1) {
+    const body = JSON.stringify({ channels, cursor, limit, timeout })
+    const timeoutMs = timeout * 1000 + attemptMs
+    const { text } = await askNode(server, { path: `${path}/poll`, body, token, timeoutMs, signal })
+    const page = JSON.parse(text)
+    const gaps = page.gap ? [{ event: eventOf({ ...page, type: 'gap' }, undefined) }] : []
+    cursor = page.cursor
+    yield [...gaps, ...elementsOf(text, 'messages').map((each) => entryOf('message', each)), { cursor }]
+  }
+}
+
+const sse: Transport = async function* ({ server, path, token, channels, from, signal }) {
+  const query = new URLSearchParams(channels.map((channel): [string, string] => ['channel', channel]))
+  const headers = { ...headersFor(token), accept: 'text/event-stream', 'last-event-id': from }
+  const { ok, status, body } = await fetch(`${server}${path}/events?${query}`, { headers, signal })
+  if (!ok || !body) throw new Error(`status ${status}`)
+  const events = body.pipeThrough(new TextDecoderStream()).pipeThrough(new EventSourceParserStream())
+  for await (const { event = 'message', data, id } of events) yield [entryOf(event, data, id)]
+  throw new Error('the stream ended')
+}
+
+export const openSocket = (server: string, { path, token }: Pick<RunContext, 'path' | 'token'>): WebSocket =>
+  new WebSocket(`${server.replace(/^http/, 'ws')}${path}/socket`, subprotocol, { headers: headersFor(token) })
+
+const ws: Transport = async function* (reading) {
+  const { server, channels, from, signal } = reading
+  const socket = openSocket(server, reading)
+  socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', id: 1, channels, from })))
+  socket.on('close', (code) => socket.emit('error', new Error(`closed with ${code}`))).on('error', () => {})
+  try {
+    for await (const [data] of on(socket, 'message', { signal })) yield [entryOf(undefined, String(data))]
+  } finally {
+    socket.terminate()
+  }
+}
+
+export const transports: { readonly [name in TransportName]: Transport } = { poll, sse, ws }

@@ -1,0 +1,180 @@
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import { type Test, test } from 'tap'
+import {
+  type CarillonError,
+  type Client,
+  type ConnectOptions,
+  connect,
+  type Event,
+  type Status,
+} from '../../src/client/index.js'
+import { signToken } from '../../src/index.js'
+import { Inbox } from '../support/stream-clients.js'
+import { startNode } from '../support/test-nodes.js'
+import { until } from '../support/until.js'
+
+// The library against a real node. `world.ts` has the faults of nodes and proxies.
+
+const jwtSecret = 'k'.repeat(32)
+const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
+
+const open = (t: Test, options: ConnectOptions): Client => {
+  const bus = connect(options)
+  t.teardown(() => bus.close())
+  return bus
+}
+
+const publishAll = (bus: Client, channel: string, all: readonly number[]) =>
+  Promise.all(all.map((n) => bus.publish(channel, { n })))
+
+for (const transport of ['ws', 'sse', 'poll'] as const) {
+  test(`${transport}: subscriptions come and go on one connection, while tokens expire`, async (t) => {
+    const node = await startNode(t, { auth: 'jwt', jwtSecret, jwtLeeway: 0 })
+    let calls = 0
+    const token = () => {
+      calls++
+      return signToken({ sub: 'ann', subscribe: 'a*', publish: 'a*' }, `${jwtSecret}\n`, { expiresIn: 2 })
+    }
+    const bus = open(t, { servers: [node.url], transport, token })
+    const all: number[][] = []
+    const statuses: Status[] = []
+    let count = 0
+    for (; calls < 4; count++) {
+      const got: number[] = []
+      const onStatus = (status: Status) => statuses.push(status)
+      if (count < 30) {
+        all.push(got)
+        bus.subscribe('a', ({ message }) => got.push(message?.['n']), { from: 'earliest', onStatus })
+      }
+      const brief = bus.subscribe(['a', 'ab'], () => {})
+      await bus.publish('a', { n: count })
+      await sleep(20)
+      await brief.close()
+    }
+    await until('all messages', () => all.every((got) => got.length >= count))
+    for (const got of all) t.same(got, numbers(count))
+    t.same(statuses, Array(all.length).fill({ type: 'connected', server: node.url, transport }))
+  })
+
+  test(`${transport}: gaps, exact text, and a backlog that is smaller than the history`, async (t) => {
+    const node = await startNode(t, { retentionCount: 600 })
+    const bus = open(t, { servers: [node.url], transport })
+    const first = await bus.publish('a', { n: -1 })
+    await publishAll(bus, 'a', numbers(700))
+    await bus.publishText('a', '{"n":12345678901234567890,\n"é":1}')
+    const got: unknown[] = []
+    for await (const event of bus.subscribe('a', { from: first.message_id, backlog: 7, text: true })) {
+      got.push(event.type === 'gap' ? event.reason : event.message['n'])
+      if (event.type === 'gap' || event.message['n'] < 700) continue
+      t.match(event.text, /"n":12345678901234567890,\n"é":1/)
+      break
+    }
+    t.same(got.slice(0, -1), ['evicted', ...numbers(599, 101)])
+  })
+}
+
+test('errors of handlers are reported, and the subscription goes on', async (t) => {
+  const node = await startNode(t)
+  const errors = new Inbox<CarillonError>()
+  const bus = open(t, { servers: [node.url], onError: (error) => errors.put(error) })
+  const got = new Inbox<number>()
+  const fail = (): never => {
+    throw new Error('typo')
+  }
+  const handler = ({ message }: Event) => {
+    got.put(message?.['n'] ?? -1)
+    return message?.['n'] === 0 ? fail() : Promise.resolve().then(fail)
+  }
+  await bus.subscribe('a', handler, { onStatus: fail }).ready
+  await publishAll(bus, 'a', numbers(3))
+  t.same(await got.first(3), [0, 1, 2])
+  t.match(await errors.first(4), Array(4).fill({ code: 'handler_failed', cause: { message: 'typo' } }))
+})
+
+test('the end of a subscription is told to onStatus, onError, its loop, or else the console', async (t) => {
+  const node = await startNode(t, { auth: 'jwt', jwtSecret })
+  const bus = open(t, { servers: [node.url], token: await signToken({ subscribe: 'a' }, jwtSecret) })
+  const logged = t.capture(console, 'error')
+  const told: unknown[] = []
+  const error = { name: 'RefusedError', code: 'forbidden' }
+  const hear = (what: unknown) => told.push(what)
+  await t.rejects(bus.subscribe('b', () => {}, { onStatus: hear, onError: hear }).done, error)
+  t.match(told, [{ type: 'ended', error }, error])
+  await t.rejects(bus.subscribe('b')[Symbol.asyncIterator]().next(), error)
+  t.same(logged(), [])
+  bus.subscribe('b', () => {})
+  t.match(await until('a line in the console', () => logged()[0]), { args: ['carillon:', error] })
+})
+
+test('wherever close comes, the saved cursor is where the work ended', async (t) => {
+  const node = await startNode(t)
+  await publishAll(open(t, { servers: [node.url] }), 'a', numbers(100))
+  let saved: string | undefined
+  const store = { load: () => saved, save: (cursor: string) => sleep(3).then(() => (saved = cursor)) }
+  const got: number[] = []
+  for (let round = 0; got.length < 100; round++) {
+    const bus = connect({ servers: [node.url] })
+    const work = async ({ message }: Event): Promise<void> => {
+      await (round % 2 === 0 ? nextTurn() : sleep(1))
+      got.push(message?.['n'] ?? -1)
+    }
+    const options = { store, from: 'earliest' }
+    const subscription = round % 3 === 0 ? bus.subscribe('a', options) : bus.subscribe('a', work, options)
+    const loop = async (): Promise<void> => {
+      for await (const event of subscription) await work(event)
+    }
+    if (round % 3 === 0) void loop()
+    if (round % 5 > 0) await subscription.ready
+    for (let turns = round % 7; turns > 0; turns--) await nextTurn()
+    await bus.close()
+    t.same(got, numbers(got.length))
+  }
+})
+
+test('a store that cannot load ends the subscription; one that cannot save is reported', async (t) => {
+  const node = await startNode(t)
+  const errors = new Inbox<CarillonError>()
+  const bus = open(t, { servers: [node.url], onError: (error) => errors.put(error) })
+  const broken = () => Promise.reject(new Error('disk full'))
+  await t.rejects(bus.subscribe('a', { store: { load: broken, save: broken } }).done, { code: 'store_failed' })
+  const got = new Inbox<unknown>()
+  await bus.subscribe('a', (event) => got.put(event), { store: { load: () => null, save: broken } }).ready
+  await bus.publish('a', {})
+  await got.nth(0)
+  t.match(await errors.nth(1), { code: 'store_failed', message: /saved: disk full/ })
+})
+
+test('signals and `await using` close what they belong to', async (t) => {
+  const node = await startNode(t)
+  const [whole, part] = [new AbortController(), new AbortController()]
+  const bus = connect({ servers: [node.url], signal: whole.signal })
+  const [first, second] = [bus.subscribe('a', { signal: part.signal }), bus.subscribe('a')]
+  const unsent = bus.publish('a', {}, { signal: part.signal })
+  part.abort(new Error('enough'))
+  await t.rejects(unsent, { message: 'enough' })
+  await first.done
+  await second.ready
+  const third = bus.subscribe('a')
+  await third[Symbol.asyncDispose]()
+  await third.done
+  whole.abort()
+  await second.done
+  await bus[Symbol.asyncDispose]()
+  await t.rejects(bus.publish('a', {}), { name: 'ClosedError' })
+  t.throws(() => bus.subscribe('a'), { name: 'ClosedError' })
+})
+
+test('invalid options are explained at once', async (t) => {
+  const servers = ['http://127.0.0.1:1']
+  const wrong: readonly (readonly [unknown, RegExp])[] = [
+    [undefined, /servers must be a list/],
+    [{ servers: servers[0] }, /servers must be a list/],
+    [{ servers: [] }, /at least one/],
+    [{ servers: ['/push'] }, /only a page/],
+    [{ servers, transport: 'websocket' }, /auto, ws, sse or poll/],
+    [{ servers, attemptMs: Number.NaN }, /attemptMs must be a number/],
+    [{ servers, token: Promise.resolve('a') }, /or a function/],
+  ]
+  for (const [options, words] of wrong) t.throws(() => connect(options as ConnectOptions), words)
+  await t.rejects(open(t, { servers }).publish('a', Buffer.from('{}')), { code: 'bad_message' })
+})

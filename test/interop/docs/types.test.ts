@@ -1,0 +1,108 @@
+import { execFile, execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { build } from 'esbuild'
+import tap, { test } from 'tap'
+import ts from 'typescript'
+import { startNode } from '../../support/test-nodes.js'
+import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
+import { projectWith } from './project.js'
+
+tap.setTimeout(180_000)
+
+const connecting = "import { connect } from 'carillon/client'\n"
+
+/** A part of a program gets the lines that its document has shown before. */
+const completed = (code: string): string => {
+  if (/^ *import |import\(/m.test(code)) return code.replace(/'http\S*carillon\.js'/, "'carillon/client'")
+  return `${connecting}${code.includes('connect(') ? '' : 'const bus = connect({ servers: [] })\n'}${code}`
+}
+
+const snippets = documents.flatMap((document) =>
+  codeBlocks(read(document)).flatMap(({ language, code, line }) => {
+    const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
+    const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && /carillon|\bbus\b/.test(script ?? '')
+    return isScript
+      ? [
+          [
+            `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
+            completed(script ?? ''),
+          ] as const,
+        ]
+      : []
+  }),
+)
+
+const mistakes = `${connecting}
+interface Order { id: number }
+const bus = connect<{ orders: Order; notes: { text: string } }>({ servers: [] })
+// @ts-expect-error
+bus.publish('orders', { id: 'a' })
+// @ts-expect-error
+bus.subscribe('order')
+// @ts-expect-error
+bus.subscribe(['orders', 'notes'], (event) => event.type === 'message' && event.message.id)
+// @ts-expect-error
+bus.subscribe('orders', (event) => event.message.id)
+// @ts-expect-error
+connect({ servers: [] }).subscribe<Order>('orders', ({ message }) => message?.text)
+// @ts-expect-error
+connect({ servers: [], transport: 'websocket' })
+connect({ servers: [] }).publish('orders', { id: 1 } as Order)
+`
+
+test('every snippet compiles under strict, and mistakes do not', (t) => {
+  execFileSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { cwd: root })
+  const files = { ...Object.fromEntries(snippets), 'mistakes.ts': mistakes }
+  const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/recipes.md', "['/push']") })
+  const settings = {
+    strict: true,
+    checkJs: true,
+    noEmit: true,
+    target: 'es2022',
+    module: 'nodenext',
+    jsx: 'react-jsx',
+    types: ['node'],
+  }
+  const { options } = ts.convertCompilerOptionsFromJson(settings, folder)
+  const names = Object.keys(files).map((name) => join(folder, name))
+  const program = ts.createProgram(names, options)
+  const host = { getCanonicalFileName: String, getCurrentDirectory: () => folder, getNewLine: () => '\n' }
+  t.ok(snippets.length > 15)
+  t.equal(ts.formatDiagnostics(ts.getPreEmitDiagnostics(program), host), '')
+  t.end()
+})
+
+test('esbuild bundles a program as ESM and as CommonJS, which ends by itself', async (t) => {
+  const { url } = await startNode(t)
+  const folder = projectWith(t, {
+    'main.ts': `${connecting}
+      const main = async () => {
+        const bus = connect({ servers: ['${url}'] })
+        await using subscription = bus.subscribe('a')
+        await subscription.ready
+        await bus.publish('a', { text: 'hello' })
+        for await (const { message } of subscription) return console.log(message?.text)
+      }
+      main()`,
+    'typed.ts': blockWith('docs/javascript.md', 'await using').replace('http://127.0.0.1:7400', url),
+  })
+  const cases = [
+    ['main.ts', 'esm', 'node', 'hello\n'],
+    ['main.ts', 'cjs', 'node', 'hello\n'],
+    ['main.ts', 'esm', 'browser', 'hello\n'],
+    ['main.ts', 'cjs', 'browser', 'hello\n'],
+    ['typed.ts', 'esm', 'node', ''],
+  ] as const
+  for (const [entry, format, platform, output] of cases) {
+    const outfile = join(folder, format === 'esm' ? 'out.mjs' : 'out.cjs')
+    const options = { entryPoints: [join(folder, entry)], bundle: true, target: 'es2022', format, platform, outfile }
+    t.same((await build(options)).warnings, [])
+    // The bundle must not depend on the folder of the project.
+    const args = [`--input-type=${format === 'esm' ? 'module' : 'commonjs'}`]
+    const running = promisify(execFile)(process.execPath, args, { cwd: '/', timeout: 30_000 })
+    running.child.stdin?.end(readFileSync(outfile))
+    t.same(await running, { stdout: output, stderr: '' }, `${entry} as ${format} for ${platform}`)
+  }
+})

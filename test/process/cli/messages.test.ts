@@ -1,0 +1,94 @@
+import { once } from 'node:events'
+import tap, { test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { Cli, run } from '../../support/cli.js'
+import { poll, startNode, startNodes } from '../../support/test-nodes.js'
+
+// `publish`, `subscribe` and `notify` against real nodes.
+
+tap.setTimeout(120_000)
+
+const numbersIn = (output: string): number[] => Array.from(output.matchAll(/"n":(\d+).*\n/g), ([, n]) => Number(n))
+const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
+
+test('subscribe prints one line for each message, byte for byte, and reports gaps even with --quiet', async (t) => {
+  const { url } = await startNode(t, { retentionCount: 1 })
+  const env = { CARILLON_SERVER: url }
+  const odd = '{"big":12345678901234567890,"text":"}]\\\\\\" ,[{",\n "list":[1,[2],{"a":{}}]}'
+  const first = (await run(['publish', 'a'], '{}\n{}\n', env)).stdout.split('\n')[0] ?? ''
+  const id = (await run(['publish', 'a', odd], '', env)).stdout.trim()
+  for (const transport of ['auto', 'sse', 'poll']) {
+    const args = ['subscribe', 'a', 'b', 'a', '--count', '1', '--quiet', '--from', first, '--transport', transport]
+    const { code, stdout, stderr } = await run(args, '', env)
+    const message = `{"message_id":"${id}",${odd.slice(1).replace('\n', ' ')}`
+    t.same({ code, stdout }, { code: 0, stdout: `{"channel":"a","message":${message}}\n` })
+    t.match(stderr, /^carillon: gap: .*\n$/)
+  }
+})
+
+test('subscribe continues at a node that it has discovered', async (t) => {
+  const [first, second] = await startNodes(t, 2)
+  const cli = new Cli(['subscribe', 'a', '--count', '2', '--server', `${first?.url}`])
+  t.teardown(() => cli.kill())
+  await cli.shows(/subscribed/, 'stderr')
+  await run(['publish', 'a', '{"n":0}', '--server', `${second?.url}`])
+  await first?.close()
+  await run(['publish', 'a', '{"n":1}', '--server', `${second?.url}`])
+  const { code, stdout, stderr } = await cli.ended
+  t.same([code, numbersIn(stdout)], [0, [0, 1]])
+  t.match(stderr, `continuing at ${second?.url}`)
+})
+
+test('after Ctrl-C, the cursor continues behind the last line, also if the reader of the pipe is slow', async (t) => {
+  const { url } = await startNode(t)
+  const bus = connect({ servers: [url] })
+  await Promise.all(numbers(900).map((n) => bus.publish('a', { n, text: 'x'.repeat(1000) })))
+  const cli = new Cli(['subscribe', 'a', '--from', 'earliest', '--server', url])
+  t.teardown(() => cli.kill())
+  await once(cli.process.stdout ?? cli.process, 'data')
+  cli.process.stdout?.pause()
+  await cli.shows(/subscribed/, 'stderr')
+  cli.process.kill('SIGINT')
+  const [, cursor = ''] = await cli.shows(/--from (\S+)/, 'stderr')
+  cli.process.stdout?.resume()
+  const { code, stdout } = await cli.ended
+  const before = numbersIn(stdout)
+  const rest = await run(['subscribe', 'a', '--from', cursor, '--count', `${900 - before.length}`, '--server', url])
+  t.equal(code, 130)
+  t.same([...before, ...numbersIn(rest.stdout)], numbers(900))
+
+  const closed = new Cli(['subscribe', 'a', '--from', 'earliest', '--quiet', '--server', url])
+  t.teardown(() => closed.kill())
+  closed.process.stdout?.destroy()
+  t.match(await closed.ended, { code: 0, stderr: '' }, 'a closed pipe ends it without a message')
+})
+
+test('publish in a pipe reports a failure at once, and says which lines were published', async (t) => {
+  const node = await startNode(t, { maxMessageBytes: 1024 })
+  const cli = new Cli(['publish', 'a', '--server', node.url])
+  t.teardown(() => cli.kill())
+  cli.process.stdin?.write(`{"n":0}\n{"n":1}\n{"text":"${'x'.repeat(2000)}"}\n{"n":2}\n`)
+  t.match(await cli.ended, { code: 1, stderr: /line 3.*\nPublished lines: 1-2, 4\./ })
+  const { messages } = await poll(node, { channels: ['a'], cursor: 'earliest' })
+  t.equal(cli.stdout, messages.map(({ message }) => `${message['message_id']}\n`).join(''))
+
+  const latin1 = new Cli(['publish', 'a', '--server', node.url])
+  latin1.process.stdin?.end(Buffer.from('{"text":"é"}\n', 'latin1'))
+  t.match(await latin1.ended, { code: 1, stderr: /utf-8.*\nPublished lines: none/i })
+})
+
+test('notify publishes what Tryton’s clients will show', async (t) => {
+  const node = await startNode(t)
+  const env = { CARILLON_SERVER: node.url }
+  const args = ['notify', 'Done', '--body', 'all', '--priority', '3', '--user', '7']
+  t.match(await run(args, '', env), { code: 0, stdout: /^\S+\n$/, stderr: '' })
+  await run(['notify', 'One', '--client', 'c'], '', env)
+  const channels = ['user:7', 'notification:7', 'client:c']
+  const { messages } = await poll(node, { channels, cursor: 'earliest' })
+  t.match(messages, {
+    length: 3,
+    0: { channel: 'user:7', message: { type: 'notification', title: 'Done', body: 'all', priority: 3 } },
+    1: { channel: 'notification:7', message: { type: 'user-notification', count: 1, content: ['Done\nall'] } },
+    2: { channel: 'client:c', message: { type: 'notification', title: 'One', priority: 1 } },
+  })
+})
