@@ -177,6 +177,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#hasHandler = true
     try {
       for await (const event of this) {
+        // The event takes a few microtasks to get here, in which another handler may call `close`.
+        if (this.#state === 'closed') break
         try {
           await this.#call(handler, event)
         } catch (cause) {

@@ -7,6 +7,7 @@ import {
   connect,
   type Event,
   type Status,
+  type Subscription,
 } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
 import { Inbox } from '../support/stream-clients.js'
@@ -131,6 +132,18 @@ test('wherever close comes, the saved cursor is where the work ended', async (t)
   }
 })
 
+test('a handler is not called after close, even if its event was on the way', async (t) => {
+  const bus = open(t, { servers: [(await startNode(t)).url], transport: 'poll' })
+  const got: Event[] = []
+  const first = bus.subscribe('a', () => second.close())
+  const second: Subscription = bus.subscribe('a', (event) => got.push(event))
+  await Promise.all([first.ready, second.ready])
+  const { cursor } = second
+  await bus.publish('a', {})
+  await second.done
+  t.same([got, second.cursor], [[], cursor])
+})
+
 test('a store that cannot load ends the subscription; one that cannot save is reported', async (t) => {
   const node = await startNode(t)
   const errors = new Inbox<CarillonError>()
@@ -177,4 +190,5 @@ test('invalid options are explained at once', async (t) => {
   ]
   for (const [options, words] of wrong) t.throws(() => connect(options as ConnectOptions), words)
   await t.rejects(open(t, { servers }).publish('a', Buffer.from('{}')), { code: 'bad_message' })
+  await t.rejects(open(t, { servers, publishMs: 0 }).publish('a', { at: new Date('soon') }), { code: 'bad_message' })
 })

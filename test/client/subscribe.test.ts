@@ -59,6 +59,20 @@ for (const transport of transports) {
     t.end()
   })
 
+  test(`${transport}: subscriptions are told once that they wait for the token function`, (t) => {
+    const world = Object.assign(new World({ transport, token: () => '' }), { tokenSeconds: 8 })
+    const waiting = { type: 'waiting', why: /token function failed/ }
+    const early = world.subscribe(['a'])
+    world.run(100)
+    world.tokenFunction = 'fails'
+    world.run(60_000)
+    const late = world.subscribe(['a'])
+    world.run(60_000)
+    t.match(early.statuses, { length: 2, 1: waiting })
+    t.match(late.statuses, { length: 1, 0: waiting })
+    t.end()
+  })
+
   test(`${transport}: a silent node is left`, (t) => {
     const world = new World({ transport })
     const consumer = world.subscribe(['a'])
@@ -163,6 +177,21 @@ test('discovery finds other nodes, leaves a crowded one, and notices a silent on
   world.set('http://b', 'paused')
   world.run(19_000)
   t.match(consumer.statuses.at(-1), { type: 'connected', server: 'http://a' })
+  t.end()
+})
+
+test('a check that began before an idle moment keeps its time limit', (t) => {
+  const world = new World({ discover: true })
+  world.blocked.set('other', 'hangs')
+  const first = world.subscribe(['a'])
+  world.run(10)
+  first.close()
+  world.run(10)
+  const second = world.subscribe(['a'])
+  world.run(2000)
+  t.match(second.statuses, { length: 1, 0: { type: 'connected' } })
+  t.equal(world.of('other').length, 1)
+  t.ok(world.open.has(world.of('other')[0]?.io ?? 0))
   t.end()
 })
 

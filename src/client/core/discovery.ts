@@ -47,7 +47,7 @@ export class Discovery {
     const { network, feed } = this
     const { options, pool, now } = network
     this.#isIdle = feed.isEmpty && !isPublishing
-    if (this.#isIdle) for (const exchange of this.#open) exchange.limitMs = idleTimeoutMs
+    for (const exchange of this.#open) exchange.limitMs = this.#isIdle ? idleTimeoutMs : timeoutMs
     const isWanted = feed.isEmpty ? isPublishing && this.#checks === 0 : true
     if (!options.discover || !isWanted || this.#open.size > 0 || !network.isDue(this.#nextMs)) return
     const token = this.tokens.get()

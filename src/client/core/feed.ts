@@ -35,6 +35,8 @@ interface Entry {
   connectByMs: number
   /** The server at which it was last told to be connected, until a failure. */
   server: string | undefined
+  /** Why it was last told to wait. Empty once it is connected. */
+  why: string
   /** Its number on the current connection, while frames with that number count. */
   number: number | undefined
   /** `pending`: requested, and not answered yet. */
@@ -117,7 +119,7 @@ export class Feed {
   add(subscriber: Subscriber): void {
     const connectByMs = this.network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
     const unconnected = { server: undefined, number: undefined, retryMs: 0, failures: 0, hasRenewed: false }
-    this.#entries.set(subscriber, { subscriber, connectByMs, state: 'off', ...unconnected })
+    this.#entries.set(subscriber, { subscriber, connectByMs, state: 'off', why: '', ...unconnected })
     this.review()
   }
 
@@ -147,23 +149,19 @@ export class Feed {
     }
     if (network.isDue(this.#upgradeMs)) this.#upgrade()
     const token = this.tokens.get()
-    if (token !== this.#token || this.tokens.why !== this.#tokenWhy) this.#tokenChanged(token)
-    if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
-  }
-
-  #tokenChanged(token: string | undefined): void {
-    const { why } = this.tokens
-    if (token === undefined && why !== '')
-      for (const entry of this.#entries.values()) if (entry.state === 'off') this.#wait(entry, '', why, 0)
+    if (token !== this.#token || this.tokens.why !== this.#tokenWhy) this.review()
     this.#token = token
-    this.#tokenWhy = why
-    this.review()
+    this.#tokenWhy = this.tokens.why
+    if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
   }
 
   /** Makes the connection carry the subscriptions that have room, with the current token. */
   #requestWanted(token: string | undefined): void {
     const wanted = this.#wanted()
     const connection = this.#connection
+    const { why } = this.tokens
+    if (token === undefined && why !== '')
+      for (const entry of wanted) if (entry.state === 'off' && entry.why !== why) this.#wait(entry, '', why, 0)
     if (connection?.transport === 'ws') this.#updateSocket(connection, wanted, token)
     else if (connection && token !== undefined && this.#isOutdated(connection, wanted, token))
       this.#disconnect(connection.server)
@@ -347,7 +345,7 @@ export class Feed {
   #connected({ server, transport }: Connection, entry: Entry): void {
     if (entry.state === 'pending') entry.state = 'on'
     if (entry.server !== server) this.#tell(entry, { type: 'connected', server, transport })
-    Object.assign(entry, { server, connectByMs: Number.POSITIVE_INFINITY, failures: 0, hasRenewed: false })
+    Object.assign(entry, { server, why: '', connectByMs: Number.POSITIVE_INFINITY, failures: 0, hasRenewed: false })
     if (this.#connection) this.#limitSilence(this.#connection)
     this.review()
   }
@@ -449,7 +447,7 @@ export class Feed {
   }
 
   #wait(entry: Entry, server: string, why: string, ms: number): void {
-    entry.server = undefined
+    Object.assign(entry, { server: undefined, why })
     this.#tell(entry, { type: 'waiting', server, why, ms })
   }
 

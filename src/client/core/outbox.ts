@@ -223,14 +223,14 @@ const notJson = (what: string): RefusedError =>
 /** Refuses values that `JSON.stringify` would drop or change beyond recognition. A date becomes its ISO text. */
 function unchanged(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
   const original = this[name]
-  // A Buffer has `toJSON`, but subscribers would get a list of numbers.
-  const judged = ArrayBuffer.isView(original) || original instanceof Error ? original : value
+  // A Buffer has `toJSON`, but subscribers would get a list of numbers. An invalid date would become null.
+  const judged = ArrayBuffer.isView(original) || original instanceof Error || value === null ? original : value
   const kind = Object.prototype.toString.call(judged).slice(8, -1)
   const isFine = /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind) || Number.isFinite(judged)
   if (isFine) return value
   const advice = /Array|View|Blob|File/.test(kind) ? ': send bytes as base64 text' : ''
   throw notJson(
-    `${name === '' ? 'is' : `has "${name}", which is`} ${kind === 'Number' ? judged : `of type ${kind}`}${advice}`,
+    `${name === '' ? 'is' : `has "${name}", which is`} ${/Number|Date/.test(kind) ? judged : `of type ${kind}`}${advice}`,
   )
 }
 
