@@ -63,6 +63,8 @@ const reasonOf = ({ log, refusals = [], observer }: Status): string => {
   return observer ? observerReason(observer) : 'the node is joining'
 }
 
+const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
+
 const forAdminsOnly =
   'only an admin may see this: use an API key with the right admin (--token-file), a token with the claim admin, or --admin-listen'
 
@@ -72,6 +74,10 @@ const isForwarded = ({ headers }: HttpRequest): boolean => forwarding.some((name
 
 /** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
 const isLocal = (request: HttpRequest): boolean => isLoopback(request.connection.address) && !isForwarded(request)
+
+/** The reason why a node is not ready may name inner addresses, and `/readyz` takes no token. */
+const knowsReason = (request: HttpRequest): boolean =>
+  request.context.authenticator ? isLocal(request) : !isForwarded(request)
 
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
 
@@ -139,7 +145,7 @@ export class Admin {
    */
   get clientPortRoutes(): readonly Route[] {
     return [
-      ...this.#routes((request) => this.#isAdminByClientPort(request)),
+      ...this.#routes((request) => this.#isAdminByClientPort(request), knowsReason),
       route('/example', ({ headers }) => (this.stopNode ? trialExample() : example()).answer(headers)),
       route('/example/stop', (request) => this.#stop(request), ['POST']),
     ]
@@ -159,7 +165,7 @@ export class Admin {
     return [...routes, example]
   }
 
-  #routes(isAdmin: IsAdmin): readonly Route[] {
+  #routes(isAdmin: IsAdmin, showsReason = (_request: HttpRequest) => true): readonly Route[] {
     const forAdmins = (show: (request: HttpRequest) => View | Promise<View>) => async (request: HttpRequest) => {
       if (!(await isAdmin(request))) throw new BusError('forbidden', forAdminsOnly)
       return show(request)
@@ -171,7 +177,7 @@ export class Admin {
     const metrics = forAdmins(() => this.#metrics())
     return [
       route('/livez', () => asJson({ status: 'ok' })),
-      route('/readyz', () => this.#readiness()),
+      route('/readyz', (request) => this.#readiness(showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/channels', channels),
       route('/metrics', metrics),
@@ -199,10 +205,10 @@ export class Admin {
     this.#rates.sample({ atMs, counts: this.snapshot().status.counters })
   }
 
-  #readiness(): View {
+  #readiness(showsReason: boolean): View {
     const { ready, draining } = this.context.bus
     if (draining) throw new BusError('draining', 'the node is stopping')
-    if (!ready) throw new BusError('not_ready', reasonOf(this.snapshot().status))
+    if (!ready) throw new BusError('not_ready', showsReason ? reasonOf(this.snapshot().status) : notReady)
     if (this.lacksWorkers) throw new BusError('not_ready', 'no worker runs; the log of the node says why')
     return asJson({ status: 'ready' })
   }

@@ -122,7 +122,8 @@ class JetStreamBackend implements Backend {
     this.#isConnected = false
     for (const consumer of this.#consumers.values()) consumer.close()
     this.#consumers.clear()
-    this.#heard({ is: 'away', reason })
+    // Clients get this reason with their refusals, so it must not name the addresses of the servers.
+    this.#heard({ is: 'away', reason: 'there is no connection to NATS; the log of the node says why' })
   }
 
   async close(): Promise<void> {

@@ -8,7 +8,7 @@ import type { Node } from '../../../src/index.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
 import { ask } from '../../support/request.js'
-import { startNode } from '../../support/test-nodes.js'
+import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
@@ -76,6 +76,7 @@ test('continues after the servers were away', async (t) => {
   await until('it is not ready', () => !node.ready)
   const readiness = await ask(node.url, 'GET', '/readyz')
   t.match([readiness.status, readiness.text], [503, /the log is away/], 'it says why')
+  t.notMatch((await publish(node, 'a', {})).text, /127\.0\.0\.1|localhost/, 'clients learn no address')
   t.match(await send(node, 'refused'), { code: 'not_ready', unknown: false })
   t.same((await read(node, cursor)).texts, [2], 'what is kept is still given')
   await server.start()
