@@ -117,6 +117,11 @@ export class Stream implements ResultHandler {
     return this.#isSubscribed && !this.#isBehind
   }
 
+  /** A stream from `earliest` has no cursor until its first page has found room in the socket. */
+  get #position(): From {
+    return this.#cursor === 'earliest' ? 'earliest' : { cursor: this.#cursor }
+  }
+
   /**
    * Subscribes to these channels in place of the current ones. Without `from` the position stays the same. `added`: the
    * new channels.
@@ -127,7 +132,7 @@ export class Stream implements ResultHandler {
     if (this.#hasStarted || added.length > 0) this.#added = added
     this.#hasStarted = false
     // A current stream continues with the messages after this step.
-    this.#from = from ?? (before.length === 0 || this.isCurrent ? 'now' : { cursor: this.#cursor })
+    this.#from = from ?? (before.length === 0 || this.isCurrent ? 'now' : this.#position)
     this.#isSubscribed = false
     if (channels.length > 0) this.#poll(this.#from)
     else this.#streams.bus.step({ type: 'cancel', subscriber: this })
@@ -198,7 +203,7 @@ export class Stream implements ResultHandler {
     this.#isBehind = isFull(this.socket)
     if (this.#isBehind) return
     this.#isSubscribed = false
-    this.#poll({ cursor: this.#cursor })
+    this.#poll(this.#position)
   }
 
   /** The socket has sent everything. */

@@ -202,13 +202,16 @@ export class Subscriptions {
     stream.close()
   }
 
-  /** Ends the subscriptions for which a new token has no right. */
-  authorize(): void {
+  /** Ends the subscriptions for which a new token has no right. Other work runs in between: there may be 10,000 channels. */
+  async authorize(): Promise<void> {
     const { request } = this.parent
-    for (const [subscription, { channels }] of this.#all) {
+    for (const [subscription, stream] of this.#all) {
+      await new Promise<void>((resolve) => request.context.workQueue.later(resolve))
+      if (stream.isClosed) continue
       try {
-        request.authorizeChannels(channels)
+        request.identity.reads(stream.channels)
       } catch (error) {
+        request.reportAccess('connected', stream.channels, error)
         this.#refuse(subscription, request.refusalOf(error))
       }
     }

@@ -273,7 +273,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
       await request.replaceToken('connect', token, this.#stream.channels)
       this.#stream.write(jsonFrame({ type: 'authenticated', id }))
-      this.#subscriptions?.authorize()
+      await this.#subscriptions?.authorize()
     } catch (error) {
       this.#refuse(request.refusalOf(error), id)
     } finally {

@@ -1,13 +1,16 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { ask } from '../../support/request.js'
 import type { SocketReader, Told } from '../../support/stream-clients.js'
 import { StreamingNode } from '../../support/streaming-node.js'
-import { startNodes } from '../../support/test-nodes.js'
+import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
 const withTokens = { auth: 'jwt', jwtSecret, jwtLeeway: 0 } as const
+
+const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
 const pollOf = async (stage: StreamingNode, request: object): Promise<readonly Told[]> =>
   ((await (await stage.post('poll', JSON.stringify(request))).json()) as { frames: Told[] }).frames
@@ -49,6 +52,21 @@ test('a poll waits for any of its subscriptions, and gives each a cursor', async
   t.equal((await stage.post('poll', JSON.stringify({ subscriptions, channels: ['a'] }))).status, 400)
 })
 
+test('a subscription from earliest goes on after others have filled the socket', async (t) => {
+  const stage = await StreamingNode.set(t)
+  await stage.publish('a', { text: 'x'.repeat(900_000) })
+  const subscriptions = numbers(30).map((subscription) => ({ subscription, channels: ['a'], from: 'earliest' }))
+  const response = await stage.post('events', JSON.stringify({ subscriptions }))
+  await until('all have begun', async () => (await stage.count('subscribers')) === 30)
+  let text = ''
+  const ends = (): string[] => text.match(/"type":"(message|error)"/g) ?? []
+  for await (const chunk of response.body ?? []) {
+    text += Buffer.from(chunk).toString().replace(/x+/g, '')
+    if (ends().length === 30) break
+  }
+  t.same(ends(), Array(30).fill('"type":"message"'))
+})
+
 test('a connection has limits of subscriptions and channels', async (t) => {
   const stage = await StreamingNode.set(t, {
     limits: { http: { subscriptionsPerConnection: 2, channelsPerConnection: 3 } },
@@ -79,6 +97,27 @@ test('a socket takes a new token of the same user, with its rights and its expir
   await socket.send({ type: 'authenticate', id: 3, token: await tokenFor('ann', ['a'], 2) })
   t.match(await frameOf(socket, 'error', 2), { error: { code: 'forbidden' } })
   t.match(await socket.closed, { code: 4401 })
+})
+
+test('other work runs while a new token is checked against many subscriptions', async (t) => {
+  const stage = await StreamingNode.set(t, withTokens)
+  const authorization = `Bearer ${await signToken({ subscribe: 'a' }, jwtSecret)}`
+  const socket = stage.socket('', { headers: { authorization } })
+  const subscribers = (): unknown => stage.node.status().gauges['subscribers']
+  for (const subscription of numbers(200)) await socket.send({ type: 'subscribe', subscription, channels: ['a'] })
+  await until('all have begun', () => subscribers() === 200)
+  await socket.send({ type: 'authenticate', id: 1, token: await signToken({ subscribe: 'b' }, jwtSecret) })
+  while (subscribers() === 200) await nextTurn()
+  t.not(subscribers(), 0)
+  await until('all have ended', () => subscribers() === 0)
+})
+
+test('/readyz names no address to a client behind a proxy', async (t) => {
+  const [{ address = '' } = {}] = await startNodes(t, 1)
+  const { url } = await startNode(t, { ...withTokens, secret: 'a secret that the first node lacks', join: [address] })
+  const textFor = async (headers = {}): Promise<string> => (await fetch(`${url}/readyz`, { headers })).text()
+  await until('the reason, for the machine itself', async () => (await textFor()).includes(address))
+  t.notMatch(await textFor({ 'x-forwarded-for': '192.0.2.1' }), /127\.0\.0\.1/)
 })
 
 test('a user learns the addresses of nodes only by using one of them', async (t) => {
