@@ -217,12 +217,12 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     if (status.type === 'connected') this.#ready.settle()
     this.#tell(status)
     if (status.type !== 'ended' || !status.error) return
-    const { onError, onStatus } = this.#options
+    const { onError } = this.#options
     this.#state = 'failed'
     this.#error = status.error
     this.#ready.settle(status.error)
     // A loop gets the error as an exception.
-    this.#owner.report(status.error, onError, onStatus !== undefined || (this.#isRead && !this.#hasHandler))
+    this.#owner.report(status.error, onError, this.#isRead && !this.#hasHandler)
     this.#wake()
     if (!this.#isRead) void this.close()
   }

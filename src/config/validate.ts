@@ -223,6 +223,9 @@ const refuseOpenAccess = (options: Options): void => {
   if (options.auth === 'none' && (options.token !== '' || options.tokenFile !== '')) {
     refuse('tokenFile', 'and token (CARILLON_TOKEN) have no effect without --auth: everyone may publish')
   }
+  // The commands read a user's token from the same variable. As an API key, it would permit everything for ever.
+  if (/^eyJ[\w-]+\.[\w-]+\.[\w-]+$/.test(options.token))
+    refuse('token', "is a user's token, not an API key: unset CARILLON_TOKEN before you start a node")
   if (options.token !== '' && options.tokenFile !== '') refuse('tokenFile', 'and token exclude each other')
   if (options.proxies > 0 && options.trustProxy.length > 0) refuse('proxies', 'and trustProxy exclude each other')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')

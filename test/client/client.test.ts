@@ -103,7 +103,7 @@ test('the end of a subscription is told to onStatus, onError, its loop, or else 
   t.match(told, [{ type: 'ended', error }, error])
   await t.rejects(bus.subscribe('b')[Symbol.asyncIterator]().next(), error)
   t.same(logged(), [])
-  bus.subscribe('b', () => {})
+  bus.subscribe('b', () => {}, { onStatus: () => {} })
   t.match(await until('a line in the console', () => logged()[0]), { args: ['carillon:', error] })
 })
 

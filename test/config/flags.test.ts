@@ -17,6 +17,7 @@ const others = {
   carillon: '--help CARILLON_SERVER CARILLON_DATABASE CARILLON_CONFIG',
   node: '--jitless --permission --max-old-space-size --max-semi-space-size',
   npm: '--global --ignore-scripts --omit',
+  pip: '--no-build-isolation',
   curl: '--max-time --http2',
   useradd: '--system --user-group --no-create-home --shell',
   systemctl: '--now',

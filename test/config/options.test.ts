@@ -190,6 +190,7 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.equal(refusal({ peerListen: '10.0.0.1:7500', secret }), 'taken')
   t.equal(refusal({ peerListen: '10.0.0.1:7500', secretFile: '/run/secret' }), 'taken')
   t.equal(refusal({ listen: '0.0.0.0:7400', auth: 'trytond=http://127.0.0.1:8000' }), 'taken')
+  t.match(refusal({ auth: 'jwt', jwtSecret: secret, token: 'eyJhbGciOiJIUzI1NiJ9.e30.c2ln' }), /not an API key/)
   t.match(refusal({ token: secret }), /^tokenFile and token \(CARILLON_TOKEN\) have no effect without --auth/)
   t.match(refusal({ secret, secretFile: '/run/secret' }), /exclude each other/)
   t.match(refusal({ proxies: 1, trustProxy: ['10.0.0.1'] }), /^proxies and trustProxy exclude each other/)

@@ -5,8 +5,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
+import { freePort } from '../../support/free-port.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
@@ -78,6 +80,19 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
     .replace('location /push/', (line) => `location / { proxy_pass http://127.0.0.1:${port}; }\n${line}`)
   return { url: await Site.bare(t).nginx(cluster.urls, cluster.urls[0] ?? '', configuration), cluster }
 }
+
+test('the proxy of Vite passes a WebSocket on', async (t) => {
+  const { url } = await startNode(t)
+  const folder = projectWith(t, { 'vite.config.js': recipe('ws: true').replace('http://127.0.0.1:7400', url) })
+  const port = await freePort()
+  const args = ['node_modules/vite/bin/vite.js', '--host', '127.0.0.1', '--port', `${port}`]
+  const vite = spawn(process.execPath, args, { cwd: folder, stdio: 'ignore' })
+  t.teardown(() => vite.kill())
+  const bus = connect({ servers: [`http://127.0.0.1:${port}/push`] })
+  t.teardown(() => bus.close())
+  await bus.publish('a', {})
+  t.match(await new Promise((onStatus) => bus.subscribe('a', { onStatus })), { transport: 'ws' })
+})
 
 test('pages with 50 subscriptions and tokens of 3 s get every message once, while nodes are killed', async (t) => {
   const { url, cluster } = await startApplication(t)

@@ -22,7 +22,7 @@ const completed = (code: string): string => {
 const snippets = documents.flatMap((document) =>
   codeBlocks(read(document)).flatMap(({ language, code, line }) => {
     const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
-    const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && /carillon|\bbus\b/.test(script ?? '')
+    const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
     return isScript
       ? [
           [

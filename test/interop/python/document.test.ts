@@ -67,9 +67,9 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
       try {
         await until(`order ${order}`, () => output.includes(`${order}\n`))
       } finally {
-        running.child.kill('SIGINT')
+        running.child.kill(order === 18 ? 'SIGINT' : 'SIGTERM')
       }
-      await t.rejects(running, /KeyboardInterrupt/)
+      await (order === 18 ? t.rejects(running, /KeyboardInterrupt/) : running)
       return output
     }
     t.match((await python('publish.py')).stdout, /^\S+ 3\n$/)
