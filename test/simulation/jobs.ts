@@ -24,7 +24,7 @@ export const tasksFor = (profile: string, from: number, count: number, mutant?: 
 /** Works tasks off in several threads, as fast as they come free, until `on` says that it is enough. */
 export const runAll = async (
   tasks: Iterable<Task>,
-  on: (done: Done) => 'enough' | undefined,
+  on: (done: Done) => unknown,
   jobs = availableParallelism(),
 ): Promise<void> => {
   const queue = tasks[Symbol.iterator]()
