@@ -137,7 +137,7 @@ export const page = once(() =>
     style: read('page/page.css'),
     body: read('page/page.html'),
     script: read('page/page.js'),
-    connects: 'http: https:',
+    connects: 'http: https: ws: wss:',
   }),
 )
 
@@ -147,7 +147,7 @@ const exampleFor = (body: string): Asset =>
     style: read('page/example.css'),
     body,
     script: read('page/example.js'),
-    connects: 'http: https:',
+    connects: 'http: https: ws: wss:',
   })
 
 /** A chat at two nodes, with its source to copy. */

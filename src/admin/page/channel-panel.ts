@@ -139,9 +139,10 @@ export class ChannelPanel {
     this.#showState('connecting', '')
     try {
       const handler = (event: Event): void => this.#tail.add(event)
-      const subscription = this.#connect().subscribe(channel, handler, {
+      const subscription: Subscription = this.#connect().subscribe(channel, handler, {
         from: input('from').value,
         text: true,
+        onError: (error) => this.#ended(subscription, error),
         onStatus: (status) => {
           if (this.#subscription !== subscription) return
           if (status.type === 'connected') this.#showState(`Connected to ${this.#poller.nameOf(status.server)}`, 'good')
@@ -150,7 +151,6 @@ export class ChannelPanel {
       })
       this.#subscription = subscription
       setText(elementById('follow'), 'Stop')
-      subscription.done.catch((error) => this.#ended(subscription, error))
     } catch (error) {
       this.#showState(this.#messageFor(error), 'bad')
     }

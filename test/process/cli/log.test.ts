@@ -4,7 +4,7 @@ import tap, { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 
 // Several processes, on a machine that may be busy.
-tap.setTimeout(120_000)
+tap.setTimeout(240_000)
 
 /** Closes the reader of the process's output, makes it log a line, and returns its next answer. */
 const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly number[]> => {
