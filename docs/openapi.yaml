@@ -533,6 +533,7 @@ components:
         priority: { type: [integer, 'null'], minimum: 0, maximum: 3, default: 1 }
         user: { type: [string, integer, 'null'] }
         client: { type: [string, integer, 'null'] }
+        min_copies: { type: [integer, 'null'], minimum: 1, default: 1 }
 
     # Other responses
     Error:

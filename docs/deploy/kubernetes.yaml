@@ -73,6 +73,8 @@ metadata:
 spec:
   serviceName: carillon-peers
   replicas: 3
+  # One pod alone is not ready, so the others must not wait for it.
+  podManagementPolicy: Parallel
   selector:
     matchLabels: { app: carillon }
   template:
@@ -109,6 +111,7 @@ spec:
             - { name: CARILLON_PEER_LISTEN, value: 0.0.0.0:7500 }
             - { name: CARILLON_ADVERTISE, value: $(POD_NAME).carillon-peers:7500 }
             - { name: CARILLON_JOIN, value: carillon-peers:7500 }
+            - { name: CARILLON_MIN_MEMBERS, value: '2' }
             - { name: CARILLON_SECRET_FILE, value: /etc/carillon/peer-secret }
             - { name: CARILLON_AUTH, value: jwt }
             - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }

@@ -30,22 +30,24 @@ interface NodeCounts {
   readonly observers: number
   /** True if links between members are to fail. */
   readonly areCut: boolean
+  readonly minMembers?: number
 }
 
 /** Plans nodes on free ports. If links are to fail, the members connect through proxies. */
 export const ownNodes = async (
-  { members, observers, areCut }: NodeCounts,
+  { members, observers, areCut, minMembers = 1 }: NodeCounts,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
   const places = await placesFor({ nodes: members, observers })
+  const options = { ...nodeOptions, minMembers }
   // The user's variables are meant for other nodes.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
-  if (!areCut) return { plans: plansFor(places, nodeOptions, { env, program }) }
+  if (!areCut) return { plans: plansFor(places, options, { env, program }) }
   const network = new ProxyNetwork(places.slice(0, members).map(({ name }) => name))
   await network.open()
   for (const { name, peerPort } of places) network.setTarget(name, peerPort)
   return {
-    plans: plansFor(places, nodeOptions, { env, program, proxyPortOf: (name) => network.portOf(name) }),
+    plans: plansFor(places, options, { env, program, proxyPortOf: (name) => network.portOf(name) }),
     network,
   }
 }
@@ -78,6 +80,7 @@ const meanings: { readonly [kind in Kind]: string } = {
   altered: 'content differs from the published message',
   'another id': 'ids differ between subscribers',
   'wrong outcome': 'a repeated key was not recognised, or there were too few copies',
+  'ready and deaf': 'a node served polls, but lacked an old message',
   'node failed': 'a node crashed',
   stuck: 'the cluster did not recover, or a subscriber did not reach the end',
 }
@@ -125,7 +128,15 @@ const summary = ({ rows }: Verdict): string =>
     .map(({ kind, found }) => `${found} × ${kind}`)
     .join(', ')
 
-type SharedOptions = 'database' | 'faults' | 'rate' | 'channels' | 'subscribers' | 'publishers' | 'history'
+type SharedOptions =
+  | 'database'
+  | 'faults'
+  | 'rate'
+  | 'channels'
+  | 'subscribers'
+  | 'publishers'
+  | 'history'
+  | 'minMembers'
 
 export interface VerifyFlags extends Pick<VerifyOptions, SharedOptions> {
   readonly server?: readonly string[]
@@ -156,9 +167,10 @@ const nodesFor = async (
   token: string | undefined,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
-  const { server, nodes, observers = 0, faults, database } = flags
+  const { server, nodes, observers = 0, faults, database, minMembers = 1 } = flags
+  if (!server && minMembers > nodes) throw new Failure(2, '--min-members must not exceed --nodes')
   if (nodes < 2 && faults.includes('cut')) throw new Failure(2, '--faults cut needs at least 2 nodes')
-  if (!server) return ownNodes({ members: nodes, observers, areCut: faults.includes('cut') }, program)
+  if (!server) return ownNodes({ members: nodes, observers, minMembers, areCut: faults.includes('cut') }, program)
   if (faults.length > 0) throw new Failure(2, '--faults cannot be used with --server')
   return { targets: await probe(server, database, token) }
 }
@@ -233,6 +245,7 @@ export const command = (): Command =>
     )
     .addOption(databaseOption)
     .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)
+    .option('--min-members <number>', 'of the nodes; with a majority, a split excuses nothing', numberFrom(1, 15, true))
     .option('--observers <number>', 'observers to start', numberFrom(0, 15, true), 0)
     .addOption(
       new Option('--server <url,…>', 'URLs of all nodes of a running cluster to test instead')

@@ -34,6 +34,7 @@ const msOf = (seconds: number): number => Math.round(seconds * 1e6) / 1000
 
 const coreLimitsFor = (options: Options): CoreOptions => ({
   ...coreDefaults,
+  minMembers: options.minMembers,
   observerLagMs: msOf(options.observerLag),
   suspectMs: msOf(options.suspectTimeout),
   goneMs: msOf(options.goneTimeout),

@@ -275,6 +275,8 @@ const refuseContradictions = (options: Options): void => {
     refuse('observe', 'and join exclude each other: a node follows a cluster or is a member of it')
   if (observe.length > 0 && jetstream !== '')
     refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
+  if (options.minMembers > 1 && jetstream !== '')
+    refuse('minMembers', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)

@@ -8,13 +8,15 @@ export const coreDefaults = {
   address: '127.0.0.1:7500',
   /** Base URL for clients. */
   url: 'http://127.0.0.1:7400',
-  /** An observer that has heard no member for longer than this serves no clients. */
+  /** An observer that is further behind the members serves no clients. */
   observerLagMs: 10_000,
   /**
    * True if there is no other node to join. The node is then ready at once. Otherwise it waits for a ready node, for up
    * to `bootstrapMs`.
    */
   founder: true,
+  /** No view has fewer members. A node that reaches fewer serves no clients. */
+  minMembers: 1,
   bootstrapMs: 2000,
   heartbeatMs: 250,
   /** A peer becomes suspect after this silence. */

@@ -103,6 +103,19 @@ export interface State {
   readonly horizon: number
   /** Forgotten origins, and up to which record. Some may have returned. */
   readonly forgotten: readonly LogEnd[]
+  /** The last view whose target the sender has held, and the `closed` logs of that view. */
+  readonly accepted: ViewId
+  readonly closed: readonly ClosedLog[]
+}
+
+/**
+ * A view has gone on without this origin, or without its records after `seq`. No member of `view` or of an earlier
+ * view can have committed those.
+ */
+export interface ClosedLog {
+  readonly origin: NodeId
+  readonly seq: number
+  readonly view: ViewId
 }
 
 /** Step 3: what all members must hold before the view begins, and which nodes have it. */
@@ -128,6 +141,8 @@ export interface Sync {
   readonly returned: readonly LogEnd[]
   /** Where dead origins end, for nodes that join. */
   readonly ends: readonly DeadEnd[]
+  /** Only with `minMembers`. Records beyond these ends are dropped unless some member has committed them. */
+  readonly closed: readonly ClosedLog[]
 }
 
 /** Step 4: the sender holds all of the target. */
@@ -264,6 +279,26 @@ export interface Following {
   readonly deadEnds: readonly DeadEnd[]
   readonly clocks: SourceClocks
   readonly members: readonly KnownMember[]
+  /** As in `Pong`. */
+  readonly behindMs: number
+}
+
+/** Observer to the nodes that it may follow. `sentMs` is by its own clock. */
+export interface Ping {
+  readonly type: 'ping'
+  readonly sentMs: number
+}
+
+/** The answer to a ping. It waits behind all records that were sent before, so its delay is that of messages. */
+export interface Pong {
+  readonly type: 'pong'
+  readonly sentMs: number
+  /** How far the sender is behind the members. 0 for a member. */
+  readonly behindMs: number
+  /** True if the observer gets what the sender commits. */
+  readonly isFollowed: boolean
+  /** How good a source the sender is: 0 if it is not ready; higher for a larger view, and then for a member. */
+  readonly rank: number
 }
 
 /** Records of one origin that were committed one after the other. */
@@ -326,7 +361,17 @@ export interface Presence {
 }
 
 /** What observers and their sources say to each other, besides `copies`. */
-export type ObserverMessage = Presence | Follow | Unfollow | Following | Committed | Unfollowed | Forward | Forwarded
+export type ObserverMessage =
+  | Presence
+  | Ping
+  | Pong
+  | Follow
+  | Unfollow
+  | Following
+  | Committed
+  | Unfollowed
+  | Forward
+  | Forwarded
 
 const types: ReadonlySet<Message['type']> = new Set<ObserverMessage['type']>([
   'follow',
@@ -337,6 +382,8 @@ const types: ReadonlySet<Message['type']> = new Set<ObserverMessage['type']>([
   'forward',
   'forwarded',
   'presence',
+  'ping',
+  'pong',
 ])
 
 export const isOfObserver = (message: Message): message is ObserverMessage => types.has(message.type)

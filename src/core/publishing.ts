@@ -7,10 +7,6 @@ import type { CoreOptions } from './options.js'
 import type { Outcome, Poll, Publish, Publisher, Subscriber } from './protocol.js'
 import type { Results } from './results.js'
 
-/** True if another request holds the key. A request that an observer has sent twice is no duplicate of itself. */
-const isDuplicate = (holder: Entry | undefined, forwardId: string | undefined): boolean =>
-  holder !== undefined && (forwardId === undefined || forwardId !== holder.extra.forwardId)
-
 /** One accepted publish that has no result yet. */
 export class PendingPublish {
   readonly publisher: Publisher
@@ -44,7 +40,7 @@ export class PendingPublish {
     for (const message of messages) {
       const holder = message.key === undefined ? undefined : channels.keys.get(message.database, message.key, nowMs)
       this.ids[i] = holder && idOf(holder)
-      this.duplicates[i] = isDuplicate(holder, message.forwardId)
+      this.duplicates[i] = holder !== undefined
       if (!holder) this.fresh[count++] = i
       i++
     }
@@ -59,7 +55,7 @@ export class PendingPublish {
   confirm(index: number, entry: Entry, first: Entry | undefined): void {
     const message = this.fresh[index] ?? 0
     this.ids[message] = idOf(first ?? entry)
-    this.duplicates[message] = isDuplicate(first, entry.extra.forwardId)
+    this.duplicates[message] = first !== undefined
     if (first && first.extra.digest !== entry.extra.digest) this.#hasConflict = true
   }
 
@@ -71,7 +67,7 @@ export class PendingPublish {
       return { ok: false, code: 'too_few_copies', reason, unknown: true }
     }
     if (!ids.includes(undefined)) return { ok: true, ids: ids as string[], copies, duplicates }
-    const reason = 'the other nodes committed it while this node was away, and have evicted it since'
+    const reason = 'the other nodes went on while this node was away: retry with the same key'
     return { ok: false, code: 'outcome_unknown', reason, unknown: true }
   }
 }

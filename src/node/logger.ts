@@ -8,6 +8,7 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['access', 'debug'],
   ['view_proposed', 'debug'],
   ['member_stalled', 'warn'],
+  ['not_ready', 'warn'],
   ['clock_differs', 'warn'],
   ['name_unknown', 'warn'],
   ['certificate_ends', 'warn'],

@@ -7,7 +7,17 @@ import { detachString } from '../core/log/record-store.js'
 import { traceparentOf } from '../core/log/traceparent.js'
 import type { HttpOptions } from '../http/limits.js'
 import type { BusRequest, PublishFormat } from '../http/request.js'
-import { checkChannel, checkKey, Fields, isNull, refuse, textOf, textOrNone, wrongType } from '../json/fields.js'
+import {
+  checkChannel,
+  checkKey,
+  Fields,
+  isNull,
+  refuse,
+  textOf,
+  textOrNone,
+  wholeOf,
+  wrongType,
+} from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 
 /** A message, and the id that its publisher gave it. */
@@ -131,3 +141,7 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
 /** The response to a publish of one message. Ids are ASCII, so its characters are bytes. */
 export const publishedOne: PublishFormat = ({ ids, copies, duplicates }) =>
   `{"message_id":"${ids[0]}","copies":${copies}${duplicates[0] ? ',"duplicate":true' : ''}}`
+
+const copiesMax = 1024
+
+export const minCopiesOf = (reader: JsonReader): number => wholeOf(reader, 'min_copies', { min: 1, max: copiesMax })

@@ -195,8 +195,9 @@ export interface FaultyNetwork {
   /** The supported kinds of cuts. */
   readonly kinds: readonly CutKind[]
   cut(cut: Cut): void
-  /** Ends all cuts. */
-  mend(): Promise<void>
+  /** True if it can also cut the links of observers, besides one cut between members. */
+  readonly cutsObservers?: boolean
+  mend(cut: Cut): Promise<void>
   /** Called before the process of this node is killed. */
   down(node: string): void
   /** Called when the process of this node runs again. */

@@ -38,9 +38,11 @@ export const planFaults = <Node>(
     kinds,
     suspectMs,
     random,
-  }: { readonly kinds: readonly FaultKind[]; readonly suspectMs: number; readonly random: Prng },
+    mayOverlap,
+  }: Pick<FaultsOptions, 'kinds' | 'random' | 'mayOverlap'> & { readonly suspectMs: number },
 ): PlannedFault<Node>[] => {
-  const count = nodes.length > 2 && random.chance(overlapChance) ? random.whole(2, nodes.length - 1) : 1
+  const count =
+    mayOverlap !== false && nodes.length > 2 && random.chance(overlapChance) ? random.whole(2, nodes.length - 1) : 1
   const faults: PlannedFault<Node>[] = []
   let left = kinds
   for (const node of random.shuffled(nodes).slice(0, count)) {
@@ -59,6 +61,8 @@ interface FaultsOptions {
   readonly observers: readonly SupervisedProcess[]
   readonly network: FaultyNetwork | undefined
   readonly kinds: readonly FaultKind[]
+  /** If false, one member fails at a time. */
+  readonly mayOverlap?: boolean
   readonly random: Prng
   readonly recorder: Recorder
   readonly viewMonitor: ViewMonitor
@@ -103,9 +107,8 @@ export class Faults {
 
   /** Observers fail besides members. They may all fail, because members keep the messages. */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
-    const { observers, random } = this.#options
-    // Only links between members have proxies that can cut them.
-    const kinds = this.#options.kinds.filter((kind) => kind !== 'cut')
+    const { observers, random, network } = this.#options
+    const kinds = this.#options.kinds.filter((kind) => kind !== 'cut' || network?.cutsObservers)
     return observers
       .filter(() => random.chance(0.5))
       .flatMap((observer) => planFaults([observer], { ...this.#options, suspectMs, kinds }))
@@ -151,7 +154,7 @@ export class Faults {
       how: `${cut.kind}${isMild ? ` ${cut.ms} ms` : ''}, from ${cut.others.join(' and ')}, ${lastsMs} ms`,
       ...(isMild && { mild: true }),
       begin: () => network?.cut(cut),
-      end: () => network?.mend(),
+      end: () => network?.mend(cut),
     }
   }
 

@@ -166,18 +166,18 @@ export class Publisher {
     return { retry: true, minCopies: 1, repeat: chance < 0.32 }
   }
 
-  async #try(message: string, channel: string, text: string, { minCopies }: PublishMode): Promise<Outcome> {
+  async #try(message: string, channel: string, text: string, { minCopies, retry }: PublishMode): Promise<Outcome> {
     const { name, context, random } = this.#options
     const node: Target = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
     const place = this.#tries++
     // The channel makes the key unique, because other runs on the same nodes use the same message names.
-    const key = `${channel}/${message}`
+    const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const least = minCopies > 1 ? { minCopies } : {}
-    const sent = { message, try: place, publisher: name, node: node.name, by, channel, key, sum: sumOf(text) } as const
-    context.recorder.add({ type: 'publish', ...sent, ...least })
+    const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum: sumOf(text) } as const
+    context.recorder.add({ type: 'publish', ...sent, ...keyed, ...least })
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
-    const body = `{"channel":${JSON.stringify(channel)},"key":${JSON.stringify(key)},"message":${text}${terms}}`
+    const body = `${JSON.stringify({ channel, ...keyed }).slice(0, -1)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)
     const { isFinal: _, ...result } = outcome
     context.recorder.add({ type: 'result', message, try: place, ...result })

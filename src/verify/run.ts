@@ -35,6 +35,8 @@ export interface VerifyOptions {
   readonly publishers: number
   /** Faults to inject. Only possible for nodes that this run started. */
   readonly faults: readonly FaultKind[]
+  /** The nodes' `--min-members`. */
+  readonly minMembers?: number
   /** File for the history. */
   readonly history?: string
   /** Interrupts the run. The result then covers the events until that time. */
@@ -102,9 +104,14 @@ class Verification {
       seed,
       own: 'plans' in nodes || nodes.areOwn === true,
       nodes: members,
+      hasMajority: this.#hasMajority,
       channels,
     })
     this.#load = new Load({ ...options, context: this.#context, random: this.#random })
+  }
+
+  get #hasMajority(): boolean {
+    return 2 * (this.#options.minMembers ?? 0) > this.#context.targets.filter(({ observes }) => !observes).length
   }
 
   async run(): Promise<Verdict> {
@@ -202,6 +209,7 @@ class Verification {
       observers: own.observers,
       network: this.#network,
       kinds,
+      mayOverlap: !this.#hasMajority,
       random: this.#random.fork('faults'),
       recorder: this.#recorder,
       viewMonitor: this.#viewMonitor,

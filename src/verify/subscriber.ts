@@ -113,6 +113,9 @@ export class Subscriber {
   #handle(entries: readonly Entry[], at: At): boolean {
     const { random } = this.#options
     const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
+    const [{ event, cursor } = {}] = entries
+    if (at.transport === 'poll' && !event && cursor !== undefined && this.#cursor !== 'now')
+      this.#options.context.recorder.add({ type: 'position', ...at, cursor, isEnd: true })
     for (const entry of entries.slice(0, count)) this.#handleEntry(entry, at)
     return count === entries.length
   }

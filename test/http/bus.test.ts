@@ -118,9 +118,9 @@ test('a publish is answered with id and copies', async (t) => {
 test('a batch is answered with ids', async (t) => {
   const stage = await TestServer.set(t)
   const items = '{"channel":"a","message":{}},{"channel":"b","message":{}}'
-  const reply = await stage.post('/d%2Fb/bus/publish', `{"messages":[${items}],"ack":"local","min_copies":2}`)
+  const reply = await stage.post('/d%2Fb/bus/publish', `{"messages":[${items}],"min_copies":2}`)
   t.equal(reply.body, '{"message_ids":["id-0","id-1"],"copies":3}')
-  t.match(stage.bus.publishes[0], { messages: [{ database: 'd/b' }, { channel: 'b' }], ack: 'local', minCopies: 2 })
+  t.match(stage.bus.publishes[0], { messages: [{ database: 'd/b' }, { channel: 'b' }], minCopies: 2 })
   stage.bus.outcome = () => ({ ok: true, ids: ['new', 'old'], copies: 2, duplicates: [false, true] })
   const again = await stage.post('/main/bus/publish', `{"messages":[${items}]}`)
   t.equal(again.body, '{"message_ids":["new","old"],"copies":2,"duplicates":[1]}')

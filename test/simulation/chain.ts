@@ -31,10 +31,11 @@ export interface RunFacts {
   readonly mayLose: (ms: number) => boolean
   /** Two tries with one key of which only one may come, whatever the clocks say. */
   readonly mustRepeat: (one: Attempt, other: Attempt) => boolean
-  /** All members died once. Observers still know what they knew, and so do cursors from there. */
-  readonly hasOldCursors: () => boolean
+  /** When the last of all members died. */
+  readonly amnesiaMs: () => number
   readonly nowMs: () => number
   readonly retentionMs: number
+  readonly minMembers: number
   /** Can it be that anything was evicted? */
   readonly evicts: () => boolean
   /** May this origin be forgotten early, since many others have said something later? */
@@ -142,8 +143,8 @@ export class Chain {
   #gap(reason: string, atMs: number, kept: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
     this.#gapMs = atMs
-    const { truth, mayLose, hasOldCursors, splitSince, isCrowdedOut } = this.#facts
-    if (!this.#based || hasOldCursors()) return
+    const { truth, mayLose, splitSince, isCrowdedOut } = this.#facts
+    if (!this.#based) return
     // A borrowed cursor may owe its subscriber a gap from before.
     const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
     if (reason === 'unknown_origin' && mayLose(sinceMs)) return
@@ -182,7 +183,7 @@ export class Chain {
 
   /** A subscriber without a cursor waits at the time of its observer. New members may have an earlier clock. */
   get #beginsInOldOrder(): boolean {
-    return this.cursor === undefined && this.#facts.hasOldCursors()
+    return this.cursor === undefined && this.#facts.amnesiaMs() > 0
   }
 
   /** C4: what the node had shown when it took this has come before. */
@@ -193,7 +194,7 @@ export class Chain {
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
         // An observer may have come from the other side of a split, or all members have restarted.
         if (attempt.isForwarded && this.#facts.mayLose(cause.sentMs)) continue
-        if (!this.#excused(cause) && !this.#mayForget(origin, i))
+        if (!this.#excused(cause) && !this.#mayForget(origin, i) && !this.#isDropped(cause))
           this.#fail('C4', `is given ${attempt} before ${cause}, which caused it`)
       }
   }
@@ -207,6 +208,13 @@ export class Chain {
 
   #excused(attempt: Attempt): boolean {
     return attempt.rivals.length > 0
+  }
+
+  /** A majority drops what a node accepted while it was cut off. Then nobody may ever get it, or be told that it is stored. */
+  #isDropped(attempt: Attempt): boolean {
+    const isKnown = attempt.seen || attempt.shownBy.size > 0 || attempt.states.length > 0
+    attempt.refused ||= this.#facts.minMembers > 1 && !isKnown
+    return attempt.refused
   }
 
   #grow(vector: Vector, fresh: ReadonlySet<Attempt>, gap: boolean): void {
@@ -255,7 +263,7 @@ export class Chain {
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
       if (this.#excused(attempt)) this.#repeats.push(attempt)
-      else this.#fail('C2', `has lost ${attempt} without a word`)
+      else if (!this.#isDropped(attempt)) this.#fail('C2', `has lost ${attempt} without a word`)
     }
   }
 
@@ -278,7 +286,8 @@ export class Chain {
   /** Does its cursor account for all of this? */
   reaches(vector: Vector): boolean {
     for (const [origin, seq] of vector) if ((this.#vector.get(origin) ?? 0) < seq) return false
-    return true
+    // Such a cursor is still owed a gap.
+    return !this.cursor?.includes('~~')
   }
 
   /** Has it been given all of these that are its business? All that a subscriber without cursors in empty answers can reach. */
@@ -305,10 +314,11 @@ export class Chain {
     if (this.gaps > 0) return
     for (const attempt of this.#repeats)
       if (!attempt.rivals.some((other) => this.seen.has(other) || this.#isBefore(other)))
-        this.#fail('C2', `got neither ${attempt} nor any other with its key`)
+        for (const each of [attempt, ...attempt.rivals])
+          if (!this.#isDropped(each)) this.#fail('C2', `got neither ${attempt} nor any other with its key`)
   }
 
-  /** At the end: of what one of these nodes has had all the time it was given everything, or told of a gap since. */
+  /** At the end: it was given all that a living node holds, and all that died with the whole cluster, or told of a gap. */
   finishAll(alive: ReadonlySet<NodeId>): void {
     const fromMs = Math.max(this.#basedMs, this.#gapMs)
     for (const attempt of this.#facts.truth.stamped()) {
@@ -316,6 +326,8 @@ export class Chain {
       if (!isMine || this.seen.has(attempt) || this.#excused(attempt)) continue
       if (attempt.states.some((members) => members.some((id) => alive.has(id))))
         this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
+      if (attempt.acknowledgedMs <= this.#facts.amnesiaMs())
+        this.#fail('restart', `was never given ${attempt}, which died with all members, nor told of a gap`)
     }
   }
 

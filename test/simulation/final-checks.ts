@@ -68,7 +68,6 @@ const hasAll = (run: Run, observer: Life): boolean => {
 
 interface Kept {
   readonly name: string
-  readonly isObserver: boolean
   /** In the order it is given. */
   readonly kept: ReadonlySet<Attempt>
 }
@@ -76,7 +75,6 @@ interface Kept {
 const ringsOf = (run: Run): Kept[] =>
   run.world.lives.map((life) => ({
     name: life.host.name,
-    isObserver: life.host.isObserver,
     kept: new Set(run.kept(life).map(({ attempt }) => attempt)),
   }))
 
@@ -93,16 +91,11 @@ const sameRings = (run: Run): void => {
       for (const attempt of one.kept)
         if (
           !other.kept.has(attempt) &&
-          !isLeftOver(attempt, rings) &&
           !eviction.may(attempt) &&
           !isRepeat(run, attempt, (each) => other.kept.has(each) || eviction.may(each))
         )
           throw new Violation('C7', `${one.name} keeps ${attempt}, ${other.name} does not`)
 }
-
-/** Only observers have it: all members that held it have died. */
-const isLeftOver = (attempt: Attempt, rings: readonly Kept[]): boolean =>
-  !rings.some(({ isObserver, kept }) => !isObserver && kept.has(attempt))
 
 const inOrder = (name: string, kept: readonly Attempt[]): void => {
   for (let i = 1; i < kept.length; i++) {
@@ -142,7 +135,7 @@ const nothingLost = (run: Run): void => {
     }
 }
 
-/** Members keep a batch whole or not at all. If all of them die, an observer keeps the part that it has received. */
+/** Nodes keep a batch whole or not at all. */
 const wholeBatches = (run: Run): void => {
   const eviction = new Eviction(run)
   const rings = ringsOf(run)
@@ -151,8 +144,7 @@ const wholeBatches = (run: Run): void => {
     !attempt.seen && !isKept(attempt) && attempt.rivals.length === 0 && !eviction.may(attempt)
   for (const batch of run.truth.batches) {
     const gone = batch.find(isGone)
-    if (gone && batch.some((each) => !isLeftOver(each, rings)))
-      throw new Violation('batch', `of a batch of ${batch.length} ${gone} is gone`)
+    if (gone && batch.some(isKept)) throw new Violation('batch', `of a batch of ${batch.length} ${gone} is gone`)
   }
 }
 

@@ -168,7 +168,8 @@ export class Inject {
     this.#healed = true
     const members = world.hosts.filter(({ isObserver }) => !isObserver)
     const down = members.filter(({ life }) => !life)
-    for (const host of down.slice(0, Math.min(abandon, members.length - 1))) host.abandoned = true
+    for (const host of down.slice(0, Math.min(abandon, members.length - (world.scenario.core.minMembers ?? 1))))
+      host.abandoned = true
     for (const undo of [...this.#undo]) undo()
     for (const host of world.hosts) {
       if (host.life) host.life.effectsLeft = Number.POSITIVE_INFINITY

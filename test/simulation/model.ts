@@ -35,8 +35,7 @@ export class Payload {
   constructor(
     readonly index: number,
     readonly channel: string,
-    /** Observers give one to what has none. */
-    public key: Key | undefined,
+    readonly key: Key | undefined,
   ) {}
 
   toString(): string {
@@ -147,20 +146,6 @@ export class Truth {
   attempt(payload: Payload, by: NodeId, sentMs: number, padding: number): Attempt {
     const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs)
     this.#byTail.set(attempt.message.tail, attempt)
-    return attempt
-  }
-
-  /** An observer sends a publish again: a try of its own, so that the two can be told apart. */
-  again({ tail }: MessageBody, key: string, sentMs: number): Attempt {
-    const first = this.of({ head: '', tail })
-    const { payload } = first
-    if (!payload.key) {
-      payload.key = new Key(key, payload.channel)
-      payload.key.attempts.push(...payload.attempts)
-    }
-    const attempt = this.attempt(payload, first.by, sentMs, 0)
-    attempt.isForwarded = true
-    attempt.deps = first.deps
     return attempt
   }
 

@@ -37,7 +37,7 @@ export const mutants = {
   },
   /** R2: a publish succeeds once all members hold the message. */
   ackAll: {
-    edits: [["if (ack === 'local') this.#confirmAtOnce", 'if (true) this.#confirmAtOnce']],
+    edits: [["ack === 'local' && this.#mesh.options.minMembers === 1", 'true']],
     caughtBy: ['crashes', 1],
   },
   /** R2: only agreed views exclude members. A node does not ignore members that it cannot reach. */
@@ -143,7 +143,7 @@ export const mutants = {
   },
   /** A node that has always been alone stops serving when others start and refuse it. */
   refusedLater: {
-    edits: [['mesh.isRefused = ', 'mesh.isRefused = false && ']],
+    edits: [['const isRefused = ', 'const isRefused = false && ']],
     caughtBy: 'firstNodeIsRefused',
   },
   /** A restarted node replaces its former life, even if its clock was set back. */
@@ -243,10 +243,46 @@ export const mutants = {
     edits: [['tombstones.learnEnds([], ends)', '{}']],
     caughtBy: 'lateLifeMeetsCursor',
   },
-  /** R8: a node that drops its copies no longer claims that its subscribers have read them. */
-  discardEnds: {
-    edits: [['this.orderedLog.remove(id)\n    this.#ends.delete(id)', 'this.orderedLog.remove(id)']],
-    caughtBy: ['observers', 9821],
+
+  // A majority
+
+  /** No view has fewer members than `minMembers`. */
+  majorityViews: {
+    edits: [['members.length < mesh.options.minMembers', 'false']],
+    caughtBy: ['majority', 1],
+  },
+  /** A node that reaches too few members is not ready. */
+  minorityUnready: {
+    edits: [['viewChange.tooFew ?? length', 'length']],
+    caughtBy: 'memberIsCutOff',
+  },
+  /** R10: what a node has accepted while it was cut off does not come late. */
+  dropClosed: {
+    edits: [['dropClosed(orderedLog, sync, decisions)\n', '']],
+    caughtBy: 'memberIsCutOff',
+  },
+  /** R10: records stay if a view that the majority does not know may have acknowledged them. */
+  keepOtherViews: {
+    edits: [['compareViews(view, before.view) <= 0', 'true']],
+    caughtBy: 'emptyNodeCompletesMajority',
+  },
+  /** A node that needs another one for a majority takes it back, even if it was too slow before. */
+  takeBackExcluded: {
+    edits: [[' && this.tooFew === undefined', '']],
+    caughtBy: ['majority', 66],
+  },
+
+  // Losses
+
+  /** Each cursor names a node of its cluster. */
+  cursorNamesCluster: {
+    edits: [['components.push([oldest, 0, 0])', '{}']],
+    caughtBy: 'restartBeforeFirstCursorMoves',
+  },
+  /** A gap stays due at an observer that still knows the former cluster. */
+  gapStaysDue: {
+    edits: [['cursor.marks.includes(2)', 'false']],
+    caughtBy: 'cursorVisitsOldObserver',
   },
 
   // Idempotency keys
@@ -295,10 +331,25 @@ export const mutants = {
     edits: [['this.#hasCommitted(outcome.ids)', 'true']],
     caughtBy: ['observers', 1],
   },
-  /** An observer names its publishes, so that sending one again does not make it a duplicate. */
-  namedForwards: {
-    edits: [['return { ...own, forwardId }', 'return own']],
-    caughtBy: ['observers', 33],
+  /** An observer sends a publish to a second node only if the first has refused it. */
+  forwardOnce: {
+    edits: [['this.#end(name, pending, inDoubt)\n', 'pending.sentTo = undefined\n']],
+    caughtBy: 'sourceIsCutOff',
+  },
+  /** An observer is as far behind as its source, and the way from there. */
+  lagAddsUp: {
+    edits: [['sentMs - behindMs', 'sentMs']],
+    caughtBy: 'observersLoseMembers',
+  },
+  /** The lag is the age of the request, not of the answer. */
+  lagByRoundTrip: {
+    edits: [['sentMs - behindMs', 'this.now.ms - behindMs']],
+    caughtBy: 'linkIsSlow',
+  },
+  /** An observer moves to the larger side of a split. */
+  followLargerSide: {
+    edits: [['return wasBetter && isBetter', 'return false']],
+    caughtBy: 'sourceIsCutOff',
   },
   /** An observer leaves a source through which it hears no member. */
   leaveSilentSource: {
@@ -310,14 +361,9 @@ export const mutants = {
     edits: [['origin.received === 0 || this.#hasLater(origin)', 'true']],
     caughtBy: ['observers', 11044],
   },
-  /** An observer that drops an origin reports a gap to older cursors. */
-  gapAfterDrop: {
-    edits: [['orderedLog.raiseHorizon(origin.time)', '']],
+  /** An observer drops all that it has when its source is of another cluster. */
+  startOver: {
+    edits: [['this.log.isForeignTo(following)', 'false']],
     caughtBy: 'observerOutlivesMembers',
-  },
-  /** An observer gives waiting subscribers their cursor before it drops an origin. */
-  cursorBeforeDrop: {
-    edits: [['store.subscribers.end()\n      store.channels.forget(origin)', 'store.channels.forget(origin)']],
-    caughtBy: ['observers', 15743],
   },
 } as const satisfies Record<string, Mutant>

@@ -147,6 +147,7 @@ export class Publisher {
     const holders = job.ack === 'all' ? members : [life.id]
     job.told = attempts.map((attempt, i) => this.#told(attempt, life, outcome, i, job.ack === 'local'))
     for (const each of job.told) {
+      if (each?.refused) throw new Violation('C6', `${each} is acknowledged, and subscribers have passed it`)
       if (!isObserver) each?.state(holders)
       if (job.ack === 'all' && each) this.#run.truth.show(each, life.id, this.#run.world.nowMs)
     }

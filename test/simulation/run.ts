@@ -1,4 +1,3 @@
-import type { NodeId } from '../../src/core/log/node-id.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Message } from '../../src/core/peer-messages.js'
 import type { Answer, Effect, From } from '../../src/core/protocol.js'
@@ -9,6 +8,7 @@ import { Inject } from './inject.js'
 import type { Life } from './life.js'
 import { type Attempt, Key, Truth, vectorOf } from './model.js'
 import { Publisher } from './publisher.js'
+import { watchReadiness } from './readiness.js'
 import { Request } from './request.js'
 import type { Scenario } from './scenario.js'
 import { Subscriber } from './subscriber.js'
@@ -54,8 +54,6 @@ export class Run {
   underWay = 0
   acknowledged = 0
   readonly #retentionMs: number
-  /** Publishes that members were sent at least once. */
-  readonly #passed = new Set<string>()
 
   constructor(
     readonly scenario: Scenario,
@@ -76,10 +74,11 @@ export class Run {
       truth: this.truth,
       splitSince: (ms) => this.views.splitSince(ms),
       mayLose: (ms) => this.views.splitSince(ms) || this.views.amnesiaMs >= ms,
-      hasOldCursors: () => scenario.observers > 0 && this.views.amnesiaMs > 0,
+      amnesiaMs: () => this.views.amnesiaMs,
       mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
+      minMembers: scenario.core.minMembers ?? 1,
       isCrowdedOut: ({ origin, time, sentMs }) => {
         // The other side of a split knows only what this origin said before it.
         const last = this.views.splitSince(sentMs) ? time : ((origin && this.truth.lastOf(origin)?.time) ?? time)
@@ -100,7 +99,6 @@ export class Run {
         this.views.stepped(life, effects)
         if (scenario.observers > 0 && !life.host.isObserver) this.#state(life, effects)
       },
-      sends: (to, message) => (message.type === 'forward' ? this.#again(to, message) : message),
       changed: () => this.views.reach.changed(),
       done: (life, effect) => this.#done(life, effect),
     }
@@ -113,6 +111,7 @@ export class Run {
     this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
     this.followers = Array.from({ length: this.prng.fork('followers').whole(1, 2) }, (_, i) => new Follower(this, i))
     this.inject = new Inject(this.world, scenario.faults)
+    watchReadiness(this)
   }
 
   /** The first has a key that every node must know when the second comes: acknowledged, young, and no split since. */
@@ -142,21 +141,6 @@ export class Run {
             : []
       for (const record of records) if (record.tail !== '') this.truth.of(record).state(members)
     }
-  }
-
-  /** Each time that observers send a publish to a member, its messages get bytes of their own. */
-  #again(to: readonly NodeId[], message: Message & { readonly type: 'forward' }): Message {
-    if (!this.world.members.some(({ id }) => to.includes(id))) return message
-    const name = message.messages.map(({ tail }) => tail).join()
-    if (!this.#passed.has(name)) {
-      this.#passed.add(name)
-      return message
-    }
-    const messages = message.messages.map((newMessage) => {
-      const { tail } = this.truth.again(newMessage, newMessage.key ?? '', this.world.nowMs).message
-      return { ...newMessage, tail }
-    })
-    return { ...message, messages }
   }
 
   /** Its key can't have expired yet. */

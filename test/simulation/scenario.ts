@@ -73,6 +73,8 @@ interface Tuning {
   readonly faults?: (hosts: number, prng: Prng) => readonly Fault[]
   readonly longerRetention?: (prng: Prng) => number
   readonly jumpMostMs?: number
+  /** A view needs more than half of the hosts. */
+  readonly hasMajority?: true
   /** Instead of up to a minute: how far wall clocks are off at the start. */
   readonly skewMs?: (prng: Prng) => number
   readonly aheadMs?: (prng: Prng) => number
@@ -221,6 +223,21 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   observers: withObservers,
   manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.whole(5, 20) },
+  /** No member dies, so there is one order, and no message is late. */
+  majority: {
+    ...withObservers,
+    kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 1, 2]),
+    faultyMs: (prng) => prng.between(5000, 20_000),
+    hasMajority: true,
+  },
+  majorityswarm: {
+    ...withObservers,
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 1, 2]),
+    hasMajority: true,
+  },
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
     hosts: (prng) => prng.whole(2, 5),
@@ -235,7 +252,8 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
   if (!tuning) throw new RangeError(`no profile ${profile}; there are: ${Object.keys(profiles).join(', ')}`)
   const prng = new Prng(`${profile}:${seed}`)
   const hosts = tuning.hosts(prng.fork('hosts'))
-  const core = coreOf(tuning, prng.fork('core'))
+  const majority = tuning.hasMajority && { minMembers: Math.floor(hosts / 2) + 1 }
+  const core = { ...coreOf(tuning, prng.fork('core')), ...majority }
   const settleMs = 3000
   const healMs = settleMs + (tuning.faultyMs?.(prng.fork('length')) ?? prng.fork('length').scaled(4000, 15_000))
   const faults = prng.fork('faults')

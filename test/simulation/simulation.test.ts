@@ -24,6 +24,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['lives', 3],
   ['observers', 20],
   ['manyobservers', 3],
+  ['majority', 20],
+  ['majorityswarm', 10],
 ]
 
 test('no seed breaks a promise', { timeout: 600_000 }, async (t) => {

@@ -2,10 +2,11 @@
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { useKeyAgain } from '../core/mesh/key-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
+import * as observerScenarios from '../core/observer/scenarios.js'
 
 export { Engine } from '../../src/core/engine.js'
 export { MeshLog } from '../../src/core/mesh/mesh-log.js'
 export { minimize } from './minimize.js'
 export { simulate } from './simulate.js'
 
-export const scenarios = { ...viewScenarios, killInBatch, useKeyAgain }
+export const scenarios = { ...viewScenarios, ...observerScenarios, killInBatch, useKeyAgain }

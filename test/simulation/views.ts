@@ -22,6 +22,8 @@ export class Views {
   /** When the last ready node died. */
   amnesiaMs = Number.NEGATIVE_INFINITY
   installs = 0
+  /** With `minMembers`, two orders need a member that has died since the cluster was last complete. */
+  #hasLostMember = false
   readonly #world: World
   readonly #views = new Map<Life, View>()
   /** The proposed members of each view. Nothing is sent for a view of one. */
@@ -47,6 +49,7 @@ export class Views {
    */
   died(life: Life): void {
     if (life.host.isObserver) return
+    this.#hasLostMember = true
     this.#views.delete(life)
     this.#ready.delete(life)
     if (!this.#holders.delete(life) || this.#holders.size > 0) return
@@ -61,6 +64,10 @@ export class Views {
   /** Was the cluster split at this moment, or at any time after it? */
   splitSince(ms: number): boolean {
     return this.#splitEndMs > ms
+  }
+
+  get #minMembers(): number {
+    return this.#world.scenario.core.minMembers ?? 1
   }
 
   get #isApart(): boolean {
@@ -81,7 +88,12 @@ export class Views {
     if (ready) this.#begins(life)
     else this.#ready.delete(life)
     if (!this.#isApart) this.#judge()
-    else if (this.reach.isWhole && this.#world.members.every((each) => this.#ready.has(each))) this.#heals()
+    else if (this.#isOne) this.#heals()
+    if (this.#isOne && this.#world.members.length === this.#world.scenario.hosts) this.#hasLostMember = false
+  }
+
+  get #isOne(): boolean {
+    return this.reach.isWhole && this.#world.members.every((each) => this.#ready.has(each))
   }
 
   #heals(): void {
@@ -99,6 +111,7 @@ export class Views {
     const { view } = life.engine.status(life.now(this.#world.nowMs))
     const ids = this.#proposed.get(view.id) ?? [life.id]
     if (ids.length !== view.members.length) throw new Violation('C7', `${view.id} of ${ids}: ${view.members}`)
+    if (ids.length < this.#minMembers) throw new Violation('majority', `${life.host.name} installs a view of ${ids}`)
     this.reach.installs(life, ids)
     this.#views.set(life, { text: view.id, members: ids })
     for (const other of this.#world.members) {
@@ -139,6 +152,7 @@ export class Views {
   }
 
   #splits(why: string): void {
+    if (this.#minMembers > 1 && !this.#hasLostMember) return
     this.split = true
     this.#splitEndMs = Number.POSITIVE_INFINITY
     this.#world.trace.tell(this.#world.nowMs, () => `split: ${why}`)

@@ -1,9 +1,7 @@
 import { Engine } from '../../src/core/engine.js'
-import type { NodeId } from '../../src/core/log/node-id.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Message } from '../../src/core/peer-messages.js'
 import type { Effect, Input } from '../../src/core/protocol.js'
 import { Prng } from '../../src/verify/prng.js'
 import { checkWire, copy } from './copy.js'
@@ -22,8 +20,6 @@ const wireEvery = 8
 export interface Witness {
   /** A step was taken; nothing of it has been carried out yet. */
   stepped(life: Life, effects: readonly Effect[], input: Input): void
-  /** Returns the message to send instead of this one. */
-  sends?(to: readonly NodeId[], message: Message): Message
   /** One of its effects is carried out, which is the moment when it counts. */
   done(life: Life, effect: Effect): void
   started(life: Life): void
@@ -217,7 +213,7 @@ export class World {
   #carryOut(life: Life, effect: Effect): void {
     if (!life.alive) return
     if (effect.type === 'send') {
-      const message = copy(this.#witness?.sends?.(effect.to, effect.message) ?? effect.message)
+      const message = copy(effect.message)
       if (this.scenario.seed % wireEvery === 0) checkWire(message)
       for (const peer of effect.to) {
         if (!life.alive) return

@@ -113,6 +113,8 @@ export class SimulatedNetwork {
   readonly boxes: SimulatedNode[] = []
   /** Decides which messages get lost. */
   lose: (from: SimulatedNode, to: SimulatedNode, message: Message) => boolean = () => false
+  /** How much longer than usual a message takes. It must not shrink, or messages would pass each other. */
+  delay: (from: SimulatedNode, to: SimulatedNode) => number = () => 0
   readonly #lines = new Set<string>()
   readonly #cuts = new Set<string>()
   #parcels: Parcel[] = []
@@ -137,11 +139,14 @@ export class SimulatedNetwork {
   observe(name: string, sources: readonly SimulatedNode[], options: Partial<CoreOptions> = {}): SimulatedNode {
     const box = new SimulatedNode(this, name, options, 0, ObserverLog)
     this.boxes.push(box)
-    for (const { id } of sources) {
-      this.#lines.add(box.id + id).add(id + box.id)
-      this.#send(box, { type: 'linked', peer: id })
-    }
+    for (const source of sources) this.offer(box, source)
     return box
+  }
+
+  /** Links an observer to a node that it may follow. */
+  offer(observer: SimulatedNode, { id }: SimulatedNode): void {
+    this.#lines.add(observer.id + id).add(id + observer.id)
+    this.#send(observer, { type: 'linked', peer: id })
   }
 
   /** Starts nodes in one view. The first one is the founder. */
@@ -207,8 +212,8 @@ export class SimulatedNetwork {
     }
   }
 
-  #send(to: SimulatedNode, input: Input): void {
-    this.#parcels.push({ atMs: this.ms + delayMs, to, input })
+  #send(to: SimulatedNode, input: Input, moreMs = 0): void {
+    this.#parcels.push({ atMs: this.ms + delayMs + moreMs, to, input })
   }
 
   step(box: SimulatedNode, input: Input): void {
@@ -229,7 +234,7 @@ export class SimulatedNetwork {
   #post(from: SimulatedNode, id: NodeId, message: Message): void {
     const to = this.boxes.find((box) => box.id === id)
     if (to && this.#lines.has(from.id + id) && !this.lose(from, to, message))
-      this.#send(to, { type: 'received', from: from.id, message })
+      this.#send(to, { type: 'received', from: from.id, message }, this.delay(from, to))
   }
 
   #dial(box: SimulatedNode, id: NodeId): void {

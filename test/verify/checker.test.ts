@@ -102,16 +102,44 @@ test('lost with all that had it is not promised', (t) => {
   t.end()
 })
 
-test('losses after all nodes died together count only for subscribers that were past them', (t) => {
+test('after all nodes died together, subscribers that miss a message must hear of a gap', (t) => {
   const wiped = (story: Story): Story => {
     for (const node of nodes) story.fault('kill', node, 'begin')
     for (const node of nodes) story.fault('kill', node, 'end')
     return story.whole()
   }
-  const gone = two().publish('m').view('less', 'node-1')
-  t.same(wiped(gone).end('r', 's').found, {})
+  const gone = (): Story => wiped(two().publish('m').view('less', 'node-1'))
+  t.same(gone().gap('r').gap('s').end('r', 's').found, {})
+  t.same(gone().gap('r').end('r', 's').found, { lost: 1 })
   const read = two().publish('m').give('s', 'm').publish('n').give('s', 'n').give('r', 'n').view('less', 'node-1')
   t.same(wiped(read).end('r', 's').found, { 'unsignalled gap': 1 })
+  t.end()
+})
+
+test('a node that answers a poll without a message must not lack an old one', (t) => {
+  const told = (afterMs: number): Story => {
+    const end = {
+      type: 'position',
+      subscriber: 'r',
+      node: 'node-2',
+      transport: 'poll',
+      cursor: 'c',
+      isEnd: true,
+    } as const
+    return two().publish('m').give('s', 'm').wait(afterMs).add(end).give('r', 'm').end('r', 's')
+  }
+  t.same(told(10_000).found, {})
+  t.same(told(20_000).found, { 'ready and deaf': 1 })
+  t.end()
+})
+
+test('with a majority, a split excuses no late message and no loss', (t) => {
+  const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { copies: 1 })
+  const late = split().give('r', 'm').give('s', 'm', { late: true }).end('r', 's')
+  const lost = split().fault('kill', 'node-1', 'begin').whole().end('r', 's')
+  t.same([late.found, lost.found], [{}, {}])
+  for (const { lines } of [late, lost]) Object.assign(lines[0] ?? {}, { hasMajority: true })
+  t.same([late.found, lost.found], [{ 'out of order': 1 }, { lost: 2 }])
   t.end()
 })
 

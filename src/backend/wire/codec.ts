@@ -2,6 +2,7 @@ import { Packr, Unpackr } from 'msgpackr'
 import {
   type Batch,
   type ClockTimes,
+  type ClosedLog,
   type CommittedRun,
   type DeadEnd,
   type Direct,
@@ -105,6 +106,7 @@ const outcome: Field<Outcome> = {
 const ids = list(nodeId, nodesMax)
 const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
+const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), originsMax)
 const floors = list(struct<Floor>({ database: name, channel: name, seq: count }), floorsMax)
 
 const clockTimes = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
@@ -190,6 +192,8 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         expired: logEnds,
         horizon: count,
         forgotten: logEnds,
+        accepted: viewId,
+        closed,
       }),
       'a committed number for each origin',
       ({ have, committed }) => have.length === committed.length,
@@ -212,6 +216,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         horizon: count,
         returned: logEnds,
         ends: deadEnds,
+        closed,
       }),
       'as many items in each list',
       ({ members, target, holders, decided, deciders, views }) =>
@@ -240,6 +245,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         deadEnds,
         clocks,
         members: list(member, nodesMax),
+        behindMs: wholeMs,
       }),
       'as many items in each list',
       ({ committed, lost }) => committed.length === lost.length,
@@ -261,6 +267,8 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
   ],
   forwarded: [19, shape<'forwarded'>({ observer: nodeId, number: count, outcome })],
   presence: [20, shape<'presence'>({ observers: list(observer, nodesMax) })],
+  ping: [21, shape<'ping'>({ sentMs: count })],
+  pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count })],
 }
 
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as Message['type']]))

@@ -28,9 +28,9 @@ const content: Field<string> = {
   },
 }
 
-/** Fields: time, head, tail, channel, database, key, digest, traceparent, seen, holdMs, more, forwardId. */
+/** Fields: time, head, tail, channel, database, key, digest, traceparent, seen, holdMs, more. */
 const fieldsMin = 3
-const fieldsMax = 12
+const fieldsMax = 11
 
 interface Before {
   readonly time: number
@@ -47,7 +47,7 @@ const trim = (fields: unknown[]): unknown[] => {
 
 /** Adds the fields of a record to a list. */
 const packRecord = (record: Record, before: Before, fields: unknown[] = []): unknown[] => {
-  const { traceparent, seen, holdMs, more, forwardId } = record
+  const { traceparent, seen, holdMs, more } = record
   fields.push(
     record.time - before.time,
     record.head === '' ? null : content.pack(record.head),
@@ -57,14 +57,13 @@ const packRecord = (record: Record, before: Before, fields: unknown[] = []): unk
     record.key === undefined ? null : name.pack(record.key),
     record.digest ?? null,
   )
-  if (traceparent !== undefined || seen !== undefined || more !== undefined || forwardId !== undefined)
+  if (traceparent !== undefined || seen !== undefined || more !== undefined)
     fields.push(traceparent ?? null, seen === undefined ? null : record.time - seen, holdMs ?? null, more ?? null)
-  if (forwardId !== undefined) fields.push(forwardId)
   return trim(fields)
 }
 
 const parseRecord = (fields: readonly unknown[], before: Before, seq: number): Unfinished<Record> => {
-  const [step, head, tail, channel, database, key, sum, trace, unseen, holdMs, more, forwardId] = fields
+  const [step, head, tail, channel, database, key, sum, trace, unseen, holdMs, more] = fields
   if ((unseen == null) !== (holdMs == null)) throw badFrame('a key with one of its two times')
   const time = count.parse(before.time + count.parse(step))
   if (time <= before.time) throw badFrame('times that do not rise')
@@ -81,7 +80,6 @@ const parseRecord = (fields: readonly unknown[], before: Before, seq: number): U
   if (unseen != null) record.seen = count.parse(time - count.parse(unseen))
   if (holdMs != null) record.holdMs = count.parse(holdMs)
   if (more != null) record.more = count.parse(more)
-  if (forwardId != null) record.forwardId = name.parse(forwardId)
   if (trace != null) record.traceparent = traceparent.parse(trace)
   return record
 }

@@ -6,12 +6,6 @@ import { costs } from './usage.js'
 /** An expired message is still compared with records that were on their way when it expired. */
 const graceMs = 10_000
 
-/** Part of the memory for keys of observers whose publishes have timed out. Only a very late frame repeats those. */
-const observerShare = 0.25
-
-/** Keys that observers make begin with it, and no others. */
-export const observerKeyMark = '\u0002'
-
 const nameOf = ({ database, extra }: Entry): string => `${database}\0${extra.key}`
 
 /**
@@ -24,9 +18,7 @@ const nameOf = ({ database, extra }: Entry): string => `${database}\0${extra.key
  */
 export class IdempotencyKeys {
   /** By database and key, the latest message in canonical order; the one that was committed first comes first. */
-  readonly #clients = new Map<string, Entry>()
-  /** The same, for keys that observers made. They are many, and must not push out those of clients. */
-  readonly #observers = new Map<string, Entry>()
+  readonly #holders = new Map<string, Entry>()
 
   constructor(
     readonly options: CoreOptions,
@@ -37,32 +29,27 @@ export class IdempotencyKeys {
   ) {}
 
   get size(): number {
-    return this.#clients.size + this.#observers.size
+    return this.#holders.size
   }
 
-  *holders(): IterableIterator<Entry> {
-    yield* this.#clients.values()
-    yield* this.#observers.values()
-  }
-
-  #tableOf(key = ''): Map<string, Entry> {
-    return key.startsWith(observerKeyMark) ? this.#observers : this.#clients
+  holders(): IterableIterator<Entry> {
+    return this.#holders.values()
   }
 
   /** The message that holds this key now. */
   get(database: string, key: string, nowMs: number): Entry | undefined {
-    const holder = this.#tableOf(key).get(`${database}\0${key}`)
+    const holder = this.#holders.get(`${database}\0${key}`)
     return holder && this.#isOver(holder, nowMs) ? undefined : holder
   }
 
   /** Whether this record must be kept for its key. */
   holds(entry: Entry): boolean {
-    return entry.extra.key !== undefined && this.#tableOf(entry.extra.key).get(nameOf(entry))?.is(entry) === true
+    return entry.extra.key !== undefined && this.#holders.get(nameOf(entry))?.is(entry) === true
   }
 
   /** The message that `entry` repeats, if it does. Otherwise `entry` holds the key from now on. */
   claim(entry: Entry, nowMs: number): Entry | undefined {
-    const holder = this.#tableOf(entry.extra.key).get(nameOf(entry))
+    const holder = this.#holders.get(nameOf(entry))
     const { seen = 0 } = entry.extra
     if (holder && holder.time > seen && !this.#isOver(holder, nowMs - graceMs)) return holder
     this.hold(entry)
@@ -72,7 +59,7 @@ export class IdempotencyKeys {
   /** `entry` is a message. If both sides of a split accepted its key, the later one holds it, on every node. */
   hold(entry: Entry): void {
     const name = nameOf(entry)
-    const table = this.#tableOf(entry.extra.key)
+    const table = this.#holders
     const holder = table.get(name)
     if (holder && !precedes(holder, entry)) return
     if (holder) this.#release(name, holder)
@@ -89,31 +76,22 @@ export class IdempotencyKeys {
 
   /** Releases the messages that no record can repeat any more. */
   expire(nowMs: number): void {
-    for (const table of [this.#clients, this.#observers])
-      for (const [name, holder] of table) {
-        const isSurplus = table === this.#observers && this.#isSurplus(holder, nowMs)
-        if (!isSurplus && !this.#isOver(holder, nowMs - graceMs)) break
-        this.#release(name, holder)
-      }
-  }
-
-  /** Without this, publishes through observers would fill the memory although their clients use no keys. */
-  #isSurplus({ bornMs }: Entry, nowMs: number): boolean {
-    const { memoryBytes, publishTimeoutMs } = this.options
-    const isFull = memoryBytes > 0 && this.#observers.size * costs.key > memoryBytes * observerShare
-    return isFull && nowMs - bornMs > publishTimeoutMs
+    for (const [name, holder] of this.#holders) {
+      if (!this.#isOver(holder, nowMs - graceMs)) break
+      this.#release(name, holder)
+    }
   }
 
   /** Releases the keys of this origin up to a record. */
   forget(origin: OriginLog, seq: number): void {
     // Nearly always nothing is held any more.
     if (origin.first > Math.min(seq, origin.received)) return
-    for (const [name, holder] of [...this.#clients, ...this.#observers])
+    for (const [name, holder] of this.#holders)
       if (holder.origin === origin && holder.seq <= seq) this.#release(name, holder)
   }
 
   #release(name: string, holder: Entry): void {
-    this.#tableOf(holder.extra.key).delete(name)
+    this.#holders.delete(name)
     this.count(holder.database, -costs.key - name.length)
     this.released(holder)
   }

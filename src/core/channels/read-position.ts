@@ -57,9 +57,11 @@ export class ReadPosition {
     reading.#addForgotten(cursor.origins, unknownOrigins)
     // A cursor without space for all origins leaves out those whose gap was reported. So report them now.
     const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
+    // A gap stays due until one node knows all origins. An observer of the former cluster knows only the old ones.
+    const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(2))
     for (const origin of reading.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false
-      if (origin.mark === 0 && (isCrowded || !isRelated)) origin.mark = 2
+      if (origin.mark === 0 && (isCrowded || isApart)) origin.mark = 2
     }
     return reading
   }
@@ -145,8 +147,8 @@ export class ReadPosition {
    * was reported. Should they return, their messages are delivered again.
    */
   #kept(): UnknownOrigin[] {
-    const named = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), this.unknownOrigins.length)
-    const excess = named - this.originsMax
+    const known = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
+    const excess = this.unknownOrigins.length + Math.max(1, known) - this.originsMax
     if (excess <= 0) return this.unknownOrigins
     const reported = this.unknownOrigins.filter(({ mark }) => mark === 1).sort((a, b) => (a.id < b.id ? -1 : 1))
     const dropped = new Set(reported.slice(0, excess))
@@ -154,11 +156,16 @@ export class ReadPosition {
   }
 
   cursor(): Cursor {
-    const components = this.#kept().map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
+    const unknown = this.#kept().filter(({ seq, mark }) => seq > 0 || mark === 2)
+    const components = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
     this.orderedLog.ids.forEach((id, slot) => {
       const seq = this.seqs[slot] ?? 0
       if (seq > 0) components.push([id, seq, 0])
     })
+    // Even before the first message, a cursor names its cluster. After a restart of all nodes it then reveals the gap.
+    const [oldest] = this.orderedLog.ids
+    if (oldest && components.length === unknown.length && unknown.length < this.originsMax)
+      components.push([oldest, 0, 0])
     components.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {
       time: this.time,
@@ -193,6 +200,8 @@ interface UnknownOriginsOptions {
   readonly latestMs: (now: Now) => number
   /** How long a node may need to learn of a new one. */
   readonly graceMs: number
+  /** The node knows all members that there were at this time, by its monotonic clock. */
+  readonly currentMs?: () => number
   readonly originsMax: number
   /** True if a subscriber at these numbers has read all messages of this dead origin. */
   readonly isOver?: (id: NodeId, reached: (member: NodeId) => number) => boolean
@@ -214,15 +223,19 @@ export class UnknownOrigins {
   }
 
   inGracePeriod(id: NodeId): boolean {
-    const { viewSince, latestMs } = this.options
+    const { viewSince, latestMs, graceMs, currentMs } = this.options
     const bornMs = bornAt(id)
     // The origin is older than the view, or its clock was ahead.
     if (bornMs < viewSince() - skewMs || bornMs > latestMs(this.#now) + skewMs) return false
-    const seenMs = this.#seenMs.get(id)
-    if (seenMs !== undefined) return this.#now.ms - seenMs < this.options.graceMs
+    if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
+    const seenMs = this.#seenMs.get(id) ?? 0
+    return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)
+  }
+
+  /** Starts the grace period of an origin at this time. */
+  see(id: NodeId, ms: number): void {
     const [oldest] = this.#seenMs.keys()
     if (this.#seenMs.size >= seenMax && oldest) this.#seenMs.delete(oldest)
-    this.#seenMs.set(id, this.#now.ms)
-    return true
+    this.#seenMs.set(id, ms)
   }
 }

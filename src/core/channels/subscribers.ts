@@ -29,6 +29,9 @@ const isSame = (a: Poll, b: Poll): boolean =>
   !b.isStream &&
   b.subscriber.subscription === undefined
 
+/** A subscriber that may be owed a gap waits no longer. By then, its node usually knows. */
+const gapDueMs = 1000
+
 /** Subscribers that get the same answer. */
 interface Group {
   readonly answer: Answer | undefined
@@ -276,7 +279,7 @@ export class Subscribers {
         // A postponed subscriber returns with the position from which it has messages to read.
         const at = this.builder.ofSubscription(poll, since)
         at.hasMore = since !== undefined
-        this.#results.answer([subscriber], this.builder.make(channels, at, [], gap))
+        this.#results.answer([subscriber], this.builder.make(channels, at, [], at.hasNewGap ? 'unknown_origin' : gap))
       }
     }
     if (plain.length > 0) this.#results.answer(plain, this.builder.empty())
@@ -294,7 +297,7 @@ export class Subscribers {
 
   #wait({ subscriber, limit, waitMs, lenientMs }: Poll, channels: Channel[], ahead?: Cursor, gap?: GapReason): void {
     // A whole number needs no object of its own.
-    const untilMs = Math.ceil(this.#results.nowMs + waitMs)
+    const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(2) ? Math.min(waitMs, gapDueMs) : waitMs))
     const poll = new Subscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     this.#waiting.add(poll)

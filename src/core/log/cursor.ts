@@ -26,8 +26,7 @@ const none: readonly NodeId[] = []
 export const formatCursor = (cursor: Cursor): string => {
   let text = version + base64(cursor.time)
   cursor.origins.forEach((origin, i) => {
-    const seq = cursor.seqs[i] ?? 0
-    if (seq > 0) text += `.${'~'.repeat(cursor.marks[i] ?? 0)}${origin}${base64(seq)}`
+    text += `.${'~'.repeat(cursor.marks[i] ?? 0)}${origin}${base64(cursor.seqs[i] ?? 0)}`
   })
   return text + checksum(hashText(emptyHash, text))
 }
@@ -55,7 +54,7 @@ const startOf = (index: number, label: string, high: number): Start => {
 
 const endOf = (number: number, high: number): string => (high > 0 ? pair(number - high * pairBase) : base64(number))
 
-/** Writes the same as `formatCursor`, but faster. The number at `slot` is replaced by `seq`. */
+/** Writes the same as `formatCursor`, but faster, and without origins at 0. The number at `slot` is replaced by `seq`. */
 const format = (time: number, origins: readonly NodeId[], seqs: readonly number[], slot = -1, seq = 0): string => {
   const high = Math.floor(time / pairBase)
   const start = startOf(0, version, high)
@@ -150,7 +149,8 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
     const origin = originAt(text, from, known[count])
     parser.at = from + idLength
     const seq = parser.number()
-    if (text.charCodeAt(at) !== point || !origin || !seq || previous >= origin || count === originsMax) return undefined
+    if (text.charCodeAt(at) !== point || !origin || seq === undefined || previous >= origin || count === originsMax)
+      return undefined
     origins[count] = origin
     seqs[count] = seq
     marks[count] = mark

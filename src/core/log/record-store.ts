@@ -161,10 +161,9 @@ export interface ChannelRef {
 }
 
 /** Returns the fields that most records do not have. */
-const extraOf = ({ key, digest, forwardId, traceparent, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
+const extraOf = ({ key, digest, traceparent, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
   key,
   digest,
-  forwardId,
   traceparent,
   seen,
   holdMs,
@@ -316,14 +315,13 @@ export class Entry {
 
   record(): Record {
     const { database, channel, head, tail, seq, time, extra } = this
-    const { key, digest = '', forwardId, traceparent, seen, holdMs, more } = extra
+    const { key, digest = '', traceparent, seen, holdMs, more } = extra
     const record: Unfinished<Record> = { database, channel, head, tail, seq, time }
     if (extra === noExtra) return record
     if (key !== undefined) {
       record.key = key
       record.digest = digest
     }
-    if (forwardId !== undefined) record.forwardId = forwardId
     if (traceparent !== undefined) record.traceparent = traceparent
     if (seen !== undefined) record.seen = seen
     if (holdMs !== undefined) record.holdMs = holdMs

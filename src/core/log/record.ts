@@ -32,8 +32,6 @@ export interface NewMessage {
   readonly key?: string
   /** A digest of channel and content, present with `key`. It tells whether a key is used again for another message. */
   readonly digest?: string
-  /** With the key of a client: names the observer and its request. The observer may send that request again. */
-  readonly forwardId?: string
   /** The trace that the publisher named. See `traceparentOf`. */
   readonly traceparent?: string
 }

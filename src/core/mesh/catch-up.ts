@@ -196,18 +196,12 @@ export class CatchUp {
    * the rest: a batch could be incomplete, or an answer without its question.
    */
   dropOrphans(members: readonly NodeId[]): void {
-    const { orderedLog, tombstones, staging, store, isCaughtUp, self } = this.#mesh
+    const { staging, isCaughtUp } = this.#mesh
     if (this.#heldTarget) return
     const committedBy = this.#committedBy
     if (isCaughtUp || !committedBy || members.some((id) => committedBy.includes(id))) return
     this.#committedBy = undefined
-    const copied = orderedLog.origins.filter(({ id }) => id !== self)
-    for (const origin of copied) {
-      store.channels.forget(origin)
-      tombstones.discard(origin.id)
-    }
-    orderedLog.lastTime = 0
-    orderedLog.lastOrigin = ''
+    this.#mesh.clear()
     staging.clear()
     this.held.length = 0
   }

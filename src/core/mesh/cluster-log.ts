@@ -25,8 +25,8 @@ export abstract class ClusterLog {
   draining = false
   /** True while this node has all messages that it should have. */
   isCaughtUp = false
-  /** True while other nodes refuse this one, and it has never been in a view with another. */
-  isRefused = false
+  /** Why this node serves no clients although it is caught up. */
+  #hindrance: Refusal | undefined
   /** The time of the current step. */
   now: Now
   readonly self: NodeId
@@ -52,6 +52,7 @@ export abstract class ClusterLog {
       viewSince: () => this.viewSinceMs,
       latestMs: () => this.latestMs,
       graceMs: silenceMs + newsMs,
+      currentMs: () => this.currentMs,
       originsMax: options.cursorOriginsMax,
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
@@ -72,6 +73,11 @@ export abstract class ClusterLog {
   /** What observers learn of the clocks. */
   abstract readonly clockTimes: SourceClocks
   abstract readonly viewMembers: readonly KnownMember[]
+  /** This node knows all members that there were at this time. */
+  abstract readonly currentMs: number
+  /** See `Pong`. */
+  abstract readonly behindMs: number
+  abstract readonly rank: number
   /** Returns the last sign of life of a member. */
   abstract pulse(): Pulse
   /** Returns how long ago a node accepted this message, by the clock of the cluster. */
@@ -82,7 +88,32 @@ export abstract class ClusterLog {
   /** Why this node takes no requests. */
   get refusal(): Refusal | undefined {
     if (this.draining) return stopping
-    return this.isCaughtUp && !this.isRefused ? undefined : this.notCaughtUp
+    return this.#hindrance ?? (this.isCaughtUp ? undefined : this.notCaughtUp)
+  }
+
+  /** Stops serving clients for this reason, or goes on. Subscribers get their cursor, and continue at another node. */
+  hinder(refusal: Refusal | undefined): void {
+    const wasServing = this.serves
+    this.#hindrance = refusal
+    if (!wasServing || !refusal) return
+    this.store.subscribers.end()
+    this.followers.restart()
+    this.results.report('not_ready', { reason: refusal.reason })
+  }
+
+  /** Drops all that this node has copied, as if it had just started. */
+  clear(): void {
+    const { orderedLog, tombstones, store, self } = this
+    for (const origin of orderedLog.origins) {
+      if (origin.id === self) continue
+      store.channels.forget(origin)
+      orderedLog.remove(origin.id)
+      this.#unknownOrigins.see(origin.id, Number.NEGATIVE_INFINITY)
+    }
+    tombstones.clear()
+    orderedLog.lastTime = 0
+    orderedLog.lastOrigin = ''
+    orderedLog.horizon = 0
   }
 
   get unready(): string | undefined {
@@ -144,6 +175,11 @@ export interface MemberContext extends ClusterLog {
   readonly lamport: Lamport
   readonly members: FailureDetector
   readonly staging: Staging
-  readonly viewChange: { readonly view: View; readonly frozen: boolean; readonly isOut: boolean }
+  readonly viewChange: {
+    readonly view: View
+    readonly frozen: boolean
+    readonly isOut: boolean
+    readonly tooFew: number | undefined
+  }
   send(to: readonly NodeId[], message: Direct): void
 }

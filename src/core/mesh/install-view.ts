@@ -21,6 +21,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
+  dropClosed(orderedLog, sync, decisions)
   merge(mesh, decisions)
   catchUp.dropUncommitted(members)
   own.passed(mesh.origin.committed)
@@ -50,6 +51,14 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
 export const adoptFetched = (mesh: InstallContext): void => {
   merge(mesh, mesh.catchUp.adopt())
   mesh.catchUp.applyFloors()
+}
+
+/** R10. The records leave holes, so no number is used twice. */
+const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decisions: readonly Decision[]): void => {
+  for (const { origin, seq } of closed) {
+    const { decided = 0, to = 0 } = decisions.find(({ id }) => id === origin) ?? {}
+    for (let next = Math.max(seq, decided) + 1; next <= to; next++) orderedLog.get(origin)?.drop(next)
+  }
 }
 
 /** I2: no member has committed more than the target, and all of the target is here. */

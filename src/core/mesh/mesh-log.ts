@@ -28,7 +28,7 @@ import { ClusterLog, type MemberContext } from './cluster-log.js'
 import { FailureDetector, type Member } from './failure-detector.js'
 import { Clocks, Gossip } from './gossip.js'
 import { adoptFetched, install } from './install-view.js'
-import { Readiness } from './readiness.js'
+import { Readiness, tooFewMembers } from './readiness.js'
 import { OwnLog, Replication } from './replication.js'
 import { isInOrder, Staging, serve } from './state-transfer.js'
 import { ViewChange } from './view-change.js'
@@ -46,6 +46,7 @@ const leaseMs = 10_000
  */
 export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
+  readonly behindMs = 0
   readonly origin: OriginLog
   readonly lamport: Lamport
   readonly members: FailureDetector
@@ -86,6 +87,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.catchUp = new CatchUp(this)
     this.gossip = new Gossip(this)
     this.store.listener = this.followers
+    if (options.minMembers > 1) this.hinder(tooFewMembers(1, options))
   }
 
   get viewSinceMs(): number {
@@ -109,6 +111,17 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const state = id === this.self ? this.options : this.members.get(id)?.state
       return state ? [knownMember(id, state)] : []
     })
+  }
+
+  /** A new member needs a new view. While all members report this one, there is none. */
+  get currentMs(): number {
+    const { viewChange, members, options, now, self } = this
+    const others = viewChange.view.members.filter((id) => id !== self).map((id) => members.get(id)?.aliveMs ?? 0)
+    return viewChange.busy ? Number.NEGATIVE_INFINITY : Math.min(now.ms, ...others) - 2 * options.heartbeatMs
+  }
+
+  get rank(): number {
+    return 2 * this.viewChange.view.members.length + 1
   }
 
   pulse(): Pulse {
@@ -341,6 +354,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.isCaughtUp ||= sync.ready
     const members = view.members.map((id) => this.#nameOf(id))
     this.results.report('view_installed', { view: viewText(view.id), members })
+    this.readiness.checkService()
     this.publishing.release()
     this.replication.commit()
     this.gossip.touch()

@@ -1,6 +1,16 @@
 import type { NodeId } from '../log/node-id.js'
 import type { CoreOptions } from '../options.js'
-import { type DeadEnd, type LogEnd, type State, type Sync, sameView, type View, type ViewId } from '../peer-messages.js'
+import {
+  type ClosedLog,
+  compareViews,
+  type DeadEnd,
+  type LogEnd,
+  type State,
+  type Sync,
+  sameView,
+  type View,
+  type ViewId,
+} from '../peer-messages.js'
 import type { FailureDetector, Member } from './failure-detector.js'
 
 /**
@@ -81,6 +91,12 @@ interface Furthest {
   readonly by: NodeId
 }
 
+interface TargetLog {
+  readonly origin: NodeId
+  readonly held: Furthest
+  readonly committed: Furthest
+}
+
 /**
  * The proposer's side of a view change. It collects a STATE message from every member, announces what all must hold,
  * and waits until they do. Any failure ends the whole proposal. The next one has a higher ballot and starts from the
@@ -117,12 +133,12 @@ export class Proposal {
   }
 
   /** All states are here. Returns the target of the view. `ends`: what this node knows of dead origins. */
-  conclude(self: NodeId, ends: readonly DeadEnd[]): Sync {
+  conclude(self: NodeId, ends: readonly DeadEnd[], closesLogs: boolean): Sync {
     const states = [...this.states.values()]
     // Of equal numbers, that of this node wins.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
-    const logs = new Map<NodeId, { origin: NodeId; held: Furthest; committed: Furthest }>()
+    const logs = new Map<NodeId, TargetLog>()
     for (const [id, { have, committed }] of this.states) {
       have.forEach(([origin, seq], i) => {
         const log = logs.get(origin)
@@ -156,8 +172,32 @@ export class Proposal {
       horizon: this.#horizon(done),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
+      closed: closesLogs ? this.#closed(wanted) : [],
     }
     return this.sync
+  }
+
+  /**
+   * R10: a node that was cut off may hold records that the majority never got. They would come late, so they are dropped.
+   * As in Paxos, the latest view that any member has accepted decides, because it may have begun somewhere. Records
+   * stay if their holder was in a later view than the one that closed their log: that view may have acknowledged them.
+   */
+  #closed(logs: readonly TargetLog[]): ClosedLog[] {
+    const states = [...this.states.values()]
+    const latest = states.reduce((a, b) =>
+      (compareViews(b.accepted, a.accepted) || compareViews(b.view, a.view)) > 0 ? b : a,
+    )
+    return logs.flatMap(({ origin, held, committed }) => {
+      const isMember = this.members.includes(origin)
+      const before = latest.closed.find((each) => each.origin === origin)
+      if (before) {
+        const end = Math.max(before.seq, committed.seq)
+        const holders = states.filter(({ have }) => have.some(([id, seq]) => id === origin && seq > end))
+        if (holders.every(({ view }) => compareViews(view, before.view) <= 0))
+          return isMember ? { ...before, view: this.id } : before
+      }
+      return isMember ? [] : { origin, seq: held.seq, view: latest.accepted }
+    })
   }
 
   /** Returns for each forgotten log the greatest number up to which any member has forgotten it. */

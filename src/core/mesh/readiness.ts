@@ -1,3 +1,5 @@
+import type { Refusal } from '../errors.js'
+import type { CoreOptions } from '../options.js'
 import { sameView } from '../peer-messages.js'
 import type { Dialled } from '../protocol.js'
 import type { CatchUp } from './catch-up.js'
@@ -5,6 +7,11 @@ import type { MemberContext } from './cluster-log.js'
 
 /** A new node waits this many suspicion times for a ready node that has fallen silent. */
 const silences = 10
+
+export const tooFewMembers = (count: number, { minMembers }: CoreOptions): Refusal => ({
+  code: 'not_ready',
+  reason: `this node has ${count} of the ${minMembers} members that --min-members demands`,
+})
 
 type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
 
@@ -38,19 +45,19 @@ export class Readiness {
    * A node may found a cluster before the others start, and be refused by them later. It then stops serving, and keeps
    * its messages. A node that had a peer goes on, because a new node with wrong options must not stop a cluster.
    */
-  #checkRefusals(): void {
-    const mesh = this.#mesh
-    this.#hadPeer ||= mesh.viewChange.view.members.length > 1
-    const wasServing = mesh.serves
-    mesh.isRefused = mesh.isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
-    if (!wasServing || !mesh.isRefused) return
-    mesh.store.subscribers.end()
-    mesh.followers.restart()
+  checkService(): void {
+    const { viewChange, options, isCaughtUp, notCaughtUp } = this.#mesh
+    const { length } = viewChange.view.members
+    const members = Math.min(length, viewChange.tooFew ?? length)
+    this.#hadPeer ||= length > 1
+    const isRefused = isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
+    const lack = members < options.minMembers ? tooFewMembers(members, options) : undefined
+    this.#mesh.hinder(isRefused ? notCaughtUp : lack)
   }
 
   /** Returns true if this node has just become the first ready node of its cluster. */
   check(): boolean {
-    this.#checkRefusals()
+    this.checkService()
     const { members, options, viewChange, now, self } = this.#mesh
     if (this.#mesh.isCaughtUp || viewChange.frozen) return false
     const { view } = viewChange

@@ -111,7 +111,8 @@ export class OwnLog implements PublishLog {
     for (const i of publish.fresh) this.#stamp(messages[i] as NewMessage)
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.more = count - 1
-    if (ack === 'local') this.#confirmAtOnce(publish)
+    // A node that is cut off drops what it has accepted alone, so it must not acknowledge that.
+    if (ack === 'local' && this.#mesh.options.minMembers === 1) this.#confirmAtOnce(publish)
     else this.pending.add(publish)
   }
 

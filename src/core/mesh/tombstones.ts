@@ -43,7 +43,7 @@ export class Tombstones {
 
   /** Compares a cursor with what is forgotten: the subscriber had all of it, missed some, or knows more. */
   originStatus(id: NodeId, seq: number): 'known' | 'missed' | 'beyond' {
-    const forgotten = this.#forgotten.get(id) ?? 0
+    const forgotten = this.#forgotten.get(id) ?? -1
     return seq > forgotten ? 'beyond' : seq < forgotten ? 'missed' : 'known'
   }
 
@@ -181,10 +181,9 @@ export class Tombstones {
     return origin
   }
 
-  /** Removes an origin as if it had never been here. Later records of members then prove nothing about it. */
-  discard(id: NodeId): void {
-    this.orderedLog.remove(id)
-    this.#ends.delete(id)
+  clear(): void {
+    this.#forgotten.clear()
+    this.#ends.clear()
   }
 
   /** Takes an origin back: its node was away for very long, or was on the other side of a long split. */

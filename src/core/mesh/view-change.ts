@@ -37,6 +37,9 @@ export class ViewChange {
   isOut = false
   /** This node was paused for so long that the others may have evicted what it still receives in this view. */
   pausedTooLong = false
+  /** Set while this node would propose a view, but reaches only so many members. */
+  tooFew: number | undefined
+  #accepted: Pick<State, 'accepted' | 'closed'>
   readonly #mesh: ViewChangeContext
   readonly #targetView: TargetView
   #promisedMs = 0
@@ -56,6 +59,7 @@ export class ViewChange {
     this.#targetView = new TargetView(mesh.members)
     this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
     this.promised = this.view.id
+    this.#accepted = { accepted: this.view.id, closed: [] }
   }
 
   get #nowMs(): number {
@@ -87,6 +91,7 @@ export class ViewChange {
     if (!differs && !divided && !this.pausedTooLong && !(want[0] === mesh.self && this.#mayForget())) {
       this.#differsSinceMs = undefined
       this.#attempts = 0
+      this.tooFew = undefined
       return
     }
     this.#differsSinceMs ??= this.#nowMs
@@ -117,6 +122,10 @@ export class ViewChange {
 
   #propose(members: readonly NodeId[]): void {
     const mesh = this.#mesh
+    if (members.length < mesh.options.minMembers) {
+      this.tooFew = members.length
+      return
+    }
     this.#attempts++
     this.#ballot = Math.max(this.#ballot, this.promised.ballot, this.view.id.ballot) + 1
     const id = { ballot: this.#ballot, proposer: mesh.self }
@@ -125,7 +134,7 @@ export class ViewChange {
     this.#promise(id, members)
     this.#proposal = proposal
     this.#broadcast({ type: 'propose', id, members }, proposal)
-    this.onState(mesh.self, viewState(mesh, id, members))
+    this.onState(mesh.self, viewState(mesh, id, members, this.#accepted))
   }
 
   #promise(id: ViewId, members: readonly NodeId[]): void {
@@ -156,13 +165,13 @@ export class ViewChange {
     if (order < 0) this.#mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
     if (order < 0 || (order === 0 && !this.frozen)) return
     if (order > 0) this.#promise(id, members)
-    if (!this.#sync) this.#mesh.send([from], viewState(this.#mesh, id, members))
+    if (!this.#sync) this.#mesh.send([from], viewState(this.#mesh, id, members, this.#accepted))
   }
 
   /** True if the proposer is excluded, or leaves out a reachable member that is older or, unlike it, ready. */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
     const peer = this.#mesh.members.get(from)
-    if (peer && this.#nowMs < peer.excludedUntilMs) return true
+    if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
     return this.view.members.some((id) => {
       const member = this.#mesh.members.get(id)
@@ -189,8 +198,8 @@ export class ViewChange {
     proposal.states.set(from, state)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
-    const { self, tombstones, isCaughtUp } = this.#mesh
-    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [])
+    const { self, tombstones, isCaughtUp, options } = this.#mesh
+    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], options.minMembers > 1)
     proposal.sentMs = this.#nowMs
     this.#broadcast(sync, proposal)
     this.onSync(self, sync)
@@ -216,6 +225,7 @@ export class ViewChange {
     if (!sync) return
     this.#synced ||= this.#mesh.catchUp.target(sync, this.#decisions)
     if (!this.#synced) return
+    this.#accepted = { accepted: sync.id, closed: sync.closed }
     if (sync.id.proposer === this.#mesh.self) this.onSynced(this.#mesh.self, sync.id)
     else this.#mesh.send([sync.id.proposer], { type: 'synced', id: sync.id })
   }
@@ -237,6 +247,8 @@ export class ViewChange {
     this.view = { id: sync.id, members: sync.members }
     this.frozen = false
     this.pausedTooLong = false
+    this.tooFew = undefined
+    this.#accepted = { accepted: id, closed: sync.closed.filter(({ origin }) => !sync.members.includes(origin)) }
     this.#proposal = undefined
     this.#sync = undefined
     this.#installedMs = this.#nowMs
@@ -285,7 +297,12 @@ export class ViewChange {
 }
 
 /** Describes what this node holds, during a change to a view with these members. */
-const viewState = (mesh: MemberContext, id: ViewId, members: readonly NodeId[]): State => {
+const viewState = (
+  mesh: MemberContext,
+  id: ViewId,
+  members: readonly NodeId[],
+  accepted: Pick<State, 'accepted' | 'closed'>,
+): State => {
   const { orderedLog, lamport, tombstones, isCaughtUp, now } = mesh
   return {
     type: 'state',
@@ -299,5 +316,6 @@ const viewState = (mesh: MemberContext, id: ViewId, members: readonly NodeId[]):
     expired: tombstones.expired(mesh.members, mesh.viewChange.view.members, members, now.ms),
     horizon: orderedLog.horizon,
     forgotten: tombstones.forgotten,
+    ...accepted,
   }
 }

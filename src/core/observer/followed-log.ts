@@ -1,23 +1,18 @@
 import type { NodeId } from '../log/node-id.js'
 import type { Record } from '../log/record.js'
-import { type Entry, entryOf } from '../log/record-store.js'
+import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
 import type { ClusterLog } from '../mesh/cluster-log.js'
 import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../mesh/state-transfer.js'
 import type { Committed, FetchResponse, Following, LogEnd } from '../peer-messages.js'
 import { withoutKey } from './followers.js'
 
-/** An origin that the source does not know is kept for this many retention times. */
-const lives = 5
-
 /**
- * The log of an observer. It decides nothing: it holds committed records only, and its numbers never go back.
+ * The log of an observer. It decides nothing: it holds committed records only, and its numbers go back only if it drops all.
  * Subscribers see the whole of a message from the source, or nothing of it.
  */
 export class FollowedLog {
   readonly #log: ClusterLog
   readonly #staging = new Staging()
-  /** Origins that the source does not name, and since when. */
-  #unnamed: ReadonlyMap<NodeId, number> = new Map()
 
   constructor(log: ClusterLog) {
     this.#log = log
@@ -50,6 +45,17 @@ export class FollowedLog {
     return true
   }
 
+  /**
+   * True if this node has something that the source will not get in its view: all members have restarted, or the source
+   * is on the other side of a split. Cursors must then be judged as the source would judge them.
+   */
+  isForeignTo({ committed, forgotten, members }: Following): boolean {
+    const ends = new Map([...forgotten, ...committed])
+    const isBeyond = ({ id, received }: OriginLog): boolean =>
+      received > (ends.get(id) ?? -1) && !members.some((member) => member.id === id)
+    return this.#log.orderedLog.origins.some(isBeyond)
+  }
+
   /** Everything that was missing is here, and becomes visible in one step. False if something is missing after all. */
   begin(following: Following, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
@@ -68,8 +74,6 @@ export class FollowedLog {
     })
     const named = new Set(committed.map(([id]) => id))
     for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id), nowMs)
-    const unnamed = orderedLog.ids.filter((id) => !named.has(id))
-    this.#unnamed = new Map(unnamed.map((id) => [id, this.#unnamed.get(id) ?? nowMs]))
     tombstones.learnEnds(committed, deadEnds)
     orderedLog.raiseHorizon(horizon)
     orderedLog.passTime(time)
@@ -141,19 +145,5 @@ export class FollowedLog {
     const { store } = this.#log
     if (tail === '') store.adopt(entry)
     else store.commit(entry)
-  }
-
-  /** Drops origins that no member knows, because all members have restarted. Older cursors then hear of a gap. */
-  tidy(nowMs: number): void {
-    const { orderedLog, tombstones, store, options } = this.#log
-    const atMs = nowMs - lives * options.retentionMs
-    for (const origin of orderedLog.origins) {
-      if ((this.#unnamed.get(origin.id) ?? nowMs) > atMs || origin.oldest()) continue
-      // Waiting subscribers get a cursor that names the origin, because it may return after a split.
-      store.subscribers.end()
-      store.channels.forget(origin)
-      tombstones.discard(origin.id)
-      orderedLog.raiseHorizon(origin.time)
-    }
   }
 }

@@ -23,7 +23,7 @@ import type { Results } from '../results.js'
 
 /** Observers have no keys: members decide them. */
 export const withoutKey = <R extends Record>(record: R): R => {
-  const { key, digest: _, forwardId: _id, seen: _seen, holdMs: _hold, more, ...rest } = record
+  const { key, digest: _, seen: _seen, holdMs: _hold, more, ...rest } = record
   return key === undefined && more === undefined ? record : (rest as R)
 }
 
@@ -36,6 +36,8 @@ interface FollowedNode extends TransferContext {
   readonly refusal: Refusal | undefined
   readonly clockTimes: SourceClocks
   readonly viewMembers: readonly KnownMember[]
+  readonly behindMs: number
+  readonly rank: number
   pulse(): Pulse
   forwarded(from: NodeId, forward: Forward): void
 }
@@ -80,6 +82,14 @@ export class Followers implements CommitListener {
     else if (message.type === 'unfollow') this.#unfollow(from)
     else if (message.type === 'presence') this.#announced.set(from, message.observers)
     else if (message.type === 'forward') this.#forward(from, message)
+    else if (message.type === 'ping') this.#pong(from, message.sentMs)
+  }
+
+  #pong(from: NodeId, sentMs: number): void {
+    const { results, refusal, behindMs, rank } = this.#log
+    const standing = refusal ? { behindMs: 0, isFollowed: false, rank: 0 } : { behindMs, rank }
+    const message = { type: 'pong', sentMs, isFollowed: this.#followers.has(from), ...standing } as const
+    results.emit({ type: 'send', to: [from], message })
   }
 
   /** Joins the parts of a publish, and passes it on once the last part is here. */
@@ -150,6 +160,7 @@ export class Followers implements CommitListener {
       deadEnds: tombstones.deadEnds,
       clocks: clockTimes,
       members: viewMembers,
+      behindMs: this.#log.behindMs,
     }
   }
 
@@ -200,7 +211,7 @@ export class Followers implements CommitListener {
 
   /** The log has changed in another way than by commits, or this node stops: all followers must ask again. */
   restart(): void {
-    this.#clear()
+    if (this.#runs.length > 0) this.#send(this.#log.now.ms)
     if (this.#followers.size === 0) return
     const message: Unfollowed = { type: 'unfollowed', ready: this.#log.refusal === undefined }
     this.#log.results.emit({ type: 'send', to: [...this.#followers], message })

@@ -1,8 +1,6 @@
-import { observerKeyMark } from '../channels/idempotency-keys.js'
 import { overloaded } from '../errors.js'
 import { parseCursor } from '../log/cursor.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OwnedMessage } from '../log/record.js'
 import { detachMessage, sizeOf, sizeOfAll } from '../log/record-store.js'
 import type { ClusterLog } from '../mesh/cluster-log.js'
 import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-messages.js'
@@ -28,8 +26,9 @@ const partsOf = (forward: Forward, frameBytes: number): Forward[] => {
 }
 
 interface ForwardsContext extends ClusterLog {
-  /** Sends a message to the source. Returns false if there is none. */
-  send(message: ObserverMessage): boolean
+  /** The source, if there is one. */
+  readonly source: { readonly id: NodeId | undefined }
+  send(message: ObserverMessage): void
 }
 
 interface Pending {
@@ -37,19 +36,30 @@ interface Pending {
   readonly publisher: Publisher
   readonly sinceMs: number
   readonly bytes: number
-  /** How often it was sent to a source. */
-  tries: number
+  /** The node that may have accepted it. */
+  sentTo: NodeId | undefined
   /** Known, but not yet committed here. */
   outcome?: Outcome
 }
 
 const nameOf = ({ observer, number }: ForwardId): string => `${observer}${number}`
 
-const inDoubt = (reason: string): Outcome => ({ ok: false, code: 'outcome_unknown', reason, unknown: true })
+const inDoubt: Outcome = {
+  ok: false,
+  code: 'outcome_unknown',
+  reason: 'no member has confirmed it; it may yet be delivered: retry with the same key',
+  unknown: true,
+}
+const notSent: Outcome = {
+  ok: false,
+  code: 'overloaded',
+  reason: 'no member was reached; nothing was published',
+  unknown: false,
+}
 
 /**
- * Publishes that this observer has passed on to its source. After a change of the source all open ones are sent again,
- * in their order. Each message has a key, so members take it once.
+ * Publishes that this observer passes on to its source. One goes to a second node only if the first has refused it.
+ * Otherwise both sides of a split could accept it, and no key prevents that.
  */
 export class Forwards {
   readonly #observer: ForwardsContext
@@ -75,23 +85,15 @@ export class Forwards {
   /** Passes on a publish of a client. */
   append({ publisher, messages, ack, minCopies }: Publish): void {
     const { self, results } = this.#observer
-    const number = ++this.#number
-    const keyed = messages.map((message, i): OwnedMessage => {
-      const own = detachMessage(message)
-      const forwardId = `${self}${number}.${i}`
-      if (own.key !== undefined) return { ...own, forwardId }
-      return { ...own, key: observerKeyMark + forwardId, digest: '' }
-    })
-    const plain = { type: 'forward', observer: self, number, ageMs: 0, ack, minCopies, more: false } as const
-    this.#add({ ...plain, messages: keyed }, publisher, results.nowMs)
+    const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minCopies } as const
+    this.#add({ ...plain, messages: messages.map(detachMessage), more: false }, publisher, results.nowMs)
   }
 
   /** Passes on what an observer has sent that follows this one. */
   relay(from: NodeId, forward: Forward): void {
     const { observer, number, ageMs } = forward
     // It has come back: observers follow each other in a ring.
-    if (observer === this.#observer.self) return
-    this.#remove(nameOf(forward))
+    if (observer === this.#observer.self || this.#pending.has(nameOf(forward))) return
     this.#add(forward, new ForwardedPublisher(from, { observer, number }), this.#observer.results.nowMs - ageMs)
   }
 
@@ -103,57 +105,56 @@ export class Forwards {
       results.published(publisher, { ok: false, ...refusal, unknown: false })
       return
     }
-    const pending: Pending = { forward, publisher, sinceMs, bytes, tries: 0 }
+    const pending: Pending = { forward, publisher, sinceMs, bytes, sentTo: undefined }
     this.#pending.set(nameOf(forward), pending)
     this.bytes += bytes
     this.#send(pending)
   }
 
   #send(pending: Pending): void {
-    const { options, results } = this.#observer
+    const { options, results, source } = this.#observer
     const forward = { ...pending.forward, ageMs: Math.max(0, results.nowMs - pending.sinceMs) }
-    let isSent = false
-    for (const part of partsOf(forward, options.frameBytes)) isSent = this.#observer.send(part)
-    if (isSent) pending.tries++
+    pending.sentTo = source.id
+    for (const part of partsOf(forward, options.frameBytes)) this.#observer.send(part)
   }
 
-  /** There is a new source. It may have all of these already, or none. */
-  resend(): void {
-    for (const pending of this.#pending.values()) if (!pending.outcome) this.#send(pending)
+  /** There is a new source. It gets the publishes that no node has. */
+  sendWaiting(): void {
+    for (const pending of this.#pending.values()) if (!pending.sentTo) this.#send(pending)
   }
 
-  /** A member has decided. What it refused may still be on its way through another member. */
-  decided(forwarded: Forwarded): void {
+  /** This node will not answer any more. */
+  lost(peer: NodeId): void {
+    for (const [name, pending] of this.#pending)
+      if (pending.sentTo === peer && !pending.outcome) this.#end(name, pending, inDoubt)
+  }
+
+  /** A node has answered. It may be a former source. */
+  decided(from: NodeId, forwarded: Forwarded): void {
     const pending = this.#pending.get(nameOf(forwarded))
-    if (!pending) return
+    if (pending?.sentTo !== from) return
     const { outcome } = forwarded
-    // The source has said so, too. The next one gets this publish.
-    if (!outcome.ok && !outcome.unknown && (outcome.code === 'not_ready' || outcome.code === 'draining')) return
-    const isDoubtful = !outcome.ok && !outcome.unknown && pending.tries > 1
+    if (!outcome.ok && !outcome.unknown && (outcome.code === 'not_ready' || outcome.code === 'draining')) {
+      pending.sentTo = undefined
+      if (this.#observer.source.id !== from) this.#send(pending)
+      return
+    }
     if (outcome.ok) this.#observer.results.counters.published += outcome.duplicates.filter((each) => !each).length
-    pending.outcome = isDoubtful ? inDoubt(`${outcome.reason}; an earlier attempt may yet be delivered`) : outcome
+    pending.outcome = outcome
     this.#settle(nameOf(forwarded), pending)
   }
 
   /** This node has committed more records. */
   committed(): void {
-    for (const [name, pending] of this.#pending) if (pending.outcome) this.#settle(name, pending)
+    for (const [name, pending] of this.#pending) this.#settle(name, pending)
   }
 
   /** A client gets its answer once this node has committed the message, so that it can read it here. */
-  #settle(name: string, { outcome, publisher, forward, sinceMs }: Pending): void {
+  #settle(name: string, pending: Pending): void {
+    const { outcome, publisher, forward } = pending
     if (!outcome) return
-    const { results } = this.#observer
-    const isOwn = !(publisher instanceof ForwardedPublisher)
-    if (!isOwn || !outcome.ok) {
-      this.#remove(name)
-      results.published(publisher, outcome, sinceMs)
-    } else if (forward.ack === 'local' || this.#hasCommitted(outcome.ids)) {
-      this.#remove(name)
-      const isOfClient = ({ key = observerKeyMark }: OwnedMessage): boolean => !key.startsWith(observerKeyMark)
-      const duplicates = forward.messages.map((message, i) => isOfClient(message) && outcome.duplicates[i] === true)
-      results.published(publisher, { ...outcome, duplicates }, sinceMs)
-    }
+    const mayWait = outcome.ok && forward.ack === 'all' && !(publisher instanceof ForwardedPublisher)
+    if (!mayWait || this.#hasCommitted(outcome.ids)) this.#end(name, pending, outcome)
   }
 
   #hasCommitted(ids: readonly string[]): boolean {
@@ -165,22 +166,16 @@ export class Forwards {
     })
   }
 
-  #remove(name: string): void {
-    this.bytes -= this.#pending.get(name)?.bytes ?? 0
+  #end(name: string, { bytes, publisher, sinceMs }: Pending, outcome: Outcome): void {
+    this.bytes -= bytes
     this.#pending.delete(name)
+    this.#observer.results.published(publisher, outcome, sinceMs)
   }
 
   /** Ends those that have no answer in time. */
   expire(nowMs: number): void {
     const fromMs = nowMs - this.#observer.options.publishTimeoutMs
-    for (const [name, { publisher, sinceMs, tries }] of this.#pending) {
-      if (sinceMs > fromMs) continue
-      this.#remove(name)
-      const outcome: Outcome =
-        tries > 0
-          ? inDoubt('not confirmed by every member in time; it may yet be delivered: retry with the same key')
-          : { ok: false, code: 'overloaded', reason: 'no member was reached; nothing was published', unknown: false }
-      this.#observer.results.published(publisher, outcome, sinceMs)
-    }
+    for (const [name, pending] of this.#pending)
+      if (pending.sinceMs <= fromMs) this.#end(name, pending, pending.sentTo ? inDoubt : notSent)
   }
 }

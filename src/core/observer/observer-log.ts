@@ -14,6 +14,7 @@ import {
   type Message,
   type ObserverMessage,
   type ObserverState,
+  type Pong,
   type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
@@ -25,15 +26,27 @@ import { Forwards } from './forwards.js'
 const avoidMs = 200
 /** Members whose pulse is remembered. */
 const pulsesMax = 64
+/** How often an observer tells its source that it is there, and pings the others. It pings the source at each heartbeat. */
+const pingOthersMs = 1000
+
+/** A node that may be followed. */
+interface Candidate {
+  avoidUntilMs: number
+  /** See `Pong`. It counts for the suspicion time. */
+  rank: number
+  rankedMs: number
+  /** True if its last answer was better than the source's. */
+  wasBetter: boolean
+}
 
 /**
- * Chooses the node to follow. It is left when its link closes, when it says that it is not ready, or when no member is
- * heard through it for the suspicion time. So observers that follow each other in a ring notice that they are cut off.
+ * Chooses the node to follow, by rank. It is left for a better one, when its link closes, when it says that it is not
+ * ready, or when no member is heard through it for the suspicion time. So observers that follow each other in a ring
+ * notice that they are cut off.
  */
 class Source {
   readonly #context: LogContext
-  /** Linked nodes that may be followed, and until when they are avoided. */
-  readonly #candidates = new Map<NodeId, number>()
+  readonly candidates = new Map<NodeId, Candidate>()
   /** The last counter of each member. */
   readonly #pulses = new Map<NodeId, number>()
   id: NodeId | undefined
@@ -51,32 +64,40 @@ class Source {
 
   get nextMs(): number {
     if (this.id) return this.#heardMs + this.#context.options.suspectMs
-    return Math.min(...this.#candidates.values())
+    return Math.min(...[...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs))
   }
 
   linked(peer: NodeId): void {
-    this.#candidates.set(peer, Number.NEGATIVE_INFINITY)
+    this.candidates.set(peer, { avoidUntilMs: Number.NEGATIVE_INFINITY, rank: 0, rankedMs: 0, wasBetter: false })
   }
 
-  unlinked(peer: NodeId): void {
-    this.#candidates.delete(peer)
-  }
-
-  /** True if the source has been silent for too long. */
-  isSilent(nowMs: number): boolean {
-    return this.id !== undefined && nowMs >= this.nextMs
+  /** Returns true if this node is better than the source for the second time in a row. Views change one node at a time. */
+  rank(peer: NodeId, rank: number, nowMs: number): boolean {
+    const candidate = this.candidates.get(peer)
+    const source = this.id && this.candidates.get(this.id)
+    if (!candidate) return false
+    const { wasBetter } = candidate
+    const isBetter = source !== undefined && source !== candidate && source.rank > 0 && rank > source.rank
+    Object.assign(candidate, { rank, rankedMs: nowMs, wasBetter: isBetter })
+    return wasBetter && isBetter
   }
 
   leave(nowMs: number): void {
-    if (this.id && this.#candidates.has(this.id)) this.#candidates.set(this.id, nowMs + avoidMs)
+    const candidate = this.id && this.candidates.get(this.id)
+    if (candidate) Object.assign(candidate, { avoidUntilMs: nowMs + avoidMs, rank: 0 })
     this.id = undefined
     this.isComplete = false
   }
 
-  /** Chooses one of the nodes that may be followed now. */
+  /** Chooses one of the best nodes that may be followed now. */
   choose(nowMs: number): NodeId | undefined {
-    const able = [...this.#candidates].filter(([, untilMs]) => untilMs <= nowMs).map(([id]) => id)
-    this.id = able[Math.floor(this.#context.random() * able.length)]
+    const { options, random } = this.#context
+    const rankOf = ({ rank, rankedMs }: Candidate): number =>
+      nowMs - rankedMs <= pingOthersMs + options.suspectMs ? rank : 0
+    const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
+    const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
+    const best = able.filter(([, candidate]) => rankOf(candidate) === top)
+    this.id = best[Math.floor(random() * best.length)]?.[0]
     this.#heardMs = nowMs
     return this.id
   }
@@ -102,8 +123,8 @@ class Source {
 
 /** A busy process may take no step for so long. */
 const pauseMs = 1000
-/** How often an observer tells its source that it is there. */
-const presenceMs = 1000
+
+const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than --observer-lag behind the members' }
 
 /**
  * The log of a node that follows the members, through one of them or through another observer, and passes publishes on
@@ -119,7 +140,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly forwards: Forwards
   /** When this node last sent its presence. */
   #presentMs = Number.NEGATIVE_INFINITY
-  /** When this node was last caught up with its source. */
+  #pingedMs = Number.NEGATIVE_INFINITY
+  /** When it last asked its source for what is missing. */
+  #askedMs = 0
+  /** This node has all that a member had committed by this time. */
   #completeMs = Number.NEGATIVE_INFINITY
   /** What the source said of clocks, and when. */
   #clocks: SourceClocks
@@ -159,12 +183,24 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   get nextMs(): number {
-    const presentMs = this.source.id ? this.#presentMs + presenceMs : Number.POSITIVE_INFINITY
-    return Math.min(this.source.nextMs, this.forwards.nextMs, presentMs)
+    return Math.min(this.source.nextMs, this.forwards.nextMs, this.#nextPingMs)
   }
 
-  behindMs(nowMs: number): number {
-    return nowMs - this.#completeMs
+  /** Each observer of a chain seems up to one interval further behind than it is. */
+  get #nextPingMs(): number {
+    return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.observerLagMs / 10)
+  }
+
+  get currentMs(): number {
+    return this.#completeMs - this.options.heartbeatMs
+  }
+
+  get behindMs(): number {
+    return this.now.ms - this.#completeMs
+  }
+
+  get rank(): number {
+    return this.behindMs > this.options.suspectMs ? 1 : 2 * this.viewMembers.length
   }
 
   /** This node and the observers that follow it. */
@@ -175,15 +211,34 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Begins a step. If the machine was suspended, or the process stopped, for longer than messages are kept, the members
-   * may have forgotten what this node still has. Then it serves no clients before its next complete answer.
+   * Begins a step. The monotonic clock stands still while a machine is suspended. After a pause that is longer than
+   * messages are kept, the members may also have forgotten what this node still has.
    */
   override begin(now: Now): void {
+    const { retentionMs, observerLagMs } = this.options
     const lostMs = Math.max(now.ms - this.now.ms, now.wall - this.now.wall)
     super.begin(now)
-    if (!this.isCaughtUp || lostMs <= this.options.retentionMs + pauseMs) return
-    this.isCaughtUp = false
-    this.#leaveSource()
+    if (lostMs > Math.min(retentionMs + pauseMs, observerLagMs)) {
+      this.#completeMs = Number.NEGATIVE_INFINITY
+      this.#leaveSource()
+    }
+    this.#checkLag()
+  }
+
+  #checkLag(): void {
+    this.hinder(this.isCaughtUp && this.behindMs > this.options.observerLagMs ? behind : undefined)
+  }
+
+  /** The source has answered what this node asked at `sentMs`. In a ring of observers, this time never moves on. */
+  #reached(sentMs: number, behindMs: number): void {
+    this.#completeMs = Math.max(this.#completeMs, sentMs - behindMs)
+    this.#checkLag()
+  }
+
+  #ponged(from: NodeId, { sentMs, behindMs, isFollowed, rank }: Pong): void {
+    const { source } = this
+    if (from === source.id && source.isComplete && isFollowed) this.#reached(sentMs, behindMs)
+    if (source.rank(from, rank, this.now.ms)) this.#leaveSource()
   }
 
   publish(publish: Publish): void {
@@ -199,17 +254,21 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   receive(input: LogInput): void {
     switch (input.type) {
       case 'received':
-        // Messages of a former source are ignored.
-        if (input.from === this.source.id) this.#hear(input.message)
+        if (input.message.type === 'pong') this.#ponged(input.from, input.message)
+        else if (input.message.type === 'forwarded') this.forwards.decided(input.from, input.message)
+        else if (input.from === this.source.id) this.#hear(input.message)
         if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
         break
       case 'linked':
+        this.forwards.lost(input.peer)
         this.source.linked(input.peer)
+        this.#ping([input.peer])
         this.#choose()
         break
       case 'unlinked':
         this.followers.unlinked(input.peer)
-        this.source.unlinked(input.peer)
+        this.forwards.lost(input.peer)
+        this.source.candidates.delete(input.peer)
         if (this.source.id === input.peer) this.#leaveSource()
         break
       case 'dialled':
@@ -240,9 +299,6 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         if (message.ready) this.#follow()
         else this.#leaveSource()
         break
-      case 'forwarded':
-        this.forwards.decided(message)
-        break
       default:
       // Requests of a follower, or of members among themselves.
     }
@@ -255,48 +311,62 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   tick(): void {
     const { ms } = this.now
-    if (this.source.isSilent(ms)) this.#leaveSource()
+    if (this.source.id && ms >= this.source.nextMs) {
+      this.forwards.lost(this.source.id)
+      this.#leaveSource()
+    }
     this.#choose()
     this.forwards.expire(ms)
-    if (this.source.isComplete) this.log.tidy(ms)
-    if (this.isCaughtUp && this.behindMs(ms) > this.options.observerLagMs) this.#fallBehind()
-    if (this.source.id && ms >= this.#presentMs + presenceMs) this.#present()
+    if (ms >= this.#presentMs + pingOthersMs) this.#present()
+    else if (ms >= this.#nextPingMs) this.#ping(this.source.id ? [this.source.id] : [])
   }
 
   #present(): void {
     this.#presentMs = this.now.ms
     this.send({ type: 'presence', observers: this.observers })
+    this.#ping([...this.source.candidates.keys()])
   }
 
-  /** Subscribers get their cursor, and go on at another node. */
-  #fallBehind(): void {
-    this.isCaughtUp = false
-    this.store.subscribers.end()
-    this.followers.restart()
-    this.results.report('observer_behind', { seconds: Math.round(this.behindMs(this.now.ms) / 1000) })
+  #ping(to: readonly NodeId[]): void {
+    this.#pingedMs = this.now.ms
+    if (to.length > 0)
+      this.results.emit({ type: 'send', to, message: { type: 'ping', sentMs: Math.floor(this.now.ms) } })
   }
 
   /** Asks for what is missing. Until the answer is complete, nothing is taken that the source commits. */
   #follow(): void {
     this.source.isComplete = false
+    this.#askedMs = this.now.ms
     this.send({ type: 'follow', number: ++this.source.number, have: this.log.reach() })
   }
 
   #begin(following: Following): void {
     const { ms } = this.now
-    if (!this.log.begin(following, ms)) {
+    const isForeign = this.log.isForeignTo(following)
+    if (isForeign) this.#startOver()
+    if (isForeign || !this.log.begin(following, ms)) {
       this.#follow()
       return
     }
+    const isNews = this.source.hear(following.pulse, ms)
     this.source.isComplete = true
-    this.source.hear(following.pulse, ms)
-    this.#completeMs = ms
     this.#clocks = following.clocks
     this.#clocksMs = ms
     this.viewMembers = following.members
     this.isCaughtUp = true
-    this.followers.restart()
+    this.#reached(this.#askedMs, following.behindMs)
+    // Without news, observers in a ring would make each other ask again without end.
+    if (isNews) this.followers.restart()
     this.forwards.committed()
+  }
+
+  /** Subscribers get their cursor first. With it, they hear of a gap as they would at the source. */
+  #startOver(): void {
+    this.hinder({ code: 'not_ready', reason: 'this observer follows other members now, and copies their messages' })
+    this.isCaughtUp = false
+    this.#completeMs = Number.NEGATIVE_INFINITY
+    this.log.restart()
+    this.clear()
   }
 
   #commit(message: Committed): void {
@@ -306,11 +376,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       this.#follow()
       return
     }
-    if (isNews) {
-      this.#completeMs = ms
-      this.isCaughtUp = true
-      this.followers.pass(message)
-    }
+    if (isNews) this.followers.pass(message)
     this.forwards.committed()
   }
 
@@ -320,7 +386,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.log.restart()
     this.#follow()
     this.#present()
-    this.forwards.resend()
+    this.forwards.sendWaiting()
   }
 
   #leaveSource(): void {
@@ -329,10 +395,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.#choose()
   }
 
-  send(message: ObserverMessage): boolean {
+  send(message: ObserverMessage): void {
     const { id } = this.source
     if (id) this.results.emit({ type: 'send', to: [id], message })
-    return id !== undefined
   }
 
   leave(): void {
@@ -347,7 +412,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = this
     const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, subscribers: this.waiting }
-    const behindMs = Math.round(this.behindMs(now.ms))
+    const behindMs = Math.round(now.ms - this.#completeMs)
     const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
     const member = { ...ownStatus, self: false, ready: true, state, heardMs: behindMs } as const
     const others = viewMembers.map((known) => ({ ...known, ...member }))

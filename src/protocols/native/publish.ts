@@ -2,20 +2,19 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import type { BusRequest, PublishFormat } from '../../http/request.js'
-import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
+import { Fields, refuse, textOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import {
   headerKey,
   type Item,
   itemFields,
   itemReaders,
+  minCopiesOf,
   publishedOne,
   type Source,
   sourceOf,
   toNewMessage,
 } from '../publishing.js'
-
-const copiesMax = 1024
 
 const toNewMessages = (reader: JsonReader, source: Source): readonly NewMessage[] => {
   const { messagesPerRequest } = source.options
@@ -44,7 +43,7 @@ export const publishFields = new Fields({
   ...itemReaders,
   messages: toNewMessages,
   ack: ackOf,
-  min_copies: (reader: JsonReader) => wholeOf(reader, 'min_copies', { min: 1, max: copiesMax }),
+  min_copies: minCopiesOf,
 })
 
 const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
@@ -63,13 +62,14 @@ export const publish = (
   const item = publishFields.readBody(body, source)
   const { messages, ack = 'all', min_copies: minCopies = 1 } = item
   const header = headerKey(headers)
+  if (ack === 'local' && minCopies > 1) refuse('ack "local" waits for one copy only: leave out ack or min_copies')
   if (messages) {
     if (item.channel !== undefined || item.message || item.key !== undefined)
       refuse('either messages, or channel and message')
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key stands for one message: give each of messages its own key')
     }
-    request.publish({ messages: messages, ack, minCopies, format: publishedMany })
+    request.publish({ messages, ack, minCopies, format: publishedMany })
     return
   }
   if (header !== undefined && item.key !== undefined && item.key !== header) {

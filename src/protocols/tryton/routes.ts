@@ -4,7 +4,7 @@ import type { PollCommand, Route } from '../../http/request.js'
 import { checkChannel, Fields, isNull, refuse, textOf, textOrNone, wholeOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Body, RopeBuilder } from '../../runtime/rope.js'
-import { headerKey, publishedOne, sourceOf, toNewMessage } from '../publishing.js'
+import { headerKey, minCopiesOf, publishedOne, sourceOf, toNewMessage } from '../publishing.js'
 import { channelsOf, headText, waitWithin } from '../subscribing.js'
 
 export const trytonFields = new Fields({
@@ -66,19 +66,21 @@ export const notifyFields = new Fields({
   priority: (reader: JsonReader) => (isNull(reader) ? 1 : wholeOf(reader, 'priority', { min: 0, max: 3 })),
   user: (reader: JsonReader) => (isNull(reader) ? undefined : idOf(reader, 'user')),
   client: (reader: JsonReader) => (isNull(reader) ? undefined : idOf(reader, 'client')),
+  min_copies: (reader: JsonReader) => (isNull(reader) ? 1 : minCopiesOf(reader)),
 })
 
 /** `POST /{database}/bus/notify`: the notification that Tryton's clients show. */
 export const notify: Route['handle'] = (request, body) => {
   const source = sourceOf(request, request.headers)
-  const { title, body: text = 'null', priority = 1, user, client } = notifyFields.readBody(body, source)
+  const fields = notifyFields.readBody(body, source)
+  const { title, body: text = 'null', priority = 1, user, client, min_copies: minCopies = 1 } = fields
   if (title === undefined) return refuse('title is needed')
   if (client === undefined && user === undefined) return refuse('user or client is needed')
   const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
   const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
   const message = { head: '', tail, ownId: undefined }
   const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source)
-  request.publish({ messages: [newMessage], ack: 'all', minCopies: 1, format: publishedOne })
+  request.publish({ messages: [newMessage], ack: 'all', minCopies, format: publishedOne })
 }
 
 export const busPath = '/{database}/bus'

@@ -1,4 +1,4 @@
-import type { Fault, HistoryRecord, View } from './history.js'
+import type { Fault, HistoryRecord, Start, View } from './history.js'
 
 export interface Span {
   readonly from: number
@@ -49,12 +49,13 @@ export class ConnectedPeriods {
   readonly #whole: readonly Span[]
   readonly #splits: readonly Span[]
 
-  constructor(lines: readonly HistoryRecord[], nodes: readonly string[]) {
+  constructor(lines: readonly HistoryRecord[], { nodes, hasMajority }: Start) {
     const views = lines.filter((line) => line.type === 'view')
     this.#whole = connectedSpans(nodes, views)
     this.faults = this.#faultsOf(lines.filter((line) => line.type === 'fault'))
     this.wipes = this.#wipesOf(nodes)
-    this.#splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
+    const splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
+    this.#splits = hasMajority ? [] : splits
   }
 
   /** True if the cluster was certainly not split in this period. */

@@ -75,6 +75,10 @@ export class SubscriberHistory {
   /** True if it received the last message of each channel. */
   complete = false
   hops = 0
+  /** When it first got a cursor. */
+  firstAt = Number.POSITIVE_INFINITY
+  /** Empty responses to its polls. */
+  readonly ends: Position[] = []
 
   constructor({ subscriber, channels, from }: Subscribe, own: boolean) {
     this.name = subscriber
@@ -96,6 +100,8 @@ export class SubscriberHistory {
     if (line.type === 'done') this.complete = line.complete
     if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return
     if (this.basedAt === Number.POSITIVE_INFINITY) this.basedAt = line.at
+    this.firstAt = Math.min(this.firstAt, line.at)
+    if (line.type === 'position' && line.isEnd) this.ends.push(line)
     if (line.type === 'position') return
     this.events.push(line)
     if (line.type === 'gap') return
@@ -201,7 +207,7 @@ export class HistoryIndex {
     if (start?.type !== 'start') throw new SyntaxError('a history begins with its start')
     this.start = start
     this.end = lines.find((line) => line.type === 'end')
-    this.periods = new ConnectedPeriods(lines, start.nodes)
+    this.periods = new ConnectedPeriods(lines, start)
     const counts = new Map<string, number>()
     for (const line of lines) this.#add(line, counts)
     this.order = this.#orderOf([...this.subscribers.values()])

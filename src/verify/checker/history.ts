@@ -29,7 +29,10 @@ export interface Start extends Timed {
   readonly seed: string
   /** True if only this run uses the nodes and they keep all messages. Then no message may be missing. */
   readonly own: boolean
+  /** The members. */
   readonly nodes: readonly string[]
+  /** True if a view needs a majority, and one member fails at a time. A split then excuses nothing. */
+  readonly hasMajority?: boolean
   readonly channels: readonly string[]
 }
 
@@ -42,7 +45,8 @@ export interface Publish extends Timed {
   readonly node: string
   readonly by: 'http' | 'ws'
   readonly channel: string
-  readonly key: string
+  /** Without a key, there is only one attempt. */
+  readonly key?: string
   /** Digest of the content. */
   readonly sum: string
   readonly minCopies?: number
@@ -79,10 +83,12 @@ export interface Read extends At {
   readonly cursor: string
 }
 
-/** The cursor moved without a message. */
+/** The cursor moved without a message, or a poll was answered with none. */
 export interface Position extends At {
   readonly type: 'position'
   readonly cursor: string
+  /** True if the node has said that it has no further message. */
+  readonly isEnd?: true
 }
 
 /** A delivered message. Its id is the next cursor. */

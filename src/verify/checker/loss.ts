@@ -25,8 +25,6 @@ class Progress {
   readonly #index: HistoryIndex
   readonly #paths: readonly Path[]
   readonly #gaps: Reached[] = []
-  /** At the end of each wipe, how far it had read before. */
-  readonly #wipes: readonly Reached[]
   readonly #far: readonly number[]
 
   constructor(
@@ -38,10 +36,6 @@ class Progress {
     this.#index = index
     this.#paths = paths
     this.#far = this.#reached(events, ({ at }, far) => this.#gaps.push({ at, far: [...far] }))
-    this.#wipes = index.periods.wipes.map(({ from, to }) => ({
-      at: to,
-      far: this.#reached(events.filter(({ at }) => at < from)),
-    }))
   }
 
   /** True if the subscriber should have received this message: it started before and has read past it. */
@@ -64,15 +58,12 @@ class Progress {
     )
   }
 
-  /** True if all nodes were killed before the subscriber read past this message. */
-  isWiped(message: Message): boolean {
-    return this.#wipes.some(({ at, far }) => message.sentAt < at && !this.#isPast(message, far))
-  }
-
-  /** True if restarts may have evicted the message before this subscriber had a cursor. It then hears of no gap. */
+  /** True if the message was gone before this subscriber had a cursor. It then hears of no gap. */
   beganTooLate({ sentAt }: Message): boolean {
-    const { basedAt, events } = this.chain
-    return !Number.isFinite(basedAt) && this.#index.periods.deaths(sentAt, events[0]?.at ?? sentAt).length >= deadKept
+    const { basedAt, firstAt } = this.chain
+    const { periods } = this.#index
+    const isWiped = periods.wipes.some(({ from, to }) => sentAt < to && from < firstAt)
+    return !Number.isFinite(basedAt) && (isWiped || periods.deaths(sentAt, firstAt).length >= deadKept)
   }
 
   /** True if some subscriber received this message before one of those in `far`. */
@@ -150,15 +141,15 @@ export const losses = (index: HistoryIndex): Finding => {
     const covering = progresses.filter((progress) => progress.covers(message))
     checked += covering.length
     const missing = covering.filter(({ chain }) => !chain.of.has(message.name))
-    const left = missing.filter((progress) => !progress.isWiped(message))
-    const unreported = left.filter((progress) => !progress.hasGapFor(message))
+    const unreported = missing.filter((progress) => !progress.hasGapFor(message))
     const silent = unreported.filter((progress) => !progress.beganTooLate(message))
-    reported += left.length - unreported.length
+    reported += missing.length - unreported.length
     evicted += unreported.length - silent.length
-    if (left.length < missing.length) died++
     if (silent.length === 0) continue
-    const isExcused = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithShowers(index, shown)
-    if (isExcused) died++
+    const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithShowers(index, shown)
+    // After the death of all members, no cursor is known any more, so every subscriber must hear of a gap.
+    const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
+    if (hasDied && !isWiped && !index.start.hasMajority) died++
     else violations.push(...silent.map((progress) => whatOf(message, progress, shown)))
   }
   return {
@@ -170,6 +161,25 @@ export const losses = (index: HistoryIndex): Finding => {
       'evicted by restarts before the first read': evicted,
     },
   }
+}
+
+/** The default of `--observer-lag`, the time in which members notice a fault, and the time limit of a poll. */
+const deafMs = 10_000 + 4000 + 2500
+
+/** A node that answers a poll with no message has all that was acknowledged long enough ago, on its side. */
+export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
+  const violations: Violation[] = []
+  let checked = 0
+  for (const { name: subscriber, ends, deliveries } of subscribers.values())
+    for (const { message: name, at } of deliveries) {
+      const { sentAt = 0, acknowledgedAt = at } = messages.get(name) ?? {}
+      const end = at > acknowledgedAt + deafMs ? ends.findLast((each) => each.at < at) : undefined
+      checked++
+      if (!end || end.at <= acknowledgedAt + deafMs || !periods.isConnected(sentAt, end.at)) continue
+      const what = `${end.node} told ${subscriber} at ${secondsOf(end.at)} that it has nothing more, and lacked ${name}`
+      violations.push({ kind: 'ready and deaf', at: end.at, what, messages: [name], subscriber })
+    }
+  return { checked, violations }
 }
 
 const showings = ({ subscribers: chains }: HistoryIndex): ReadonlyMap<string, readonly Deliver[]> => {

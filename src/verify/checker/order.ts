@@ -70,19 +70,19 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
     return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a split`)]
   })
 
-/** True if one run of one node accepted both messages at the first attempt. */
+/** True if one run of one member accepted both messages at the first attempt. */
 const isOneLife = (index: HistoryIndex, a: Message, b: Message): boolean => {
   const [first, second] = [a.attempts[0], b.attempts[0]]
   if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
   if (first.sent.node !== second.sent.node || a.acknowledged.length + b.acknowledged.length < 2) return false
-  return !index.periods.dead(a.sentAt, b.settledAt).has(first.sent.node)
+  return index.start.nodes.includes(first.sent.node) && !index.periods.dead(a.sentAt, b.settledAt).has(first.sent.node)
 }
 
 /** True if `a` was acknowledged before `b` was sent and no split can have reordered them. */
 const isBefore = (index: HistoryIndex, a: Message, b: Message): boolean =>
   a.acknowledgedAt <= b.sentAt && (isOneLife(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
 
-/** Messages of one publisher arrive in order. Through one node, this also holds during splits. */
+/** Messages of one publisher arrive in order. Through one member, this also holds during splits. */
 export const publishersOrder = (index: HistoryIndex): Finding => {
   let checked = 0
   const violations: Violation[] = []

@@ -2,7 +2,7 @@ import type { Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
 import type { FaultName, HistoryRecord } from './history.js'
 import { HistoryIndex, type Message } from './history-index.js'
-import { losses } from './loss.js'
+import { deafness, losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
 import { ends, outcomes } from './outcomes.js'
 import { evidenceOf, type Finding, type Kind, kinds, type Violation } from './violation.js'
@@ -98,6 +98,7 @@ const examplesMax = 3
 
 const rules: readonly ((index: HistoryIndex) => Finding)[] = [
   losses,
+  deafness,
   doubles,
   oneOrder,
   publishersOrder,

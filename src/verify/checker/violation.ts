@@ -10,6 +10,7 @@ export const kinds = [
   'altered',
   'another id',
   'wrong outcome',
+  'ready and deaf',
   'node failed',
   'stuck',
 ] as const

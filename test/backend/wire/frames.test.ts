@@ -13,13 +13,14 @@ const have = [[a, 3] as const]
 const member = { id: a, name: 'one', address: 'one:7500', url: 'http://one' }
 const plain = { database: 'main', channel: 'news', head: '', tail: '"n":1}' }
 const traceparent = '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01'
-const keyed = { ...plain, head: '"a":1,', key: 'k', digest: 'd', forwardId: 'f', traceparent }
+const keyed = { ...plain, head: '"a":1,', key: 'k', digest: 'd', traceparent }
 const records = [
   { ...keyed, seq: 4, time: 100, seen: 90, holdMs: 5000, more: 1 },
   { ...plain, seq: 5, time: 101 },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const pulse = { member: a, counter: 9 }
+const closed = [{ origin: b, seq: 2, view }]
 const forwardId = { observer: b, number: 8 }
 
 const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { type: Type }>, 'type'> } = {
@@ -42,7 +43,19 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
   batch: { view, row: [5, 2], first: 4, records },
   propose: { id, members: [a, b] },
   nack: { id, ballot: 8 },
-  state: { id, view, have, committed: [2], time: 101, ready: true, expired: [[b, 1]], horizon: 4, forgotten: [[b, 2]] },
+  state: {
+    id,
+    view,
+    have,
+    committed: [2],
+    time: 101,
+    ready: true,
+    expired: [[b, 1]],
+    horizon: 4,
+    forgotten: [[b, 2]],
+    accepted: view,
+    closed,
+  },
   sync: {
     id,
     members: [a, b],
@@ -57,6 +70,7 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     horizon: 4,
     returned: [[b, 2]],
     ends: deadEnds,
+    closed,
   },
   synced: { id },
   install: { id },
@@ -86,7 +100,10 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     deadEnds,
     clocks: { clusterMs: 11, viewSinceMs: 5, latestMs: 12 },
     members: [member],
+    behindMs: 7,
   },
+  ping: { sentMs: 9 },
+  pong: { sentMs: 9, behindMs: 7, isFollowed: true, rank: 5 },
   committed: { pulse, before: have, runs: [{ origin: a, first: 4, records }] },
   unfollowed: { ready: true },
   forward: { ...forwardId, ageMs: 3, ack: 'local', minCopies: 2, messages: [keyed], more: false },

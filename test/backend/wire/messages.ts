@@ -115,6 +115,8 @@ const direct: readonly Arbitrary<Direct>[] = [
       expired: reaches,
       horizon: count,
       forgotten: reaches,
+      accepted: viewId,
+      closed: fc.array(fc.record({ origin: id, seq: count, view: viewId }), { maxLength: 3 }),
     }),
   ),
   fc.tuple(reaches, id, ids, viewId).chain(([target, holder, members, view]) =>
@@ -132,6 +134,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       forget: reaches,
       horizon: count,
       returned: reaches,
+      closed: fc.array(fc.record({ origin: id, seq: count, view: viewId }), { maxLength: 3 }),
       ends: fc.array(fc.record({ id, seq: count, after: reaches }), { maxLength: 3 }),
     }),
   ),

@@ -36,6 +36,14 @@ export const observerMessages = ({ id, count, text, ends, message, records }: Pa
   return fc.oneof(
     fc.record({ type: fc.constant('follow' as const), number: count, have: ends }),
     fc.record({ type: fc.constant('unfollow' as const) }),
+    fc.record({ type: fc.constant('ping' as const), sentMs: count }),
+    fc.record({
+      type: fc.constant('pong' as const),
+      sentMs: count,
+      behindMs: count,
+      isFollowed: fc.boolean(),
+      rank: count,
+    }),
     fc.record({
       type: fc.constant('presence' as const),
       observers: fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), subscribers: count }), {
@@ -51,6 +59,7 @@ export const observerMessages = ({ id, count, text, ends, message, records }: Pa
         lost: fc.constant(committed.map(([, seq]) => seq)),
         time: count,
         forgotten: ends,
+        behindMs: count,
         horizon: count,
         deadEnds: fc.array(fc.record({ id, seq: count, after: ends }), { maxLength: 3 }),
         clocks: fc.record({ clusterMs: clock, viewSinceMs: clock, latestMs: clock }),

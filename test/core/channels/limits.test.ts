@@ -107,9 +107,10 @@ test('a stream that is further than its node can have more channels, too', (t) =
   const lone = new SingleNode()
   const cursor = formatCursor({ time: 5, origins: [nodeId(5)], seqs: [1], marks: [2] })
   const { subscriber } = lone.poll({ cursor }, ['a'], { isStream: true })
-  t.match(lone.effects.at(-1), { type: 'subscribed', cursor })
+  const ahead = `~~${nodeId(5)}`
+  t.match(lone.effects.at(-1), { type: 'subscribed', cursor: ahead })
   lone.step({ type: 'resubscribe', subscriber, add: ['a', 'b'], remove: [] })
-  t.match(lone.effects.at(-1), { type: 'resubscribed', cursor, added: ['b'] })
+  t.match(lone.effects.at(-1), { type: 'resubscribed', cursor: ahead, added: ['b'] })
   lone.publish(message('b', 1))
   t.ok(lone.effects.some((effect) => effect.type === 'answer' && effect.answer.messages.length === 1))
   t.end()

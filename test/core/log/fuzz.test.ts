@@ -37,10 +37,10 @@ const twin = (text: string): Cursor | undefined => {
   const [time = '', ...parts] = inner.slice(2).split('.')
   const known = parts.map((part) => /^(~{0,2})([-0-9A-Z_a-z]{14})(.+)$/s.exec(part))
   const origins = known.map((match) => (match?.[2] ?? '') as NodeId)
-  const seqs = known.map((match) => numberIn(match?.[3] ?? '') ?? 0)
+  const seqs = known.map((match) => numberIn(match?.[3] ?? '') ?? -1)
   const isSorted = origins.every((origin, i) => i === 0 || (origins[i - 1] ?? '') < origin)
   const at = numberIn(time)
-  if (at === undefined || seqs.includes(0) || !isSorted || parts.length > originsMax) return undefined
+  if (at === undefined || seqs.includes(-1) || !isSorted || parts.length > originsMax) return undefined
   return { time: at, origins, seqs, marks: known.map((match) => (match?.[1]?.length ?? 0) as OriginMark) }
 }
 
@@ -95,16 +95,7 @@ test('every text is read as a cursor or refused, like the reference does', async
   await fuzz(t, { short: 200, long: 40_000 }, (prng) => {
     const cursor = anyCursor(prng)
     const text = formatCursor(cursor)
-    const kept = cursor.seqs.flatMap((seq, i) => (seq > 0 ? [i] : []))
-    const fits = text.length <= lengthMax && kept.length <= originsMax
-    const said = fits
-      ? {
-          time: cursor.time,
-          origins: kept.map((i) => cursor.origins[i]),
-          seqs: kept.map((i) => cursor.seqs[i]),
-          marks: kept.map((i) => cursor.marks[i]),
-        }
-      : undefined
+    const said = text.length <= lengthMax && cursor.origins.length <= originsMax ? cursor : undefined
     must(JSON.stringify(parseCursor(text, originsMax)) === JSON.stringify(said), 'not what went in', text, said)
     const other = forged(text, prng)
     const [read, expected] = [parseCursor(other, originsMax), twin(other)]

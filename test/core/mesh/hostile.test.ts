@@ -129,6 +129,7 @@ test('view changes that are not the sender’s to make', (t) => {
     horizon: 0,
     returned: [],
     ends: [],
+    closed: [],
   }
   say({ type: 'propose', id, members: [a.id, b.id].sort() })
   say({ type: 'propose', id: { ballot: 51, proposer: b.id }, members: [b.id] })
@@ -146,6 +147,8 @@ test('view changes that are not the sender’s to make', (t) => {
     expired: [],
     horizon: 0,
     forgotten: [],
+    accepted: id,
+    closed: [],
   })
   say({ type: 'nack', id, ballot: 1e9 })
   t.equal(a.state, 'ready')

@@ -1,6 +1,5 @@
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
-import { observerKeyMark } from '../../../src/core/channels/idempotency-keys.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Outcome } from '../../../src/core/protocol.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -167,20 +166,5 @@ test('a retention time with a fraction of a millisecond fits into a frame', (t) 
   }
   t.match(publish(net, a, keyed(1)), isNew)
   t.same(b.texts(), [1])
-  t.end()
-})
-
-test('keys of observers do not fill the memory', (t) => {
-  const lone = new SingleNode({ memoryBytes: 500_000, publishTimeoutMs: 10_000 })
-  const forward = (number: number) => lone.publish(keyed(number, observerKeyMark + number))
-  lone.publish(keyed(1))
-  let accepted = 0
-  for (let number = 0; number < 2000; number++) {
-    if (forward(number)?.ok) accepted++
-    lone.pass(50)
-  }
-  t.equal(accepted, 2000)
-  t.match(forward(1801), isDuplicate, 'a key stays while its observer may send it again')
-  t.match(lone.publish(keyed(1)), isDuplicate, 'the key of a client stays')
   t.end()
 })

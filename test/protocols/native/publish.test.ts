@@ -96,7 +96,9 @@ test('the digest differs for another body or channel only', (t) => {
 test('terms of one publish and of many', (t) => {
   const plain = read(one('{}'))
   t.match(plain, { ack: 'all', minCopies: 1 })
-  t.match(read(one('{}', ',"ack":"local","min_copies":2,"unknown":[{}]')), { ack: 'local', minCopies: 2 })
+  t.match(read(one('{}', ',"ack":"local","min_copies":1,"unknown":[{}]')), { ack: 'local', minCopies: 1 })
+  t.match(read(one('{}', ',"min_copies":2')), { ack: 'all', minCopies: 2 })
+  t.throws(() => read(one('{}', ',"ack":"local","min_copies":2')), { code: 'bad_request' })
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_copies":2}`)
   t.match(many, { ack: 'all', minCopies: 2 })
   t.same(

@@ -142,6 +142,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['', { channels: ['old'], last_message: first }, 200],
     ['/notify', { title: 'x', body: null, priority: 0, user: 1 }, 200],
     ['/notify', { title: 'x', client: 'abc' }, 200],
+    ['/notify', { title: 'x', client: 'abc', min_copies: 2 }, 503],
     ['/notify', { title: 'x', priority: 4, user: 1 }, 400],
   ]
   for (const [action, body, status] of requests) {

@@ -21,6 +21,8 @@ const verdicts = { refuse: 'reject with tcp reset', hold: 'drop', 'one way': 'dr
 export class HostNetwork implements FaultyNetwork {
   /** The kernel can drop and reject packets. A delay would need a queueing discipline that few kernels have. */
   readonly kinds: readonly CutKind[] = ['refuse', 'hold', 'one way']
+  readonly cutsObservers = true
+  readonly #cuts = new Set<Cut>()
   readonly #names: readonly string[]
   readonly #losesPower: boolean
 
@@ -47,7 +49,9 @@ export class HostNetwork implements FaultyNetwork {
     return this.#at(name, ['sh', '-c', restore, 'sh', ...program])
   }
 
-  cut({ kind, node, others }: Cut): void {
+  cut(cut: Cut): void {
+    const { kind, node, others } = cut
+    this.#cuts.add(cut)
     if (kind === 'delay') throw new Error('this network cannot delay packets')
     for (const other of others) {
       this.#treat(other, node, verdicts[kind])
@@ -55,8 +59,10 @@ export class HostNetwork implements FaultyNetwork {
     }
   }
 
-  mend(): Promise<void> {
+  mend(cut: Cut): Promise<void> {
+    this.#cuts.delete(cut)
     for (const name of this.#names) this.#filter(name, 'flush chain ip faults input')
+    for (const other of this.#cuts) this.cut(other)
     return Promise.resolve()
   }
 

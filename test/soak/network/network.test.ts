@@ -14,7 +14,7 @@ import type { NetworkRun } from './run.js'
 const seconds = Number(process.env['CARILLON_NETWORK_SECONDS'] ?? 45)
 const seed = process.env['CARILLON_NETWORK_SEED'] ?? '20261217'
 
-tap.setTimeout((2 * seconds + 300) * 1000)
+tap.setTimeout((3 * seconds + 450) * 1000)
 
 /** Users other than root get the rights that this needs within a user namespace, where the system allows that. */
 const isolate = ['unshare', ...(process.getuid?.() === 0 ? [] : ['--map-root-user']), '--net', '--mount']
@@ -32,11 +32,12 @@ const verdictOf = async (run: NetworkRun): Promise<Verdict> => {
 
 const runs = [
   { nodes: 3, losesPower: false, clockMinutes: 2 },
+  { nodes: 3, losesPower: true, clockMinutes: 0, minMembers: 2 },
   { nodes: 5, losesPower: true, clockMinutes: 2 },
 ]
 
 for (const each of runs) {
-  test(`${each.nodes} hosts with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
+  test(`${each.nodes} members, ${each.minMembers ?? 1} in a view, with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
     const dir = t.testdir()
     const verdict = await verdictOf({ ...each, program, seed, seconds, history: join(dir, 'history.ndjson') })
     const lines = verdictLines(verdict).join('\n')

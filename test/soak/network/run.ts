@@ -1,6 +1,6 @@
 // Runs one verification on hosts of its own and prints the verdict as JSON. Started by `network.test.ts`.
 
-import { mkdtempSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { asArguments } from '../../../src/config/sources.js'
@@ -17,6 +17,8 @@ export interface NetworkRun {
   /** The script of the command line. */
   readonly program: string
   readonly nodes: number
+  /** With it, there are two observers, and the first member and the first observer have two workers each. */
+  readonly minMembers?: number
   readonly seed: string
   readonly seconds: number
   /** Killed nodes leave their peers without a reset. */
@@ -27,7 +29,9 @@ export interface NetworkRun {
 }
 
 const run: NetworkRun = JSON.parse(process.argv[2] ?? '')
-const names = Array.from({ length: run.nodes }, (_, i) => `node-${i + 1}`)
+const { minMembers = 1 } = run
+const members = Array.from({ length: run.nodes }, (_, i) => `node-${i + 1}`)
+const names = [...members, ...(minMembers > 1 ? ['observer-1', 'observer-2'] : [])]
 const network = new HostNetwork(names, run.losesPower)
 const random = new Prng(`${run.seed} clocks`)
 const clocks = mkdtempSync(join(tmpdir(), 'clocks-'))
@@ -46,28 +50,72 @@ const options = {
   retentionSeconds: 86_400,
   retentionBytes: 2 ** 32,
   drainTimeout: 3,
+  minMembers,
 } as const
 
 const planOf = (name: string): NodePlan & Target => {
   const address = network.addressOf(name)
-  const seeds = names.filter((other) => other !== name).map((other) => `${network.addressOf(other)}:7500`)
+  const observes = !members.includes(name)
+  const seeds = names
+    .filter((other) => other !== name && (observes || members.includes(other)))
+    .map((other) => `${network.addressOf(other)}:7500`)
   const own = {
-    ...{ name, listen: `${address}:7400`, adminListen: `${address}:7401` },
-    ...{ peerListen: `${address}:7500`, join: seeds },
+    name,
+    listen: `${address}:7400`,
+    adminListen: `${address}:7401`,
+    peerListen: `${address}:7500`,
+    workers: minMembers > 1 && name.endsWith('-1') ? 2 : 0,
+    ...(observes ? { observe: seeds } : { join: seeds }),
   }
   const program = [process.execPath, '--import', preload, run.program, 'start', '--tethered']
   const [command, ...args] = network.startAt(name, [...program, ...asArguments({ ...options, ...own })])
   const env = { ...process.env, TEST_CLOCK: join(clocks, name), CARILLON_SECRET: 'a secret that only the tests know' }
-  return { name, url: `http://${address}:7400`, adminUrl: `http://${address}:7401`, command, args, env }
+  return { name, url: `http://${address}:7400`, adminUrl: `http://${address}:7401`, observes, command, args, env }
 }
 
 for (const name of names) setClock(name)
 const clockTimer = setInterval(() => setClock(random.pick(names)), 5000)
 
+const fileOf = (pid: number, name: string): string => {
+  try {
+    return readFileSync(`/proc/${pid}/${name}`, 'utf8')
+  } catch {
+    return ''
+  }
+}
+
+/** Returns the ids of the children of a process that run Carillon. */
+const childrenOf = (pid: number): number[] =>
+  fileOf(pid, `task/${pid}/children`)
+    .split(' ')
+    .map(Number)
+    .filter((child) => fileOf(child, 'cmdline').includes(run.program))
+
+/** Kills a worker, or pauses it. The nodes are children of this process, and workers are theirs. */
+const strikeWorker = (): void => {
+  const workers = childrenOf(process.pid).flatMap(childrenOf)
+  if (workers.length === 0) return
+  const pid = random.pick(workers)
+  const send = (signal: string): unknown => fileOf(pid, 'cmdline').includes(run.program) && process.kill(pid, signal)
+  send(random.pick(['SIGKILL', 'SIGSTOP']))
+  setTimeout(() => send('SIGCONT'), random.between(100, 6000))
+}
+const workerTimer = setInterval(strikeWorker, 9000)
+setTimeout(() => clearInterval(workerTimer), run.seconds * 1000)
+
 const verdict = await verify({
-  ...{ nodes: { plans: names.map(planOf), network }, database: 'main', seed: run.seed, faults: faultKinds },
-  ...{ durationMs: run.seconds * 1000, rate: 300, channels: 12, subscribers: 8, publishers: 6 },
-  ...{ signal: new AbortController().signal, history: run.history },
+  nodes: { plans: names.map(planOf), network },
+  database: 'main',
+  seed: run.seed,
+  faults: faultKinds,
+  minMembers,
+  durationMs: run.seconds * 1000,
+  rate: minMembers > 1 ? 100 : 300,
+  channels: 12,
+  subscribers: 8,
+  publishers: 6,
+  signal: new AbortController().signal,
+  history: run.history,
 })
 clearInterval(clockTimer)
 process.stdout.write(JSON.stringify(verdict), () => process.exit(0))

@@ -1,0 +1,185 @@
+import { coreDefaults } from '../../../src/core/options.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message } from '../../support/single-node.js'
+import { read, type Scenario, tipOf } from '../mesh/scenarios.js'
+
+type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+
+const { observerLagMs, suspectMs } = coreDefaults
+
+const isolate = (net: SimulatedNetwork, node: SimulatedNode, others: readonly SimulatedNode[]): void => {
+  for (const other of others) net.cut(node, other)
+}
+
+const sourceOf = ({ status }: SimulatedNode): string | undefined => status.observer?.source
+
+/** The source is cut off from the other members. The observer reaches all, or only the others. */
+export const sourceIsCutOff: Scenario = () => {
+  for (const isReached of [true, false]) {
+    const net = new SimulatedNetwork()
+    const members = net.start(['a', 'b', 'c'])
+    const observer = net.observe('o', members)
+    net.pass(2000)
+    const [source, ...others] = members.toSorted((node) => (node.name === sourceOf(observer) ? -1 : 1)) as Three
+    isolate(net, source, others)
+    const publishers = [
+      observer.publish(message('a', 1)),
+      observer.publish({ ...message('a', 2), key: 'k', digest: 'd' }),
+    ]
+    net.pass(10)
+    if (!isReached) net.cut(source, observer)
+    net.pass(2 * suspectMs + 1000)
+    if (sourceOf(observer) === source.name) return 'it stays on the smaller side'
+    const told = publishers.map((publisher) => observer.outcomes.get(publisher))
+    if (!told.every((outcome) => outcome && (outcome.ok || outcome.unknown))) return `it says ${JSON.stringify(told)}`
+    for (const other of others) net.mend(source, other)
+    net.pass(5000)
+    if (observer.texts().length !== 2) return `it has ${JSON.stringify(observer.texts())}`
+  }
+  return undefined
+}
+
+/** A chain of five observers, whose first two also form a ring, is cut off from the member. */
+export const observersLoseMembers: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [member] = net.start(['a']) as Three
+  const chain = [net.observe('o0', [member])]
+  for (let i = 1; i < 5; i++) chain.push(net.observe(`o${i}`, chain.slice(-1)))
+  const [first, second] = chain as Three
+  net.offer(first, second)
+  net.pass(5000)
+  if (!chain.every(({ engine }) => engine.ready)) return 'they are not ready'
+  net.cut(member, first)
+  net.pass(observerLagMs + 300)
+  for (let seconds = 0; seconds < 20; seconds++, net.pass(1000))
+    for (const { engine, name } of chain) if (engine.ready) return `${name} is ready and deaf`
+  net.mend(member, first)
+  net.pass(5000)
+  return chain.every(({ engine }) => engine.ready) ? undefined : 'they do not recover'
+}
+
+/** Frames keep arriving, each later than the one before. */
+export const linkIsSlow: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [member] = net.start(['a']) as Three
+  const observer = net.observe('o', [member])
+  net.pass(1000)
+  const sinceMs = net.ms
+  net.delay = (_, to) => (to === observer ? 2 * (net.ms - sinceMs) : 0)
+  net.pass(1.5 * observerLagMs + 500)
+  return observer.engine.ready ? 'it is ready, and far behind' : undefined
+}
+
+/** The observer may follow a member or another observer. */
+export const observerPrefersMembers: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as Three
+  const others = ['p', 'q', 'r'].map((name) => net.observe(name, [a]))
+  const observer = net.observe('o', others)
+  net.pass(1000)
+  net.offer(observer, a)
+  net.pass(2500)
+  if (sourceOf(observer) !== 'a') return 'it stays behind an observer'
+  net.offer(observer, b)
+  net.pass(1000)
+  net.kill(a)
+  net.pass(10)
+  return sourceOf(observer) === 'b' ? undefined : 'it tries an observer first'
+}
+
+/** The cursor is from before the first message, at a member or at an observer. */
+export const restartBeforeFirstCursorMoves: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a']) as Three
+  const observer = net.observe('o', [a])
+  net.pass(1000)
+  const cursors = [tipOf(a), tipOf(observer)]
+  net.lose = () => true
+  a.publish(message('a', 'lost'))
+  net.kill(a)
+  net.lose = () => false
+  const [again] = net.start(['a']) as Three
+  net.offer(observer, again)
+  net.pass(100)
+  const polls = [again, observer].flatMap((node) =>
+    cursors.map((cursor) => ({ node, subscriber: node.poll({ cursor }, ['a'], { waitMs: 30_000 }) })),
+  )
+  net.pass(1500)
+  const answers = polls.map(({ node, subscriber }) => node.answers.get(subscriber))
+  if (!answers.every((answer) => answer?.gap)) return 'a message is missing without a gap'
+  const cursor = answers[0]?.cursor ?? ''
+  if (read(again, cursor).gap) return 'the gap is reported twice'
+  net.kill(again)
+  net.pass(10_000)
+  const [third] = net.start(['a']) as Three
+  return read(third, cursor).gap ? undefined : 'the second restart is not reported'
+}
+
+/** A subscriber polls the new cluster, then an observer that has not noticed the restart, then the cluster again. */
+export const cursorVisitsOldObserver: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a']) as Three
+  const observer = net.observe('o', [a])
+  a.publish(message('a', 'seen'))
+  net.pass(1000)
+  let cursor = tipOf(observer)
+  net.cut(a, observer)
+  a.publish(message('a', 'lost'))
+  net.kill(a)
+  const [again] = net.start(['a']) as Three
+  again.publish(message('a', 'new'))
+  for (const node of [again, observer, again, again]) {
+    const answer = node.answers.get(node.poll({ cursor }, ['a']))
+    if (answer?.gap) return undefined
+    cursor = answer?.cursor ?? ''
+    net.pass(1000)
+  }
+  return 'a message is missing without a gap'
+}
+
+const majority = { minMembers: 2 }
+
+export const memberIsCutOff: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  const observer = net.observe('o', [c])
+  net.pass(1000)
+  net.offer(observer, b)
+  isolate(net, c, [a, b])
+  const alone = [c.publish(message('a', 'alone')), c.publish(message('a', 'local'), { ack: 'local' })]
+  net.pass(suspectMs + 1500)
+  a.publish(message('a', 'majority'))
+  net.pass(1000)
+  if (!/--min-members/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
+  if (observer.texts().length !== 1) return 'its observer stays with it'
+  const cursor = tipOf(a)
+  for (const other of [a, b]) net.mend(c, other)
+  net.until(() => c.engine.ready)
+  net.pass(1000)
+  if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false)) return 'it has acknowledged alone'
+  const after = [a, b, c, observer].map((node) => node.answers.get(node.poll({ cursor }, ['a'])))
+  return after.every((answer) => answer && !answer.gap && answer.messages.length === 0) ? undefined : 'late, or a gap'
+}
+
+/** The exception of the guarantees. The other side's messages come late, but none is lost. */
+export const emptyNodeCompletesMajority: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  isolate(net, c, [a, b])
+  net.pass(suspectMs + 1500)
+  // b acknowledges a message that a holds, and cannot commit before its own.
+  net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch' && sent.records.length === 0
+  a.publish(message('a', 'first'))
+  const publisher = b.publish(message('a', 'second'))
+  net.until(() => b.outcomes.has(publisher))
+  net.kill(b)
+  const empty = net.add('b', { ...majority, founder: false })
+  net.cut(empty, a)
+  net.link(empty, c)
+  net.until(() => c.engine.ready)
+  c.publish(message('a', 'third'))
+  for (const other of [empty, c]) net.mend(a, other)
+  net.until(() => a.engine.ready && a.view === 'abc')
+  net.pass(100)
+  return c.texts().length === 3 ? undefined : `an acknowledged message is lost: ${JSON.stringify(c.texts())}`
+}
