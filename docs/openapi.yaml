@@ -138,9 +138,10 @@ paths:
 
   /livez:
     get:
-      summary: Check that the process runs
+      summary: Check that the node runs
       responses:
         '200': { $ref: '#/components/responses/Health' }
+        '503': { $ref: '#/components/responses/Unavailable' }
 
   /readyz:
     get:

@@ -1,4 +1,4 @@
-import { BusError } from '../core/errors.js'
+import { BusError, type Refusal } from '../core/errors.js'
 import type { ObserverStatus, Status } from '../core/protocol.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isSameOrigin } from '../http/access/cors.js'
@@ -55,12 +55,12 @@ const observerReason = ({ source, behindMs }: ObserverStatus): string => {
     : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
 }
 
-const reasonOf = ({ log, refusals = [], observer }: Status): string => {
+const reasonOf = ({ log, refusals = [], observer, unready }: Status): string => {
   if (observer?.source) return observerReason(observer)
   if (log.kind === 'jetstream' && log.reason) return log.reason
   const [refusal] = refusals
   if (refusal) return `no link with the node at ${refusal.address}: ${refusal.reason}`
-  return observer ? observerReason(observer) : 'the node is joining'
+  return observer ? observerReason(observer) : (unready ?? 'the node is joining')
 }
 
 const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
@@ -124,8 +124,14 @@ type IsAdmin = (request: HttpRequest) => boolean | Promise<boolean>
 
 /** The routes about the node itself. `/livez` and `/readyz` work while the node is starting. */
 export class Admin {
-  /** True if workers serve the clients of this node, and none runs. */
-  lacksWorkers = false
+  /** True from the notice of a stop on, which comes before the node refuses requests. */
+  isStopping = false
+  /** True if a health check may be watching `/readyz`. */
+  isChecked = false
+  /** Why other processes keep this node from being ready: the member, or all workers. */
+  othersUnready: Refusal | undefined
+  /** True in a worker whose member has been silent for so long that the node needs a restart. */
+  isMemberHung = false
   /** Stops a node by its name. Only `carillon cluster` sets this. */
   stopNode: ((name: string) => void) | undefined
   readonly metrics: Metrics
@@ -176,7 +182,7 @@ export class Admin {
     )
     const metrics = forAdmins(() => this.#metrics())
     return [
-      route('/livez', () => asJson({ status: 'ok' })),
+      route('/livez', () => this.#liveness()),
       route('/readyz', (request) => this.#readiness(showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/channels', channels),
@@ -205,12 +211,23 @@ export class Admin {
     this.#rates.sample({ atMs, counts: this.snapshot().status.counters })
   }
 
+  /** Why this process is not ready. Throws BusError while it is starting. */
+  get unready(): Refusal | undefined {
+    const { bus } = this.context
+    if (this.isStopping || bus.draining) return { code: 'draining', reason: 'the node is stopping' }
+    return bus.ready ? undefined : { code: 'not_ready', reason: reasonOf(bus.status()) }
+  }
+
   #readiness(showsReason: boolean): View {
-    const { ready, draining } = this.context.bus
-    if (draining) throw new BusError('draining', 'the node is stopping')
-    if (!ready) throw new BusError('not_ready', showsReason ? reasonOf(this.snapshot().status) : notReady)
-    if (this.lacksWorkers) throw new BusError('not_ready', 'no worker runs; the log of the node says why')
+    this.isChecked = true
+    const refusal = this.othersUnready ?? this.unready
+    if (refusal) throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
     return asJson({ status: 'ready' })
+  }
+
+  #liveness(): View {
+    if (this.isMemberHung) throw new BusError('not_ready', 'the main process of the node hangs: restart the node')
+    return asJson({ status: 'ok' })
   }
 
   #cluster(request: HttpRequest, isAdmin: boolean): View {
@@ -218,8 +235,11 @@ export class Admin {
     if (!isAdmin)
       return asJson(directory(knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }))
     const rates = this.#rates.until({ atMs: performance.now(), counts: status.counters })
-    const { connectionsMax: connections, streamsMax: streams } = this.context.options
-    return asJson({ ...status, version, limits: { connections, streams }, rates })
+    const { connectionsMax, streamsMax } = this.context.options
+    // Limits count in each worker.
+    const processes = status.workers?.length || 1
+    const limits = { connections: connectionsMax * processes, streams: streamsMax * processes }
+    return asJson({ ...status, version, limits, rates })
   }
 
   async #metrics(): Promise<View> {

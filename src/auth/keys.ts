@@ -1,13 +1,6 @@
 import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:crypto'
-import {
-  type CryptoKey,
-  createLocalJWKSet,
-  createRemoteJWKSet,
-  errors,
-  type JSONWebKeySet,
-  type JWTHeaderParameters,
-  jwksCache,
-} from 'jose'
+import { type CryptoKey, createLocalJWKSet, errors, type JWTHeaderParameters } from 'jose'
+import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { Key, KeySource } from './secrets.js'
@@ -99,88 +92,125 @@ export interface RemoteOptions {
   readonly pauseMs: number
 }
 
-/** The key set could not be fetched. Errors of tokens have other types. */
+/** No key set has been fetched so far. Errors of tokens have other types. */
 export class KeysUnavailable extends Error {}
 
-const isAboutToken = (error: unknown): boolean =>
-  error instanceof errors.JWKSNoMatchingKey || error instanceof errors.JOSENotSupported
+/** The answer of a key URL. It passes from reload to reload, and between the processes of a node. */
+export interface FetchedKeys {
+  readonly url: string
+  readonly text: string
+  /** When it was requested, in calendar milliseconds. */
+  readonly atMs: number
+}
 
 const refreshMsMin = 1000
 
 /**
- * Fetches keys from a URL, again after `cacheMs`, and when a token names an unknown key. While the URL is unreachable,
- * the last key set is used.
+ * Fetches keys from a URL, again after `cacheMs`, and when a token names an unknown key. Tokens of known keys never
+ * wait for the URL, and stay valid while it fails.
  */
 export class RemoteKeys implements KeySource {
   readonly algorithms = asymmetric
-  readonly #remote: ReturnType<typeof createRemoteJWKSet>
-  readonly #refreshMs: number
-  readonly #pauseMs: number
-  /** After a failed request, the last key set is used until this time. The library pauses only after a success. */
-  #fallback: { readonly keys: ReturnType<typeof createLocalJWKSet>; readonly untilMs: number } | undefined
+  known: FetchedKeys | undefined
+  /** Called when `known` has changed. */
+  onKnown = (): void => {}
+  #set: KeySet | undefined
+  /** Ids of keys that were in a set, or were looked for. If such a key is missing, its tokens are wrong. */
+  readonly #checkedIds = new LRUCache<string, true>({ max: 256 })
+  #fetching: Promise<void> | undefined
+  #pausedUntilMs = 0
   #changed = (): void => {}
   #failed = (_why: string): void => {}
   #timer: NodeJS.Timeout | undefined
-  #isClosed = false
-  /** The key set of the last successful request. */
-  #last = ''
 
-  constructor({ url, timeoutMs, cacheMs, pauseMs }: RemoteOptions) {
-    const times = { timeoutDuration: timeoutMs, cacheMaxAge: cacheMs, cooldownDuration: pauseMs }
-    const fetched = (keys: JSONWebKeySet): void => this.#fetched(keys)
-    // The library writes each key set to this object, also one that it has fetched for a token.
-    const cache = {
-      uat: 0,
-      set jwks(keys: JSONWebKeySet) {
-        fetched(keys)
-      },
-    }
-    this.#remote = createRemoteJWKSet(new URL(url), { ...times, [jwksCache]: cache })
-    this.#pauseMs = pauseMs
-    this.#refreshMs = Math.max(cacheMs, refreshMsMin)
-  }
+  constructor(private readonly options: RemoteOptions) {}
 
   async keysFor(header: JWTHeaderParameters): Promise<readonly Key[]> {
-    if (this.#fallback && performance.now() < this.#fallback.untilMs) return matchingKeys(this.#fallback.keys, header)
-    try {
-      return await matchingKeys(this.#remote, header)
-    } catch (error) {
-      if (isAboutToken(error)) throw error
-      const known = this.#remote.jwks()
-      if (!known) throw new KeysUnavailable(messageOf(error), { cause: error })
-      this.#fallback = { keys: createLocalJWKSet(known), untilMs: performance.now() + this.#pauseMs }
-      return matchingKeys(this.#fallback.keys, header)
-    } finally {
-      this.#startRefresh()
-    }
+    const id = String(header.kid)
+    const known = await this.#matching(header)
+    if (known.length > 0) return known
+    const mayFetch = !this.#set || this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
+    if (mayFetch && (await this.#refresh())) this.#checkedIds.set(id, true)
+    const keys = await this.#matching(header)
+    if (keys.length > 0 || this.#checkedIds.has(id)) return keys
+    throw new BusError('auth_unavailable', 'the key of the token is not known yet, and the node cannot look for it now')
   }
 
+  /** Requests the key set, or joins the request under way. Rejects with KeysUnavailable. */
+  fetch(): Promise<void> {
+    this.#fetching ??= this.#request().finally(() => {
+      this.#fetching = undefined
+      this.#pausedUntilMs = performance.now() + this.options.pauseMs
+    })
+    return this.#fetching
+  }
+
+  /** Takes a key set that was fetched elsewhere, if it is newer. */
+  adopt(fetched: FetchedKeys | undefined): void {
+    if (fetched?.url === this.options.url && fetched.atMs > (this.known?.atMs ?? 0)) this.#take(fetched)
+  }
+
+  /** Keeps the key set fresh from now on, once there is one. */
   watch(changed: () => void, failed: (why: string) => void): void {
     this.#failed = failed
     this.#changed = changed
+    const refresh = (): void => {
+      if (this.known) void this.#refresh()
+    }
+    this.#timer = setInterval(refresh, Math.max(this.options.cacheMs, refreshMsMin)).unref()
+    refresh()
   }
 
   close(): void {
-    this.#isClosed = true
     clearInterval(this.#timer)
+    this.#changed = () => {}
   }
 
-  #startRefresh(): void {
-    if (this.#timer || this.#isClosed) return
-    this.#timer = setInterval(() => void this.#refresh(), this.#refreshMs).unref()
+  async #matching(header: JWTHeaderParameters): Promise<readonly Key[]> {
+    try {
+      return this.#set ? await matchingKeys(this.#set, header) : []
+    } catch (error) {
+      if (error instanceof errors.JWKSNoMatchingKey) return []
+      throw error
+    }
   }
 
-  async #refresh(): Promise<void> {
-    // An unreachable URL changes nothing. Without any keys so far, requests report it.
-    await this.#remote.reload().catch((error) => this.#remote.jwks() && this.#failed(String(error)))
+  /** Resolves with false if the URL fails. Rejects if there are no keys then. */
+  async #refresh(): Promise<boolean> {
+    const isFirst = !this.#fetching
+    try {
+      await this.fetch()
+      return true
+    } catch (error) {
+      if (!this.known) throw error
+      if (isFirst) this.#failed(messageOf(error))
+      return false
+    }
   }
 
-  #fetched(keys: JSONWebKeySet): void {
-    const current = JSON.stringify(keys)
-    if (current === this.#last) return
-    this.#last = current
-    this.#fallback = undefined
-    // Without the timer, the first token is still being checked.
-    if (this.#timer && !this.#isClosed) this.#changed()
+  async #request(): Promise<void> {
+    const { url, timeoutMs } = this.options
+    const atMs = Date.now()
+    try {
+      // A redirect could lead from HTTPS to HTTP, where others can replace the keys.
+      const request = { redirect: 'manual', headers: { accept: 'application/json, application/jwk-set+json' } } as const
+      const response = await fetch(url, { ...request, signal: AbortSignal.timeout(timeoutMs) })
+      const text = await response.text()
+      if (response.status !== 200) throw new Error(`status ${response.status} in place of 200`)
+      this.#take({ url, text, atMs })
+    } catch (error) {
+      throw new KeysUnavailable(`--jwks-url fails: ${messageOf((error as Error).cause ?? error)}`, { cause: error })
+    }
+  }
+
+  #take(fetched: FetchedKeys): void {
+    const before = this.known
+    const set = keySetIn(fetched.text)
+    if (!set) throw new Error('the answer is no JSON Web Key Set')
+    this.#set = set
+    this.known = fetched
+    for (const { kid } of set.jwks().keys) this.#checkedIds.set(String(kid), true)
+    if (before && before.text !== fetched.text) this.#changed()
+    this.onKnown()
   }
 }

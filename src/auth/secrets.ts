@@ -1,5 +1,6 @@
 import type { KeyObject } from 'node:crypto'
 import type { CryptoKey, JWTHeaderParameters } from 'jose'
+import type { NatsLogin } from '../backend/backend.js'
 import type { Tls } from '../runtime/tls.js'
 
 export type Key = CryptoKey | KeyObject | Uint8Array
@@ -31,12 +32,15 @@ export interface RevokedTokens {
 export interface Secrets {
   /** Secrets of the cluster. The node uses the first one and accepts all. */
   readonly secrets: readonly Uint8Array[]
+  /** Signs tickets if the cluster has no secret. The workers of a node share it. */
+  readonly ticketSecret?: Uint8Array
   /** API keys of trusted backends. */
   readonly tokens: readonly string[]
   /** Keys of the issuer of user tokens. */
   readonly jwt?: KeySource | undefined
   readonly revoked?: RevokedTokens | undefined
   readonly tls?: Tls | undefined
-  /** A digest of each file that was read, by its path. */
+  readonly natsLogin?: NatsLogin
+  /** The text of each file that was read, by its path. */
   readonly files?: ReadonlyMap<string, string>
 }

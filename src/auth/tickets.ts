@@ -27,8 +27,9 @@ export class Tickets {
   constructor(
     secrets: readonly Uint8Array[],
     private readonly seconds: number,
+    fallback: Uint8Array = randomBytes(32),
   ) {
-    this.#keys = (secrets.length > 0 ? secrets : [randomBytes(32)]).map(keyFrom)
+    this.#keys = (secrets.length > 0 ? secrets : [fallback]).map(keyFrom)
   }
 
   renew(secrets: readonly Uint8Array[]): void {

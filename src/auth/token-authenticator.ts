@@ -64,13 +64,13 @@ export class TokenAuthenticator implements Authenticator {
   constructor(
     private readonly options: JwtOptions,
     keys: KeySource,
-    { secrets, revoked, tls }: Secrets,
+    { secrets, ticketSecret, revoked, tls }: Secrets,
     private readonly report: (report: Report) => void,
   ) {
     this.#keys = keys
     this.#revoked = revoked
     this.#isTls = tls !== undefined
-    this.#tickets = new Tickets(secrets, options.ticketTimeout)
+    this.#tickets = new Tickets(secrets, options.ticketTimeout, ticketSecret)
     this.#watchKeys()
   }
 
@@ -160,7 +160,7 @@ export class TokenAuthenticator implements Authenticator {
     return generation === this.#generation
   }
 
-  /** True if the key that signed the token is still accepted. Without keys, admitted clients stay, and new ones fail. */
+  /** True if the key that signed the token is still accepted. Rejects if that is unknown for a new ticket. */
   async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
       const keys = await this.#keys.keysFor({
@@ -169,8 +169,8 @@ export class TokenAuthenticator implements Authenticator {
       })
       return keys.some((key) => fingerprintOf(key) === source.key)
     } catch (error) {
-      if (error instanceof KeysUnavailable && generation === 0) throw error
-      return error instanceof KeysUnavailable
+      if (generation === 0 && (error instanceof KeysUnavailable || error instanceof BusError)) throw error
+      return false
     }
   }
 

@@ -15,6 +15,15 @@ export interface Self {
   readonly observes?: boolean
 }
 
+/** What a node proves to NATS, and the CA that it trusts there. Unused ones are empty. */
+export interface NatsLogin {
+  /** The servers of `--jetstream`, which may hold a user and a password. */
+  readonly servers: string
+  readonly token: string
+  readonly credentials: string
+  readonly ca: string
+}
+
 export interface BackendOptions {
   readonly self: Self
   /**
@@ -24,6 +33,7 @@ export interface BackendOptions {
   readonly secrets: readonly Uint8Array[]
   /** Certificate of this node, used for incoming and outgoing connections to peers. */
   readonly tls: Tls | undefined
+  readonly natsLogin?: NatsLogin | undefined
   step(input: Input): void
   report(report: Report): void
 }
@@ -40,7 +50,7 @@ export interface Backend {
   /** Opens the peer port and returns its address. Undefined if there is no such port. */
   listen(): Promise<Address | undefined>
   /** Applies reloaded secrets and certificates. Peers that a removed secret or CA has admitted lose their links. */
-  renew(tls: Tls | undefined): void
+  renew(tls: Tls | undefined, natsLogin?: NatsLogin): void
   engine(options: CoreOptions): Engine
   /** Starts connections. Called once the engine exists. */
   begin(): void

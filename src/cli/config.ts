@@ -144,11 +144,6 @@ const checks: readonly Check[] = [
     remedy: 'start at least two nodes, and name their peer addresses in --join',
   },
   {
-    isMissing: ({ auth, workers, secret, secretFile }) => auth === 'jwt' && workers !== 0 && secret + secretFile === '',
-    problem: 'a ticket works only on the worker that issued it',
-    remedy: 'give --secret-file',
-  },
-  {
     isMissing: ({ name }) => name === '',
     problem: 'the node has no name of its own',
     remedy: 'give --name, the same after each restart',

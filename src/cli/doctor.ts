@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { CarillonError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
 import { examine, NoAnswerError } from '../protocols/tryton/doctor.js'
-import { askCluster, authorization, outcomeOf } from './client.js'
+import { askCluster, authorization, outcomeOf, tokenOfUser } from './client.js'
 import { clientCommandOf, parseServers, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
@@ -61,8 +61,14 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
 
 type Member = Status['members'][number]
 
-/** Asks a node for its report. Returns the error if there is none. */
-const reportOf = async ({ url }: Member, timeoutMs: number): Promise<Report | CarillonError> => {
+const withheld = new CarillonError(
+  'forbidden',
+  'Nodes without TLS were not asked, to keep the token secret. Name one in --server to check them, too.',
+)
+
+/** Asks a node for its report. Returns the error if there is none. A token for HTTPS never travels without it. */
+const reportOf = async ({ url }: Member, server: string, timeoutMs: number): Promise<Report | CarillonError> => {
+  if (tokenOfUser() && server.startsWith('https:') && !url.startsWith('https:')) return withheld
   try {
     return JSON.parse((await askCluster([url], timeoutMs)).text)
   } catch (error) {
@@ -184,7 +190,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
   const members = currentMembers(status)
   const answers = await Promise.all(
     members.map(async (member) => {
-      const answer = await reportOf(member, timeoutMs)
+      const answer = await reportOf(member, first.server, timeoutMs)
       return member.self && isHidden(answer) ? status : answer
     }),
   )
@@ -195,7 +201,8 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...checkVersions(reports),
     ...checkSecrets(reports),
     ...checkCopies(status),
-    ...(answers.some(isHidden)
+    ...(answers.includes(withheld) ? [check(withheld.message)] : []),
+    ...(answers.some((answer) => answer !== withheld && isHidden(answer))
       ? [check('Some nodes show their state to admins only. Set CARILLON_TOKEN to an admin token to check them, too.')]
       : []),
   ]

@@ -1,10 +1,9 @@
 import { type Command, Option } from 'commander'
-import { readSecrets } from '../config/secrets.js'
-import { type GivenFlags, givenOptions, type Overrides, unreadableFile, withOverrides } from '../config/sources.js'
+import { type GivenFlags, givenOptions, unreadableFile } from '../config/sources.js'
 import { resolveOptions } from '../config/validate.js'
 import { BusError, createNode, type Node, type Options } from '../index.js'
-import { startNode, workerOverrides } from '../node/create-node.js'
-import { followMember, optionsVariable } from '../node/worker.js'
+import { startNode } from '../node/create-node.js'
+import { startWorker } from '../node/worker.js'
 import type { Workers } from '../node/workers.js'
 import { messageOf } from '../runtime/error-message.js'
 import { addNodeFlags, commandOf, configOption } from './flags.js'
@@ -15,8 +14,8 @@ type StartFlags = GivenFlags & {
   readonly tethered?: boolean
   /** Passes on to the parent process which node a user wants to stop. */
   readonly trial?: boolean
-  /** Peer address of the member whose clients this process serves. */
-  readonly workerOf?: string
+  /** Serves the clients of its parent process, and gets all options from it. */
+  readonly asWorker?: boolean
 }
 
 const portWords: { readonly [code: string]: string } = {
@@ -44,30 +43,19 @@ type Make = (given: Partial<Options>) => Promise<Node>
 interface Running {
   readonly node: Node
   readonly workers?: Workers
-  readonly overrides?: Overrides
 }
 
 /** Starts a node with all its processes, or one of its workers. */
 const create = async (flags: StartFlags, make: Make): Promise<Running> => {
   try {
-    const { workerOf: member, listen, name } = flags
-    const given: Partial<Options> = member
-      ? { ...JSON.parse(process.env[optionsVariable] ?? '{}'), listen, name }
-      : givenOptions(flags, process.env)
+    if (flags.asWorker) return { node: await startWorker() }
+    const given = givenOptions(flags, process.env)
     if (!given.workers) return { node: await make(given) }
     const { Workers, workerCount } = await import('../node/workers.js')
     const count = workerCount(given.workers)
-    const configured = resolveOptions(given)
-    if (member) {
-      const node = await startNode(given, { part: 'worker', member, processes: count + 1 })
-      return { node, overrides: { configured, used: workerOverrides } }
-    }
-    if (count === 0) {
-      const used = { workers: 0 }
-      return { node: await make({ ...given, ...used }), overrides: { configured, used } }
-    }
+    if (count === 0) return { node: await startNode(given) }
     const workers = await Workers.start(given, count)
-    return { node: workers.node, workers, overrides: { configured, used: { listen: workers.listen } } }
+    return { node: workers.node, workers }
   } catch (error) {
     throw asFailure(error)
   }
@@ -85,12 +73,11 @@ const askedToEnd = (tethered: boolean): Promise<number> =>
     if (tethered) process.once('disconnect', () => resolve(1))
   })
 
-/** Reloads the options. Invalid options change nothing. */
-const reload = async ({ node, workers, overrides }: Running, flags: StartFlags): Promise<void> => {
+/** Reloads the options. Invalid options change nothing. A worker waits for its member to do it. */
+const reload = async ({ node }: Running, flags: StartFlags): Promise<void> => {
+  if (flags.asWorker) return
   try {
-    const options = resolveOptions(givenOptions(flags, process.env))
-    node.renew(overrides ? withOverrides(options, overrides) : options, await readSecrets(options))
-    workers?.reload(options)
+    await node.reload(resolveOptions(givenOptions(flags, process.env)))
   } catch (error) {
     const why = asFailure(error)
     node.report({ event: 'reload_failed', detail: { why: messageOf(why) } })
@@ -109,18 +96,20 @@ export const start = async (flags: StartFlags, make: Make = createNode): Promise
   // Signals may arrive during a long start. An error of the start is thrown below.
   process.on('SIGHUP', () => void starting.then((running) => reload(running, flags)).catch(() => {}))
   const first = await Promise.race([starting, ended])
+  // No client has been served yet.
   if (typeof first === 'number') process.exit(first)
   const { node, workers } = first
   // It may be this node, whose response must leave first.
   const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
   if (tethered && flags.trial) node.http.admin.stopNode = askForStop
-  if (flags.workerOf) followMember(node)
-  if (process.connected) process.send?.('up')
+  void Promise.resolve(workers?.started).then(() => process.connected && process.send?.('up'))
   const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {
     say(`carillon: ${why}`)
     return 1
   })
   const exitCode = await Promise.race([ended, failed])
+  // A service manager sends SIGTERM, and a health check may ask any worker. Ctrl-C waits only for a known check.
+  if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
   // Their publishes need the member.
   await workers?.stop()
   await node.close()
@@ -139,5 +128,5 @@ export const command = (): Command =>
     .description('Run one node. Every option may also be a variable: CARILLON_RETENTION_COUNT for --retention-count.')
     .addOption(new Option('--tethered').hideHelp())
     .addOption(new Option('--trial').hideHelp())
-    .addOption(new Option('--worker-of <address>').hideHelp())
+    .addOption(new Option('--as-worker').hideHelp())
     .action((flags) => start(flags))

@@ -1,13 +1,14 @@
-import { createHash, createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
+import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { readApiKey } from '../auth/api-keys.js'
 import { fileKeys, RemoteKeys, secretKeys } from '../auth/keys.js'
 import { readRevokedTokens } from '../auth/revoked-tokens.js'
 import type { KeySource, Secrets } from '../auth/secrets.js'
+import type { NatsLogin } from '../backend/backend.js'
 import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readText } from '../runtime/text-file.js'
-import { certificatesIn, type Tls } from '../runtime/tls.js'
+import { certificateEnds, certificatesIn, dayOf, type Tls } from '../runtime/tls.js'
 import type { Options } from './options.js'
 import { brokenRule } from './validate.js'
 
@@ -35,7 +36,7 @@ const privateKeyIn = (pem: string): KeyObject | undefined => {
  */
 const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {
   if (tlsCert === '') return undefined
-  const [cert, key] = await Promise.all([read(tlsCert), read(tlsKey)])
+  const [cert, key] = [await read(tlsCert), await read(tlsKey)]
   const [own] = certificatesIn(cert)
   if (!own) return refuseFile(tlsCert, 'holds no certificate (--tls-cert)')
   const privateKey = privateKeyIn(key)
@@ -120,12 +121,29 @@ const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | un
   return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCache * 1000 })
 }
 
-export const readSecrets = async (options: Options): Promise<Secrets> => {
+const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogin> => {
+  const checked = async (file: string, content: string, holds: (text: string) => boolean): Promise<string> => {
+    if (file === '' || options.jetstream === '') return ''
+    const text = await read(file)
+    return holds(text) ? text : refuseFile(file, `holds no ${content}`)
+  }
+  const isCredentials = (text: string): boolean => /^-{3,}.*\n.+\n\s*-{3,}[\s\S]*\nSU\w{56}\n\s*-{3,}.*\n/m.test(text)
+  const { jetstream: servers, jetstreamTokenFile, jetstreamCredentials, jetstreamTlsCa } = options
+  return {
+    servers,
+    token: (await checked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
+    credentials: await checked(jetstreamCredentials, 'NATS credentials', isCredentials),
+    ca: await checked(jetstreamTlsCa, 'certificate', (text) => certificatesIn(text).length > 0),
+  }
+}
+
+/** Reads each file once, and checks it. A worker passes `readFile`, which returns what its member has read. */
+export const readSecrets = async (options: Options, readFile: ReadFile = readText): Promise<Secrets> => {
   const { secret, secretFile, token, tokenFile, revokedTokens } = options
   const files = new Map<string, string>()
   const read = async (file: string): Promise<string> => {
-    const text = await readText(file)
-    files.set(file, createHash('sha256').update(text).digest('base64url'))
+    const text = files.get(file) ?? (await readFile(file))
+    files.set(file, text)
     return text
   }
   const secrets = await readLines('secret', secret, secretFile, read)
@@ -136,6 +154,23 @@ export const readSecrets = async (options: Options): Promise<Secrets> => {
     jwt: await readJwt(options, read),
     revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
     tls: await readTls(options, read),
+    natsLogin: await readNatsLogin(options, read),
     files,
   }
+}
+
+/** Reads the files for a reload. Rejects if the node would lose a valid certificate, or the keys of tokens. */
+export const rereadSecrets = async (options: Options, before: Secrets): Promise<Secrets> => {
+  const secrets = await readSecrets(options)
+  const { tls, jwt } = secrets
+  const oldEnds = before.tls ? certificateEnds(before.tls) : []
+  for (const [i, { option, endMs }] of (tls ? certificateEnds(tls) : []).entries())
+    if (endMs < Math.min(Date.now(), oldEnds[i]?.endMs ?? 0))
+      refuseFile(`the new certificate of ${option}`, `expired on ${dayOf(endMs)}`)
+  if (!(jwt instanceof RemoteKeys)) return secrets
+  const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
+  jwt.adopt(old?.known)
+  // Another source of keys must work before it replaces one that did.
+  if (!jwt.known && (!old || old.known)) await jwt.fetch()
+  return secrets
 }

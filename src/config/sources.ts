@@ -2,9 +2,10 @@ import { userInfo } from 'node:os'
 import { extname } from 'node:path'
 import { parse as parseToml, TomlError } from 'smol-toml'
 import { BusError } from '../core/errors.js'
+import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
-import { brokenRule, didYouMean, isSensitive, parseOption } from './validate.js'
+import { brokenRule, didYouMean, isSensitive, parseOption, resolveOptions } from './validate.js'
 
 export type Environment = { readonly [name: string]: string | undefined }
 
@@ -176,39 +177,41 @@ export interface Reload {
   readonly taken: readonly OptionName[]
   /** Changed options that need a restart. */
   readonly left: readonly OptionName[]
-  /** True if the ports keep their certificates, because the new options would turn TLS on or off. */
-  readonly keepsTls: boolean
 }
 
-const tlsNames: readonly OptionName[] = ['tlsCert', 'tlsKey', 'peerCa']
+/** An open port or connection can replace these certificates, but not begin or cease to use them. */
+const certificateGroups: readonly (readonly OptionName[])[] = [['tlsCert', 'tlsKey', 'peerCa'], ['jetstreamTlsCa']]
 
-/** True if TLS or mutual TLS would be turned on or off. An open port can only replace its certificate. */
-const isOtherTls = (before: Options, after: Options): boolean =>
-  tlsNames.some((name) => (before[name] === '') !== (after[name] === ''))
+/** Options that keep somebody out. A file that has lost its end must not turn them off. */
+const protections: readonly (readonly OptionName[])[] = [['secretFile', 'secret'], ['revokedTokens']]
 
-const differs = (before: Options, after: Options, name: OptionName): boolean =>
-  JSON.stringify(before[name]) !== JSON.stringify(after[name])
+const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '')
 
-/** Compares the old and new options and returns which changes a running node can apply. */
+/**
+ * Compares the old and new options, and returns which changes a running node can apply. Throws BusError `bad_option` if
+ * the mixture of old and new options is invalid, or lacks a protection.
+ */
 export const reloadOf = (before: Options, after: Options): Reload => {
-  const changed = optionNames.filter((name) => differs(before, after, name))
-  const fixed = isOtherTls(before, after) ? tlsNames : []
-  const taken = changed.filter((name) => specOf(name).reload && !fixed.includes(name))
-  const options = { ...before, ...Object.fromEntries(taken.map((name) => [name, after[name]])) }
-  return { options, taken, left: changed.filter((name) => !taken.includes(name)), keepsTls: fixed.length > 0 }
-}
-
-/** Options that a process uses in place of the configured ones, such as the real port in place of port 0. */
-export interface Overrides {
-  /** The configuration at the start. */
-  readonly configured: Options
-  readonly used: Partial<Options>
-}
-
-/** Applies the overrides to options whose configuration has not changed, so that a reload reports no change. */
-export const withOverrides = (options: Options, { configured, used }: Overrides): Options => {
-  const kept = optionNames.filter((name) => name in used && !differs(configured, options, name))
-  return { ...options, ...Object.fromEntries(kept.map((name) => [name, used[name]])) }
+  const changed = optionNames.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
+  const isSwitched = (name: OptionName): boolean => (before[name] === '') !== (after[name] === '')
+  const fixed = certificateGroups.filter((group) => group.some(isSwitched)).flat()
+  const canTake = (name: OptionName): boolean =>
+    name === 'jetstream'
+      ? withoutLogins(before.jetstream) === withoutLogins(after.jetstream)
+      : specOf(name).reload === true && !fixed.includes(name)
+  const taken = changed.filter(canTake)
+  const left = changed.filter((name) => !canTake(name))
+  for (const names of protections) {
+    const lost = names.find((name) => before[name] !== '')
+    if (lost && names.every((name) => after[name] === ''))
+      throw badOption(`${lost} is gone: turning it off needs a restart`)
+  }
+  try {
+    const options = resolveOptions({ ...before, ...Object.fromEntries(taken.map((name) => [name, after[name]])) })
+    return { options, taken, left }
+  } catch (error) {
+    throw badOption(`${left.join(', ')} can change only at a restart; until then, ${messageOf(error)}`)
+  }
 }
 
 /** Options that `carillon cluster` sets for each node, or does not support, such as TLS. Users may set the others. */

@@ -189,6 +189,7 @@ export class Engine {
       id: this.id,
       name: this.#options.name,
       ready: this.ready,
+      ...(this.#log.unready !== undefined && { unready: this.#log.unready }),
       ...state,
       counters: { ...this.#results.counters, ...counters },
       gauges: { ...this.#gauges(), ...gauges },

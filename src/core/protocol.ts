@@ -183,6 +183,8 @@ export interface Status {
   readonly id: NodeId
   readonly name: string
   readonly ready: boolean
+  /** Why it is not ready. */
+  readonly unready?: string
   /** `frozen`: the view is changing. The node still serves polls. */
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }

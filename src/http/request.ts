@@ -500,7 +500,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     counters.refuse(refusal, this.clientAddress)
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {
-      this.connection.end(own)
+      this.connection.breakOff(own)
       return
     }
     const reply = this.#responseOf(refusal.status, [...json, ...refusal.headers], refusal.body)

@@ -3,7 +3,7 @@ import { type AddressInfo, createServer, type ListenOptions, type Server, type S
 import type { Bus } from '../core/bus.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
-import { listenToo } from '../runtime/listening.js'
+import { listenToo, ownPort } from '../runtime/listening.js'
 import { type AcceptedHandle, createBufferedSocket, throttleAccept } from '../runtime/node-internals/read-socket.js'
 import type { Tls } from '../runtime/tls.js'
 import { WorkQueue } from '../runtime/work-queue.js'
@@ -38,6 +38,13 @@ export interface HttpServerOptions {
 }
 
 const tooMany = (limit: Limit): ErrorResponse => errorResponseOf('overloaded', 'too many connections', { limit })
+
+const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
+  allowHalfOpen: true,
+  noDelay: true,
+  keepAlive: true,
+  keepAliveInitialDelay: keepAliveMs,
+})
 
 /** One port for HTTP: it accepts connections and serves the routes that are added to `context.router`. */
 export class HttpServer {
@@ -84,23 +91,32 @@ export class HttpServer {
     if (tls)
       this.#handshakes = new Handshakes(tls, options.headerTimeoutMs, (address) => counters.cutOff('tls', address))
     else if (!options.standardSockets) this.#socketOf = (handle) => createBufferedSocket(handle, options.keepAliveMs)
-    const sockets = { allowHalfOpen: true, noDelay: true, keepAlive: true, keepAliveInitialDelay: options.keepAliveMs }
-    this.#server = createServer(sockets, (socket) => this.#accept(socket))
+    this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket))
+    // Without free descriptors a new connection fails. The others continue.
+    this.#server.on('error', (error) => this.#server.listening && counters.internalError(error))
     authenticator?.watch?.(() => this.#confirmClients(authenticator))
   }
 
   /** Listens on all addresses with the same port, and returns that port. */
   async listen(addresses: readonly string[], wanted: ListenOptions): Promise<number> {
-    const { workQueue, options, counters } = this.context
+    const { workQueue, options } = this.context
     const server = this.#server
     const [host = '', ...others] = addresses
-    await once(server.listen({ backlog: 4096, ...wanted, host }), 'listening')
+    await once(server.listen({ ...ownPort, ...wanted, host }), 'listening')
     this.usesInternals = !options.standardSockets && throttleAccept(server, workQueue, this.#socketOf)
     const { port } = server.address() as AddressInfo
-    this.#otherServers = await listenToo(server, others, { ...wanted, port })
-    // Without free descriptors a new connection fails. The others continue.
-    server.on('error', (error) => counters.internalError(error))
+    this.#otherServers = await listenToo(server, others, { ...wanted, port }, socketOptions(options))
     return port
+  }
+
+  get isListening(): boolean {
+    return this.#server.listening
+  }
+
+  /** Accepts no connections until the next `listen`. Open ones close after their next response. */
+  stopListening(): void {
+    for (const connection of this.connections) connection.isLeaving = true
+    for (const server of [this.#server, ...this.#otherServers]) server.close()
   }
 
   /** A connection counts from here on: one that never ends its TLS handshake takes as much memory as any other. */
@@ -187,7 +203,7 @@ export class HttpServer {
   async close(graceMs: number): Promise<void> {
     const { connections } = this
     const timer = setTimeout(() => connections.destroy(), graceMs)
-    for (const server of [this.#server, ...this.#otherServers]) server.close()
+    this.stopListening()
     this.#handshakes?.close()
     this.streams.drain()
     await connections.close()

@@ -9,12 +9,9 @@ import type { TransportCounts } from '../http/stream.js'
 import { nativeRoutes } from '../protocols/native/routes.js'
 import { trytonRoutes } from '../protocols/tryton/routes.js'
 import { type Address, isLoopback } from '../runtime/address.js'
-import { addressesOf, sharedPort } from '../runtime/listening.js'
+import { addressesOf } from '../runtime/listening.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
-
-/** `shared`: other processes of this node use the port, too. `none`: this process serves no clients. */
-export type PortUse = 'alone' | 'shared' | 'none'
 
 export interface ClientPortOptions {
   readonly bus: Bus
@@ -33,6 +30,8 @@ export class ClientPort {
   readonly admin: Admin
   /** The state that clients are shown, if the node has several processes. */
   wholeNode: Snapshot | undefined
+  /** The number of the client port, also if the options ask for any free one. */
+  port = 0
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
   #timer: NodeJS.Timeout | undefined
 
@@ -57,16 +56,15 @@ export class ClientPort {
     return this.admin.metrics
   }
 
-  /** Listens on all addresses with the same port. */
-  async listen(addresses: readonly string[], port: number, use: PortUse = 'alone'): Promise<{ readonly port: number }> {
-    const bound =
-      use === 'none' ? port : await this.server.listen(addresses, { port, ...(use === 'shared' && sharedPort) })
+  /** Listens on all addresses with the same port. The processes of a node with workers give no addresses. */
+  async listen(addresses: readonly string[], port: number): Promise<{ readonly port: number }> {
+    this.port = addresses.length === 0 ? port : await this.server.listen(addresses, { port })
     if (this.#adminPort) {
       const { server, address } = this.#adminPort
       await server.listen(await addressesOf(address.host), { port: address.port })
     }
     this.#timer = setInterval(() => this.#sample(), this.server.context.options.checkMs).unref()
-    return { port: bound }
+    return { port: this.port }
   }
 
   renew(options: HttpOptions, tls: Tls | undefined): void {

@@ -1,3 +1,4 @@
+import type { Secrets } from '../auth/secrets.js'
 import type { CreateBackend } from '../backend/backend.js'
 import { Mesh, type MeshOptions } from '../backend/mesh/mesh.js'
 import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js'
@@ -34,21 +35,18 @@ const workerBackend =
     return new Mesh({ ...mesh, listen: undefined, join: [], observe: [member] }, { ...parts, tls })
   }
 
-/** The member alone has these ports and connections. */
-export const workerOverrides: Partial<Options> = { adminListen: '', trytonListen: [] }
-
-/** Starts a node, or one process of a node. */
+/** Starts a node, or one process of a node. Only a worker passes `secrets`: it reads no files. */
 export const startNode = async (
   given: Partial<Options>,
   role?: ProcessRole,
   overrides?: LimitOverrides,
+  secrets?: Secrets,
 ): Promise<Node> => {
-  const all = resolveOptions(given)
-  const options = role?.part === 'worker' ? { ...all, ...workerOverrides } : all
+  const options = resolveOptions(given)
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides)
-  const secrets = await readSecrets(options)
-  const node = new Node({ options, limits, secrets, createBackend: await backendFor(options, limits, role), role })
+  const createBackend = await backendFor(options, limits, role)
+  const node = new Node({ options, limits, secrets: secrets ?? (await readSecrets(options)), createBackend, role })
   await node.start()
   return node
 }

@@ -1,13 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
-import { fingerprintOf } from '../auth/keys.js'
+import { fingerprintOf, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import { TokenAuthenticator } from '../auth/token-authenticator.js'
 import type { Backend, CreateBackend, Self } from '../backend/backend.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import type { Options } from '../config/options.js'
-import { reloadOf } from '../config/sources.js'
+import { rereadSecrets } from '../config/secrets.js'
+import { type Reload, reloadOf } from '../config/sources.js'
 import { addressOf, isWildcard } from '../config/validate.js'
 import type { Bus, ResultHandler } from '../core/bus.js'
 import type { Engine } from '../core/engine.js'
@@ -19,7 +20,7 @@ import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticat
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
 import { clock, random, WakeTimer } from '../runtime/clock.js'
-import { addressesOf } from '../runtime/listening.js'
+import { addressesOf, reservePort } from '../runtime/listening.js'
 import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
 import { ClientPort } from './client-port.js'
 import { createLogger, logReport } from './logger.js'
@@ -37,9 +38,6 @@ export type ProcessRole =
       /** Peer address of the member on this machine. */
       readonly member: string
     }
-
-/** How long a worker leaves all clients to the others while it is not ready. */
-const workerPatienceMs = 5000
 
 const checkMs = 20
 
@@ -94,38 +92,6 @@ export interface NodeStatus extends Status {
 
 const fingerprintLength = 6
 
-/** Looks at the secrets and certificates that a node uses at present. */
-class SelfCheck {
-  #ends: readonly CertificateEnd[] = []
-  #fingerprint: string | undefined
-  #files: ReadonlyMap<string, string> = new Map()
-
-  /** Takes on what was read at the start or at a reload. Returns the files whose content has changed. */
-  renew({ secrets: [first], tls, files = new Map() }: Secrets): readonly string[] {
-    if (tls) this.#ends = certificateEnds(tls)
-    this.#fingerprint = first && fingerprintOf(first).slice(0, fingerprintLength)
-    const changed = [...files].filter(([file, digest]) => this.#files.get(file) !== digest).map(([file]) => file)
-    this.#files = files
-    return changed
-  }
-
-  warnings(nowMs: number): readonly string[] {
-    return certificateWarnings(this.#ends, nowMs)
-  }
-
-  /** Adds to the status of the engine. `others` are warnings of the backend. */
-  complete(status: Status, others: readonly string[], nowMs: number): NodeStatus {
-    const warnings = [...others, ...this.warnings(nowMs)]
-    const seconds = this.#ends.map(({ option, endMs }) => [gauges[option], Math.round((endMs - nowMs) / 1000)])
-    return {
-      ...status,
-      gauges: { ...status.gauges, ...Object.fromEntries(seconds) },
-      ...(warnings.length > 0 && { warnings }),
-      ...(this.#fingerprint && { secretFingerprint: this.#fingerprint }),
-    }
-  }
-}
-
 const gauges = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
 
 /** Returns the access control that the options ask for. Undefined if everyone may publish and subscribe. */
@@ -148,6 +114,9 @@ const answersMax = 500
 
 /** How long a stopping node goes on confirming messages, until the others have a view without it. */
 const releaseMs = 2000
+
+/** How long a stopping node fails `/readyz` and still serves. A health check of each second sees it in time. */
+const noticeMs = 1500
 
 export interface NodeParts {
   readonly options: Options
@@ -179,11 +148,19 @@ export class Node implements Bus {
   #url = ''
   readonly http: ClientPort
   readonly #role: ProcessRole | undefined
-  readonly #selfCheck = new SelfCheck()
+  #certificateEnds: readonly CertificateEnd[] = []
   /** Publishes without an outcome. A stopping node waits until there are none. */
   #publishing = 0
   /** Secrets for peers. The backend keeps a reference to this array, so a reload changes it in place. */
-  readonly #secrets: Uint8Array[]
+  readonly #peerSecrets: Uint8Array[] = []
+  #secrets: Secrets = { secrets: [], tokens: [] }
+  #reloading: Promise<unknown> = Promise.resolve()
+  #wasReady = false
+  /** Tells the other processes of this node that its readiness, configuration or known keys have changed. */
+  onChange: (() => void) | undefined
+  /** When the notice of a stop ends. */
+  #noticeEndMs: number | undefined
+  #isDraining = false
   #closing: Promise<void> | undefined
   #reportFailure: (why: string) => void = () => {}
   /** Resolves with the reason if this node cannot continue. The owner should then close it. */
@@ -194,8 +171,7 @@ export class Node implements Bus {
   constructor({ options, limits, secrets, createBackend, role }: NodeParts) {
     this.#options = options
     this.#role = role
-    this.#secrets = [...secrets.secrets]
-    this.#selfCheck.renew(secrets)
+    this.#take(secrets)
     this.#log = createLogger(options)
     const report = (report: Report): void => this.report(report)
     this.#authenticator = createAuthenticator({ ...options, ...limits.auth }, secrets, report)
@@ -214,8 +190,9 @@ export class Node implements Bus {
     this.#self = { id: '' as NodeId, name: options.name, address: options.advertise }
     this.#backend = createBackend({
       self: this.#self,
-      secrets: this.#secrets,
+      secrets: this.#peerSecrets,
       tls: secrets.tls,
+      natsLogin: secrets.natsLogin,
       step: (input) => this.step(input),
       report,
     })
@@ -242,22 +219,45 @@ export class Node implements Bus {
     return this.#engine?.ready ?? false
   }
 
+  /** A worker takes no requests while its member is not ready. */
   get serves(): boolean {
-    return this.#engine?.serves ?? false
+    return this.#engine?.serves === true && this.http.admin.othersUnready?.code !== 'not_ready'
   }
 
   get draining(): boolean {
-    return this.#closing !== undefined
+    return this.#isDraining
+  }
+
+  /** What this node runs with. The member passes it to its workers. */
+  get configuration(): { readonly options: Options; readonly files: Secrets['files'] } {
+    return { options: this.#options, files: this.#secrets.files }
+  }
+
+  get remoteKeys(): RemoteKeys | undefined {
+    const { jwt } = this.#secrets
+    return jwt instanceof RemoteKeys ? jwt : undefined
   }
 
   status(): NodeStatus {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const now = clock.now()
-    const engine = this.#selfCheck.complete(this.#engine.status(now), this.#backend.warnings, now.wall)
-    const counters = { ...engine.counters, ...this.#backend.counters }
-    const status = { ...engine, counters, nodeInternals: this.http.server.usesInternals }
+    const engine = this.#engine.status(now)
+    const warnings = [...this.#backend.warnings, ...certificateWarnings(this.#certificateEnds, now.wall)]
+    const seconds = this.#certificateEnds.map(({ option, endMs }) => [
+      gauges[option],
+      Math.round((endMs - now.wall) / 1000),
+    ])
     const feeds = this.#bridges.map((bridge) => bridge.status)
-    return feeds.length > 0 ? { ...status, feeds } : status
+    const [secret] = this.#peerSecrets
+    return {
+      ...engine,
+      counters: { ...engine.counters, ...this.#backend.counters },
+      gauges: { ...engine.gauges, ...Object.fromEntries(seconds) },
+      nodeInternals: this.http.server.usesInternals,
+      ...(warnings.length > 0 && { warnings }),
+      ...(secret && { secretFingerprint: fingerprintOf(secret).slice(0, fingerprintLength) }),
+      ...(feeds.length > 0 && { feeds }),
+    }
   }
 
   listChannels(match: string): ChannelList {
@@ -274,38 +274,58 @@ export class Node implements Bus {
   /**
    * Binds both ports, then creates the engine, which needs the real port numbers.
    * The peer port comes last, because peers need an engine. Until then clients receive `not_ready`.
-   * A worker takes clients when it is ready: until then, the other workers have them.
+   * With workers, the member reserves the client port, and each worker opens it later.
    */
   async start(): Promise<void> {
     try {
       const client = addressOf(this.#options.listen)
       const addresses = await addressesOf(client.host)
-      const isWorker = this.#role?.part === 'worker'
-      const { port } = isWorker ? client : await this.http.listen(addresses, client.port, this.#role && 'none')
+      const wanted = this.#role?.part === 'member' ? await reservePort(client.port, addresses[0]) : client.port
+      const { port } = await this.http.listen(this.#role ? [] : addresses, wanted)
       this.#setIdentity({ ...client, port }, await this.#backend.listen())
       this.#startEngine()
-      if (!isWorker) return
-      await waitUntil(() => this.ready, workerPatienceMs)
-      await this.http.listen(addresses, port, 'shared')
     } catch (error) {
       await Promise.all([this.http.close(0), this.#backend.close()])
       throw error
     }
   }
 
-  /** Applies changed options without closing connections. Logs those that need a restart. */
-  renew(given: Options, secrets: Secrets): void {
-    const { options, taken, left, keepsTls } = reloadOf(this.#options, given)
-    const tls = keepsTls ? undefined : secrets.tls
+  /**
+   * Reads the files again, and applies what it can of these options. If it rejects, nothing has changed. Reloads take
+   * turns, so that older files never replace newer ones.
+   */
+  reload(given: Options): Promise<void> {
+    const reloaded = this.#reloading.then(async () => {
+      const reload = reloadOf(this.#options, given)
+      this.renew(reload.options, await rereadSecrets(reload.options, this.#secrets), reload)
+    })
+    this.#reloading = reloaded.catch(() => {})
+    return reloaded
+  }
+
+  /** Applies a checked configuration without closing connections. Logs the options that need a restart. */
+  renew(options: Options, secrets: Secrets, { taken = [], left = [] }: Partial<Reload> = {}): void {
+    const files = [...(secrets.files ?? [])].flatMap(([file, text]) =>
+      this.#secrets.files?.get(file) === text ? [] : file,
+    )
     this.#options = options
+    this.#take(secrets)
+    this.onChange?.()
     this.#log.level = options.logLevel
-    this.#secrets.splice(0, this.#secrets.length, ...secrets.secrets)
-    this.#backend.renew(tls)
+    this.#backend.renew(secrets.tls, secrets.natsLogin)
     this.#authenticator?.renew(secrets)
-    this.http.renew({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, tls)
-    const files = this.#selfCheck.renew({ ...secrets, tls })
-    this.#log.info({ taken, changed_files: files, needs_restart: left }, 'reloaded')
+    this.http.renew({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, secrets.tls)
+    this.#log[left.length > 0 ? 'warn' : 'info']({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()
+  }
+
+  #take(secrets: Secrets): void {
+    const known = this.remoteKeys?.known
+    this.#secrets = secrets
+    this.#peerSecrets.splice(0, this.#peerSecrets.length, ...secrets.secrets)
+    this.#certificateEnds = secrets.tls ? certificateEnds(secrets.tls) : []
+    this.remoteKeys?.adopt(known)
+    if (this.remoteKeys) this.remoteKeys.onKnown = () => this.onChange?.()
   }
 
   step(input: Input): void {
@@ -316,8 +336,18 @@ export class Node implements Bus {
     else this.#queuedInputs.push(this.#engine ? input : keepable(input))
   }
 
+  /** Fails `/readyz`, and goes on serving. Returns how long health checks still need to notice that. */
+  announceStop(): number {
+    const { admin } = this.http
+    const waitMs = admin.isChecked && this.ready ? Math.min(noticeMs, (this.#options.drainTimeout * 1000) / 2) : 0
+    this.#noticeEndMs ??= performance.now() + waitMs
+    admin.isStopping = true
+    this.onChange?.()
+    return this.#noticeEndMs - performance.now()
+  }
+
   /**
-   * Stops the node: refuses new requests, ends all polls, waits for publishes until the drain timeout, and leaves the
+   * Stops the node: announces it, refuses new requests, ends all polls, waits for publishes until the drain timeout, and leaves the
    * cluster. Publishes at other nodes go on meanwhile.
    * Further calls return the same promise.
    */
@@ -349,7 +379,7 @@ export class Node implements Bus {
   }
 
   #reportCertificates(): void {
-    for (const reason of this.#selfCheck.warnings(clock.now().wall))
+    for (const reason of certificateWarnings(this.#certificateEnds, clock.now().wall))
       this.report({ event: 'certificate_ends', detail: { reason } })
   }
 
@@ -375,6 +405,9 @@ export class Node implements Bus {
       if (this.#queuedInputs.length > 0) this.#queuedInputs = []
     }
     if (!this.#wakeTimer.isDue) this.#wakeTimer.set(engine.wakeAt, now.ms)
+    if (!this.onChange || engine.ready === this.#wasReady) return
+    this.#wasReady = engine.ready
+    this.onChange()
   }
 
   #wake(): void {
@@ -441,6 +474,9 @@ export class Node implements Bus {
   async #drain(): Promise<void> {
     const end = performance.now() + this.#options.drainTimeout * 1000
     const leftMs = (): number => Math.max(0, end - performance.now())
+    const waitMs = this.announceStop()
+    if (waitMs > 0) await sleep(waitMs)
+    this.#isDraining = true
     for (const bridge of this.#bridges) bridge.close()
     await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
     await waitUntil(() => this.#publishing === 0, leftMs())

@@ -1,6 +1,15 @@
 // A worker of a node (`--workers`), and the messages that it exchanges with the member. See workers.ts.
+import { once } from 'node:events'
 import type { Snapshot } from '../admin/metrics.js'
-import type { Node } from './node.js'
+import type { FetchedKeys } from '../auth/keys.js'
+import type { Secrets } from '../auth/secrets.js'
+import type { Options } from '../config/options.js'
+import { readSecrets } from '../config/secrets.js'
+import { addressOf } from '../config/validate.js'
+import type { Refusal } from '../core/errors.js'
+import { addressesOf, sharedPort } from '../runtime/listening.js'
+import { startNode } from './create-node.js'
+import type { Node, ProcessRole } from './node.js'
 
 /** How often processes of a node report to each other. */
 export const reportMs = 1000
@@ -8,8 +17,16 @@ export const reportMs = 1000
 /** A process counts as silent after this many missing reports. */
 export const silentReports = 3
 
-/** This variable passes the options of the member to a worker, as JSON. The config file may have changed since. */
-export const optionsVariable = 'OPTIONS_OF_MEMBER'
+/** A process that stays silent for a further `--observer-lag` hangs. */
+export const hungReports = ({ observerLag }: Options): number => silentReports + (observerLag * 1000) / reportMs
+
+/** Everything that a worker runs with. It reads no file itself: the files may have changed since the member did. */
+export interface WorkerConfiguration {
+  readonly role: ProcessRole
+  readonly options: Options
+  readonly files: Secrets['files']
+  readonly ticketSecret: Uint8Array
+}
 
 /** Asks for the metrics of processes, or answers with their JSON texts. A worker sends its own, the member all. */
 interface MetricsMessage {
@@ -19,20 +36,25 @@ interface MetricsMessage {
 /** From a worker to the member. */
 export type WorkerMessage =
   | MetricsMessage
-  /** What the worker does. */
-  | { readonly report: Snapshot }
+  | { readonly configuration: 'wanted' }
+  /** What the worker does. It is `ready` if it also listens. */
+  | { readonly report: Snapshot; readonly keys: FetchedKeys | undefined }
   /** A user of the example page wants to stop this node. */
   | { readonly stop: string }
 
-/** From the member to a worker. */
-export type MemberMessage =
-  | MetricsMessage
-  | {
-      /** The state of all processes together. */
-      readonly node: Snapshot
-      /** How many connections the worker should close, so that their clients move to other workers. */
-      readonly move: number
-    }
+/** The member sends this at regular intervals, and when it changes. */
+interface NodeMessage {
+  /** The state of all processes together. */
+  readonly node: Snapshot
+  /** Why the member is not ready. */
+  readonly unready: Refusal | undefined
+  readonly keys: FetchedKeys | undefined
+  /** How many connections the worker should close, so that their clients move to other workers. */
+  readonly move: number
+}
+
+/** From the member to a worker. Before its first report, a worker gets only its configuration. */
+export type MemberMessage = MetricsMessage | NodeMessage | WorkerConfiguration
 
 /** Exchanges the metrics of processes with one other process. They cost time, so only `/metrics` asks for them. */
 export class ProcessMetrics {
@@ -70,12 +92,18 @@ const send = (message: WorkerMessage): void => {
   if (process.connected) process.send?.(message, () => {})
 }
 
-/** Reports to the member, and takes the state of the whole node from it. */
-export const followMember = ({ http, name }: Node): void => {
-  // Without news from the member, clients see the state of this worker.
-  const expiry = setTimeout(() => {
-    http.wholeNode = undefined
-  }, silentReports * reportMs).unref()
+const secretsOf = async ({ options, files, ticketSecret }: WorkerConfiguration): Promise<Secrets> => ({
+  ...(await readSecrets(options, async (file) => files?.get(file) ?? '')),
+  ticketSecret,
+})
+
+const silent: Refusal = { code: 'not_ready', reason: 'the main process of the node does not answer' }
+
+/** Reports to the member, and does what it says. Calls back when the worker listens. */
+const followMember = (node: Node, listening: () => void): void => {
+  const { http, name } = node
+  const { admin, server } = http
+  let missed = 0
   const ownMetrics = async (): Promise<readonly string[]> => [await http.metrics.ofProcess(name)]
   const member = new ProcessMetrics(send, ownMetrics)
   http.metrics.ofAllProcesses = async () => {
@@ -83,13 +111,50 @@ export const followMember = ({ http, name }: Node): void => {
     const all = await member.ask(2 * reportMs)
     return all.length > 0 ? all : ownMetrics()
   }
+  const report = (): void => {
+    const own = http.snapshot()
+    const status = { ...own.status, ready: server.isListening && !admin.unready }
+    send({ report: { ...own, status }, keys: node.remoteKeys?.known })
+  }
+  const follow = async ({ node: whole, unready, keys, move }: NodeMessage): Promise<void> => {
+    missed = 0
+    http.wholeNode = whole
+    admin.othersUnready = unready
+    admin.isMemberHung = false
+    server.move(move)
+    node.remoteKeys?.adopt(keys)
+    // If no worker is ready, all listen and say why.
+    if (admin.unready && whole.status.ready) server.stopListening()
+    else if (!server.isListening && !node.draining) {
+      const { host, port } = addressOf(node.configuration.options.listen)
+      await server.listen(await addressesOf(host), { port, ...sharedPort })
+      report()
+      listening()
+    }
+  }
+  let handled = Promise.resolve()
   process.on('message', (message: MemberMessage) => {
     if ('metrics' in message) void member.receive(message)
-    else {
-      http.wholeNode = message.node
-      expiry.refresh()
-      http.server.move(message.move)
-    }
+    else if ('node' in message) handled = handled.then(() => follow(message))
+    else handled = handled.then(async () => node.renew(message.options, await secretsOf(message)))
   })
-  setInterval(() => send({ report: http.snapshot() }), reportMs).unref()
+  setInterval(() => {
+    report()
+    if (++missed <= silentReports) return
+    // Without news from the member, clients see the state of this worker.
+    http.wholeNode = undefined
+    admin.othersUnready = silent
+    admin.isMemberHung = missed > hungReports(node.configuration.options)
+  }, reportMs).unref()
+  node.onChange = report
+  report()
+}
+
+/** Starts a worker with the configuration of its member. Resolves when it listens. */
+export const startWorker = async (): Promise<Node> => {
+  send({ configuration: 'wanted' })
+  const [configuration] = (await once(process, 'message')) as [WorkerConfiguration]
+  const node = await startNode(configuration.options, configuration.role, {}, await secretsOf(configuration))
+  await new Promise<void>((resolve) => followMember(node, resolve))
+  return node
 }

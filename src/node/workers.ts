@@ -1,20 +1,19 @@
-import type { ChildProcess } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import cluster from 'node:cluster'
+import { randomBytes } from 'node:crypto'
 import { availableParallelism } from 'node:os'
 import { connectionsToMove, endedWorker, plusWorker } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
 import { type Options, specOf } from '../config/options.js'
-import { reloadOf } from '../config/sources.js'
-import { addressOf, isWildcard, resolveOptions } from '../config/validate.js'
-import type { WorkerStatus } from '../core/protocol.js'
+import { addressOf, isWildcard } from '../config/validate.js'
+import { BusError, type Refusal } from '../core/errors.js'
 import { type Address, formatAddress } from '../runtime/address.js'
-import { addressesOf, freePort } from '../runtime/listening.js'
 import { execArgvOfNode, SupervisedProcess } from '../runtime/supervised-process.js'
 import { startNode } from './create-node.js'
 import type { Node } from './node.js'
 import {
+  hungReports,
   type MemberMessage,
-  optionsVariable,
   ProcessMetrics,
   reportMs,
   silentReports,
@@ -29,160 +28,186 @@ export const workerCount = (workers: Options['workers']): number =>
 const localAddressOf = (node: Node, { host, port }: Address): string =>
   formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || addressOf(node.address).port })
 
-const workerStatus = ([{ name, pid = 0 }, { status, traffic }]: [SupervisedProcess, Snapshot]): WorkerStatus => ({
-  name,
-  pid,
-  ready: status.ready,
-  connections: traffic.connections,
-  delivered: status.counters.delivered ?? 0,
-})
-
-interface WorkersOptions {
-  readonly node: Node
-  readonly listen: string
-  readonly args: readonly string[]
-  readonly count: number
-  readonly options: Options
+/** What the member knows of a worker that has asked for its configuration. */
+interface Running {
+  readonly metrics: ProcessMetrics
+  /** The options of the member when it last configured the worker. */
+  options?: Options
+  report?: Snapshot
+  /** Missing reports. They are counted, so that a pause of this process ends no worker. */
+  missed: number
 }
+
+/**
+ * A worker exits when its member dies. One that is stopped or hangs cannot, and would keep the port. So a shell kills
+ * it when the pipe from this process closes. Systems without a shell go without.
+ */
+const killWithThisProcess = (worker: ChildProcess): void => {
+  const script = `trap '' HUP INT TERM; read line; kill -KILL ${worker.pid}`
+  const guard = spawn('sh', ['-c', script], { stdio: ['pipe', 'ignore', 'ignore'] }).on('error', () => {})
+  worker.once('exit', () => guard.kill('SIGKILL'))
+}
+
+const noWorker: Refusal = { code: 'not_ready', reason: 'no worker is ready; the log of the node says why' }
 
 /**
  * The processes that serve the clients of a node. This process is the member, and each worker follows it.
  * The workers accept connections themselves: see `sharedPort`.
  */
 export class Workers {
-  readonly node: Node
-  /** The address of the client port, with the real port in place of port 0. */
-  readonly listen: string
-  #options: Options
-  /** Missing reports of each running worker. They are counted, so that a pause of this process ends no worker. */
-  readonly #missed = new Map<SupervisedProcess, number>()
-  readonly #reports = new Map<SupervisedProcess, Snapshot>()
-  readonly #metrics = new Map<SupervisedProcess, ProcessMetrics>()
+  readonly #ticketSecret = randomBytes(32)
+  readonly #running = new Map<SupervisedProcess, Running>()
   readonly #processes: readonly SupervisedProcess[]
   /** The counts of workers that have ended. */
   #past: Snapshot | undefined
   #lastConnections: readonly number[] = []
-  #timer: NodeJS.Timeout | undefined
+  readonly #timer = setInterval(() => this.#check(), reportMs)
   #fail: (why: string) => void = () => {}
   /** Resolves with the reason if the workers can't be started. */
   readonly failed = new Promise<string>((resolve) => {
     this.#fail = resolve
   })
+  /** Resolves when all workers listen, or one has failed. */
+  readonly started: Promise<unknown>
 
-  private constructor({ node, listen, args, count, options }: WorkersOptions) {
-    this.node = node
-    this.listen = listen
-    this.#options = options
-    this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`, args))
+  private constructor(
+    readonly node: Node,
+    count: number,
+  ) {
+    this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
+    node.http.metrics.ofAllProcesses = this.#allMetrics
+    node.onChange = () => this.#tell()
+    this.#tell()
+    this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
   }
 
-  /** Starts the member and its workers. Resolves when all of them serve clients. */
+  /** Starts the member, and begins to start its workers. */
   static async start(given: Partial<Options>, count: number): Promise<Workers> {
-    const options = resolveOptions(given)
-    const client = addressOf(options.listen)
-    // The workers would share the port with anything that listens there.
-    const listen = formatAddress({ ...client, port: await freePort(client.port, (await addressesOf(client.host))[0]) })
-    const node = await startNode({ ...given, listen }, { part: 'member', processes: count + 1 })
-    const member = localAddressOf(node, addressOf(options.peerListen))
-    const own = ['--listen', listen, '--tethered', '--worker-of', member]
-    const workers = new Workers({ node, listen, args: [...process.argv.slice(2), ...own], count, options })
-    await workers.#start()
-    return workers
+    if (cluster.isWorker)
+      throw new BusError('bad_option', 'workers cannot start in node:cluster or the cluster mode of pm2: use fork mode')
+    return new Workers(await startNode(given, { part: 'member', processes: count + 1 }), count)
   }
 
-  async #start(): Promise<void> {
-    this.node.http.admin.lacksWorkers = true
-    this.node.http.metrics.ofAllProcesses = this.#allMetrics
-    this.#timer = setInterval(() => this.#report(), reportMs)
-    await Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
-  }
-
-  /** The member has accepted these options. Passes SIGHUP on. */
-  reload(options: Options): void {
-    this.#options = reloadOf(this.#options, options).options
-    for (const worker of this.#processes) worker.signal('SIGHUP')
-  }
-
+  /** The workers serve for a moment after `/readyz` has failed, like any node. */
   async stop(): Promise<void> {
-    await Promise.all(this.#processes.map((worker) => worker.stop((this.#options.drainTimeout + 1) * 1000)))
+    const limitMs = (this.node.configuration.options.drainTimeout + 1) * 1000
+    this.node.announceStop()
+    await Promise.all(this.#processes.map((worker) => worker.stop(limitMs)))
     clearInterval(this.#timer)
   }
 
-  #worker(name: string, args: readonly string[]): SupervisedProcess {
-    // The name of the node may be as long as a name can be.
-    const fullName = `${this.node.name} ${name}`.slice(-(specOf('name').max ?? 0))
+  #worker(name: string): SupervisedProcess {
     const launch = (): ChildProcess => {
       // Passing each connection on from this process (SCHED_RR) costs more than twice the CPU time.
       cluster.schedulingPolicy = cluster.SCHED_NONE
       cluster.setupPrimary({
         execArgv: [...execArgvOfNode],
-        args: [...args, '--name', fullName],
+        args: ['start', '--tethered', '--as-worker', ...process.argv.filter((arg) => arg === '--trial')],
         serialization: 'advanced',
       })
       // The process emits the same errors.
-      return cluster.fork({ [optionsVariable]: JSON.stringify(this.#options) }).on('error', () => {}).process
+      const child = cluster.fork().on('error', () => {}).process
+      return child.once('spawn', () => killWithThisProcess(child))
     }
     const worker: SupervisedProcess = new SupervisedProcess(
       { name, launch },
       {
-        onReady: () => this.#missed.set(worker, 0),
         onMessage: (message) => this.#received(worker, message as WorkerMessage),
         onCrash: (how, restartMs) => this.#ended(worker, how, restartMs),
       },
     )
-    this.#metrics.set(worker, new ProcessMetrics((message) => worker.send(message), this.#allMetrics))
     return worker
   }
 
   readonly #allMetrics = async (): Promise<readonly string[]> => {
-    const ofWorkers = [...this.#missed.keys()].map((worker) => this.#metrics.get(worker)?.ask(reportMs) ?? [])
+    const ofWorkers = this.#reporting.map(({ metrics }) => metrics.ask(reportMs))
     return (await Promise.all([this.node.http.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
   }
 
-  /** Replaces a silent worker after a further `--observer-lag`. */
-  #checkSilence(): void {
-    const missedMax = silentReports + (this.#options.observerLag * 1000) / reportMs
-    for (const [worker, missed] of this.#missed) {
-      this.#missed.set(worker, missed + 1)
-      if (missed < missedMax) continue
-      this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
-      worker.signal('SIGKILL')
-    }
+  get #reporting() {
+    return [...this.#running].flatMap(([worker, running]) => {
+      const { report, missed } = running
+      return report ? [{ ...running, worker, report, ready: report.status.ready && missed <= silentReports }] : []
+    })
+  }
+
+  /** Sends the configuration, unless the worker has it. */
+  #configure(worker: SupervisedProcess): void {
+    const { node } = this
+    const { options, files } = node.configuration
+    const running = this.#running.get(worker)
+    if (!running || running.options === options) return
+    running.options = options
+    const member = localAddressOf(node, addressOf(options.peerListen))
+    // The name of the node may be as long as a name can be.
+    const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? 0))
+    const listen = formatAddress({ ...addressOf(options.listen), port: node.http.port })
+    // The member alone has the admin port and the connections to Tryton.
+    const own = { ...options, name, listen, adminListen: '', trytonListen: [] }
+    const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
+    worker.send({ role, options: own, files, ticketSecret: this.#ticketSecret } satisfies MemberMessage)
   }
 
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
-    this.#missed.set(worker, 0)
-    if ('report' in message) this.#reports.set(worker, message.report)
-    else if ('metrics' in message) void this.#metrics.get(worker)?.receive(message)
-    else process.send?.(message)
+    const running = this.#running.get(worker)
+    if ('configuration' in message) {
+      const metrics = new ProcessMetrics((answer) => worker.send(answer), this.#allMetrics)
+      this.#running.set(worker, { metrics, missed: 0 })
+      this.#configure(worker)
+    } else if ('metrics' in message) void running?.metrics.receive(message)
+    else if ('stop' in message) process.send?.(message)
+    else if (running) {
+      const isNews = running.report?.status.ready !== message.report.status.ready
+      Object.assign(running, { report: message.report, missed: 0 })
+      this.node.remoteKeys?.adopt(message.keys)
+      if (isNews) this.#tell()
+    }
   }
 
   #ended(worker: SupervisedProcess, how: string, restartMs: number | undefined): void {
-    this.#missed.delete(worker)
-    const last = this.#reports.get(worker)
-    this.#reports.delete(worker)
+    const last = this.#running.get(worker)?.report
+    this.#running.delete(worker)
     if (last) this.#past = this.#past ? plusWorker(this.#past, endedWorker(last)) : endedWorker(last)
+    this.#tell()
     if (restartMs === undefined) this.#fail(`${worker.name} ended ${how} before it was ready`)
     else this.node.report({ event: 'worker_ended', detail: { worker: worker.name, how, restart_ms: restartMs } })
   }
 
-  /** Adds up what all processes report, and sends the sum to each of them. */
-  #report(): void {
-    this.#checkSilence()
-    const { http } = this.node
-    const own = http.snapshot()
-    const workers = [...this.#reports]
-    const reports = [...workers.map(([, report]) => report), ...(this.#past ? [this.#past] : [])]
-    const total = reports.reduce(plusWorker, own)
-    const node = { ...total, status: { ...total.status, workers: workers.map(workerStatus) } }
-    http.wholeNode = node
-    http.admin.lacksWorkers = this.#missed.size === 0
-    const connections = workers.map(([, { traffic }]) => traffic.connections)
+  /** Replaces workers that hang, and evens out the connections of those that are ready. */
+  #check(): void {
+    for (const [worker, running] of this.#running) {
+      if (!running.report || running.missed++ < hungReports(this.node.configuration.options)) continue
+      this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
+      worker.signal('SIGKILL')
+    }
+    const ready = this.#reporting.filter(({ ready }) => ready)
+    const connections = ready.map(({ report }) => report.traffic.connections)
     const moves = connectionsToMove(connections, this.#lastConnections)
     this.#lastConnections = connections
-    workers.forEach(([worker], i) => {
-      const message: MemberMessage = { node, move: moves[i] ?? 0 }
-      worker.send(message)
-    })
+    this.#tell(new Map(ready.map(({ worker }, i) => [worker, moves[i] ?? 0])))
+  }
+
+  /** Adds up what all processes report, and sends the sum to each of them. A reload goes first. */
+  #tell(moves?: ReadonlyMap<SupervisedProcess, number>): void {
+    const { http, remoteKeys } = this.node
+    const { unready } = http.admin
+    const reporting = this.#reporting
+    const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
+      name,
+      pid,
+      ready,
+      connections: traffic.connections,
+      delivered: status.counters.delivered ?? 0,
+    }))
+    const ready = !unready && workers.some(({ ready }) => ready)
+    const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
+    const total = reports.reduce(plusWorker, http.snapshot())
+    const node = { ...total, status: { ...total.status, ready, workers } }
+    http.wholeNode = node
+    http.admin.othersUnready = ready || unready ? undefined : noWorker
+    for (const { worker } of reporting) {
+      this.#configure(worker)
+      worker.send({ node, unready, keys: remoteKeys?.known, move: moves?.get(worker) ?? 0 } satisfies MemberMessage)
+    }
   }
 }

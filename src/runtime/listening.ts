@@ -2,7 +2,7 @@ import { randomInt } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
-import { createServer, isIP, isIPv4, type ListenOptions, type Server } from 'node:net'
+import { createServer, isIP, isIPv4, type ListenOptions, type Server, type ServerOpts } from 'node:net'
 
 type LookupAll = (host: string, options: { readonly all: true }) => Promise<readonly LookupAddress[]>
 
@@ -33,7 +33,10 @@ const hasReusePort = ((): boolean => {
  * Options of a worker's server. Without `reusePort`, node:cluster gives all workers the same socket. That spreads the
  * connections less evenly, until the fuller workers have moved some.
  */
-export const sharedPort = hasReusePort ? { reusePort: true, exclusive: true } : {}
+export const sharedPort = hasReusePort ? { reusePort: true } : { exclusive: false }
+
+/** Options of every port. Without `exclusive`, node:cluster and pm2 would share it between nodes without a word. */
+export const ownPort = { backlog: 4096, exclusive: true }
 
 const unavailable = new Set(['EADDRNOTAVAIL', 'EAFNOSUPPORT'])
 
@@ -45,21 +48,18 @@ export const listenToo = async (
   server: Server,
   hosts: readonly string[],
   options: ListenOptions,
-): Promise<readonly Server[]> =>
-  (await Promise.all(hosts.map((host) => listenAt(server, { ...options, host })))).filter(
-    (other) => other !== undefined,
-  )
-
-const listenAt = (server: Server, options: ListenOptions): Promise<Server | undefined> =>
-  new Promise((resolve, reject) => {
-    const own = { allowHalfOpen: true, noDelay: true }
-    const other = createServer(own, (socket) => server.emit('connection', socket))
-    if (server.maxConnections) other.maxConnections = server.maxConnections
-    other.on('error', (error: NodeJS.ErrnoException) =>
-      unavailable.has(error.code ?? '') ? resolve(undefined) : reject(error),
-    )
-    other.listen({ backlog: 4096, ...options }, () => resolve(other))
-  })
+  sockets: ServerOpts = { allowHalfOpen: true, noDelay: true },
+): Promise<readonly Server[]> => {
+  const listenAt = (host: string): Promise<readonly Server[]> =>
+    new Promise((resolve, reject) => {
+      const other = createServer(sockets, (socket) => server.emit('connection', socket))
+      other.on('error', (error: NodeJS.ErrnoException) =>
+        unavailable.has(error.code ?? '') ? resolve([]) : reject(error),
+      )
+      other.listen({ ...ownPort, ...options, host }, () => resolve([other]))
+    })
+  return (await Promise.all(hosts.map(listenAt))).flat()
+}
 
 /** Operating systems give higher ports to outgoing connections. These could take a free port before a node listens. */
 const freePorts = { first: 10_000, end: 32_768 }
@@ -70,7 +70,7 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
   if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
   const wanted = port || nextPort
   try {
-    const server = createServer().listen(wanted, address)
+    const server = createServer().listen({ ...ownPort, port: wanted, host: address })
     await once(server, 'listening')
     await new Promise((resolve) => server.close(resolve))
     return wanted
@@ -78,4 +78,18 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
     if (port === 0 && (error as NodeJS.ErrnoException).code === 'EADDRINUSE') return freePort(port, address)
     throw error
   }
+}
+
+/**
+ * Checks a port for workers, and keeps other nodes with workers from it while this process runs. `reusePort` would let
+ * them share it. The lock is a socket in the abstract namespace of Linux.
+ */
+export const reservePort = async (wanted: number, address: string | undefined): Promise<number> => {
+  const port = await freePort(wanted, address)
+  if (process.platform !== 'linux') return port
+  const lock = createServer((socket) => socket.destroy()).listen(`\0carillon ${address} ${port}`)
+  await once(lock.unref(), 'listening').catch((error) => {
+    if (error.code === 'EADDRINUSE') throw Object.assign(error, { address, port })
+  })
+  return port
 }

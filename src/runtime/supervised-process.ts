@@ -2,8 +2,8 @@ import { type ChildProcess, type Serializable, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 
 /**
- * Command of a process. It must send a message on its IPC channel when it is ready, and exit when the channel closes:
- * then this process has ended.
+ * Command of a process. It must send a word on its IPC channel when it is ready, and exit when the channel closes: then
+ * this process has ended.
  */
 export interface ProcessPlan {
   readonly name: string
@@ -21,7 +21,7 @@ interface Launcher {
 export interface ProcessEvents {
   /** The process is ready, for the first time or again. */
   onReady?(): void
-  /** Each message after the first. */
+  /** Each message that is an object. */
   onMessage?(message: unknown): void
   /** Each line on standard error. Without this, the process writes to the standard error of this process. */
   onLine?(line: string): void
@@ -97,9 +97,9 @@ export class SupervisedProcess {
       })
     })
     const ready = new Promise<void>((resolve) => {
-      child.once('message', () => {
+      child.on('message', (message) => {
+        if (typeof message === 'object') return this.#events.onMessage?.(message)
         this.#wasReady = true
-        child.on('message', (message) => this.#events.onMessage?.(message))
         this.#events.onReady?.()
         resolve()
       })

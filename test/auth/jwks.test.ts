@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { RemoteKeys } from '../../src/auth/keys.js'
 import { bearer, ec, mint, startAuthServer } from '../support/auth-server.js'
-import { FakeServer } from '../support/fake-server.js'
+import { type Answered, FakeServer } from '../support/fake-server.js'
 import { codeOf } from '../support/raw-connection.js'
 
 const body = '{"channels":["a"],"timeout":0}'
@@ -40,7 +40,7 @@ test('a JWKS is fetched once for many tokens, and not again at once for an unkno
   for (let i = 0; i < 5; i++) {
     const [good, strange] = [await tokenBy(first, '1', 100 + i), await tokenBy(second, `x${i}`)]
     t.equal((await stage.post('/main/bus/poll', body, [bearer(good)])).status, 200)
-    t.equal((await stage.post('/main/bus/poll', body, [bearer(strange)])).status, 401)
+    t.equal((await stage.post('/main/bus/poll', body, [bearer(strange)])).status, 503, 'the node has not looked for it')
   }
   t.equal(server.asked.length, 1)
 })
@@ -71,9 +71,12 @@ test('tokens cause no requests during the pause after a failure', async (t) => {
   const server = await FakeServer.listen(() => ({ body: requests++ === 0 ? JSON.stringify({ keys }) : 'out of order' }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 0, pauseMs: 600_000 })
-  // A closed source has no timer that would send requests of its own.
-  source.close()
-  for (let i = 0; i < 5; i++) t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
+  await source.fetch()
+  await t.rejects(source.fetch(), /no JSON Web Key Set/)
+  for (let i = 0; i < 5; i++) {
+    t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
+    await t.rejects(source.keysFor({ alg: 'ES256', kid: '2' }), { code: 'auth_unavailable' })
+  }
   t.equal(requests, 2)
 })
 
@@ -92,4 +95,17 @@ test('a key that was fetched for a token stops counting, although no periodic re
   keys = [jwk(first, '1')]
   t.equal(await statusOf(await tokenBy(second, 'unknown')), 401, 'this token causes the next request for the keys')
   t.equal(await statusOf(token), 401, 'the cached token is refused')
+})
+
+test('known keys do not wait for a URL that hangs, and a redirect is named', async (t) => {
+  let answer: Answered | 'hang' = { body: JSON.stringify({ keys: [jwk(first, '1')] }) }
+  const server = await FakeServer.listen(() => answer)
+  t.teardown(() => server.close())
+  const source = new RemoteKeys({ url: server.url, timeoutMs: 600_000, cacheMs: 0, pauseMs: 0 })
+  await source.fetch()
+  answer = { status: 301, headers: { location: '/elsewhere' } }
+  await t.rejects(source.fetch(), /status 301/)
+  answer = 'hang'
+  source.fetch().catch(() => {})
+  t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
 })

@@ -25,10 +25,10 @@ test('another certificate can be taken on, but neither TLS itself nor a CA of pe
   const plain = { ...defaults }
   const secure = { ...defaults, tlsCert: 'a.pem', tlsKey: 'a.key' }
   const mutual = { ...secure, tlsCert: 'b.pem', peerCa: 'ca.pem' }
-  t.match(reloadOf(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: [], keepsTls: false })
-  t.match(reloadOf(plain, secure), { taken: [], left: ['tlsCert', 'tlsKey'], keepsTls: true, options: plain })
-  t.match(reloadOf(secure, plain), { taken: [], left: ['tlsCert', 'tlsKey'], keepsTls: true })
-  t.match(reloadOf(secure, mutual), { taken: [], left: ['tlsCert', 'peerCa'], keepsTls: true, options: secure })
+  t.match(reloadOf(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: [] })
+  t.match(reloadOf(plain, secure), { taken: [], left: ['tlsCert', 'tlsKey'], options: plain })
+  t.match(reloadOf(secure, plain), { taken: [], left: ['tlsCert', 'tlsKey'] })
+  t.match(reloadOf(secure, mutual), { taken: [], left: ['tlsCert', 'peerCa'], options: secure })
   t.end()
 })
 

@@ -67,8 +67,6 @@ const shortLimits: Setup = {
     '--retention-count=150',
     '--retention-bytes=64MiB',
     '--max-channels=300',
-    // A node does not read behind a stream, so it notices a lost client only when it writes.
-    '--stream-heartbeat=2',
   ],
   limits: { http: { pipelineMax: 32, headerTimeoutMs: 2000, bodyTimeoutMs: 3000, slowMs: 2000, writeTimeoutMs: 2000 } },
 }

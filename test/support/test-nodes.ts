@@ -1,5 +1,4 @@
 import type { LimitOverrides } from '../../src/config/limits.js'
-import { readSecrets } from '../../src/config/secrets.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import type { Node, Options, Status } from '../../src/index.js'
 import { startNode as start } from '../../src/node/create-node.js'
@@ -26,8 +25,7 @@ export const startNode = async (t: Teardown, { limits, ...options }: TestOptions
 
 /** Reloads secrets and certificates, like SIGHUP. */
 export const reload = async (node: Node, { limits: _, ...given }: TestOptions): Promise<void> => {
-  const options = resolveOptions({ ...quiet, ...given })
-  node.renew(options, await readSecrets(options))
+  await node.reload(resolveOptions({ ...quiet, ...given }))
 }
 
 export const namesInView = (node: Node): readonly string[] => [...node.status().view.members].sort()

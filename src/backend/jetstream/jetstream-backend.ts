@@ -1,5 +1,6 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { JetStreamManager } from '@nats-io/jetstream'
-import type { NatsConnection, NodeConnectionOptions } from '@nats-io/transport-node'
+import type { NatsConnection } from '@nats-io/transport-node'
 import { Engine } from '../../core/engine.js'
 import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
 import type { LogEvent, LogRequest } from '../../core/jetstream/port.js'
@@ -7,10 +8,19 @@ import type { CoreOptions } from '../../core/options.js'
 import type { Effect } from '../../core/protocol.js'
 import { clock, random } from '../../runtime/clock.js'
 import { messageOf } from '../../runtime/error-message.js'
-import type { Backend, BackendOptions, CreateBackend } from '../backend.js'
+import type { Tls } from '../../runtime/tls.js'
+import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../backend.js'
 import { decodePresence, encodePresence } from './codec.js'
 import { checkedPage, fetchPage, StreamConsumer } from './consumer.js'
-import { connectionOptions, type JetStreamOptions, loadNats, type Nats, type NatsAccess, requestMs } from './nats.js'
+import {
+  connectionOptions,
+  type JetStreamOptions,
+  loadNats,
+  type Nats,
+  type NatsAccess,
+  type NatsSecrets,
+  requestMs,
+} from './nats.js'
 import {
   type DatabaseResult,
   databaseOf,
@@ -26,10 +36,11 @@ import {
 
 /** Pause before the next attempt if the first connection fails. */
 const retryMs = 1000
+/** How long a stopping node waits until the server has its goodbye. */
+const flushMs = 300
 
 interface JetStreamDependencies extends BackendOptions {
   readonly nats: Nats
-  readonly connection: NodeConnectionOptions
   readonly options: JetStreamOptions
 }
 
@@ -40,6 +51,7 @@ class JetStreamBackend implements Backend {
   readonly founds = true
   readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, StreamConsumer>()
+  #secrets: NatsSecrets
   #connection: NatsConnection | undefined
   #manager: JetStreamManager | undefined
   #isConnected = false
@@ -48,12 +60,16 @@ class JetStreamBackend implements Backend {
 
   constructor(dependencies: JetStreamDependencies) {
     this.#dependencies = dependencies
+    this.#secrets = dependencies
   }
 
-  /** Nodes on JetStream have no peers, so there is no peer port and no certificate to replace. */
+  /** Nodes on JetStream have no peers, so there is no peer port. */
   async listen(): Promise<undefined> {}
 
-  renew(): void {}
+  /** An open connection stays. The next one uses these secrets. */
+  renew(tls: Tls | undefined, natsLogin?: NatsLogin): void {
+    this.#secrets = { tls, natsLogin }
+  }
 
   engine(options: CoreOptions): Engine {
     return new Engine({ options, random, now: clock.now(), Log: JetStreamLog })
@@ -73,8 +89,9 @@ class JetStreamBackend implements Backend {
 
   /** Connects, and repeats until it succeeds. */
   async #connect(): Promise<void> {
+    const { nats, options } = this.#dependencies
     try {
-      const connection = await this.#dependencies.nats.transport.connect(this.#dependencies.connection)
+      const connection = await nats.transport.connect(connectionOptions(options, nats, () => this.#secrets))
       if (this.#closed) await connection.close()
       else await this.#start(connection)
     } catch (error) {
@@ -128,9 +145,10 @@ class JetStreamBackend implements Backend {
 
   async close(): Promise<void> {
     this.#closed = true
+    this.#isConnected = false
     clearTimeout(this.#timer)
     for (const consumer of this.#consumers.values()) consumer.close()
-    await this.#connection?.drain().catch(() => {})
+    await Promise.race([this.#connection?.flush().catch(() => {}), sleep(flushMs)])
     await this.#connection?.close().catch(() => {})
   }
 
@@ -152,7 +170,9 @@ class JetStreamBackend implements Backend {
         void this.#fetch(request)
         break
       case 'announce':
-        if (this.#isConnected) this.#connection?.publish(presenceOf(this.#prefix), encodePresence(request.presence))
+        // The client may have closed the connection without having said so yet.
+        if (this.#isConnected && !this.#connection?.isClosed())
+          this.#connection?.publish(presenceOf(this.#prefix), encodePresence(request.presence))
         break
       default:
         request satisfies never
@@ -272,9 +292,8 @@ class JetStreamBackend implements Backend {
   }
 }
 
-/** Loads the NATS packages and the files with credentials. */
+/** Loads the NATS packages. */
 export const loadJetStream = async (options: JetStreamOptions): Promise<CreateBackend> => {
   const nats = await loadNats()
-  const connection = { ...(await connectionOptions(options, nats)), name: `carillon ${options.name}`.trim() }
-  return (dependencies) => new JetStreamBackend({ ...dependencies, nats, connection, options })
+  return (dependencies) => new JetStreamBackend({ ...dependencies, nats, options })
 }

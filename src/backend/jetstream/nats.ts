@@ -1,9 +1,8 @@
-import { readFile } from 'node:fs/promises'
 import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
 import { BusError } from '../../core/errors.js'
-import { readText } from '../../runtime/text-file.js'
+import type { BackendOptions } from '../backend.js'
 
 /** The NATS packages. They are optional and loaded only with `--jetstream`. */
 export interface Nats {
@@ -57,37 +56,46 @@ export interface JetStreamOptions extends JetStreamLimits {
   readonly jetstreamStorage: 'file' | 'memory'
   readonly jetstreamRetentionSeconds: number
   readonly jetstreamRetentionBytes: number
-  readonly jetstreamCredentials: string
-  readonly jetstreamTokenFile: string
   readonly jetstreamTlsCa: string
-  readonly tlsCert: string
-  readonly tlsKey: string
 }
 
 const urlsOf = (log: string): readonly URL[] =>
   log.split(',').map((each) => new URL(each.includes('://') ? each : `nats://${each}`))
 
-/** The node presents its own certificate to NATS servers that ask for one. */
-const tlsOf = ({
-  jetstream,
-  jetstreamTlsCa: caFile,
-  tlsCert: certFile,
-  tlsKey: keyFile,
-}: JetStreamOptions): Pick<NodeConnectionOptions, 'tls'> => {
-  if (caFile === '' && !jetstream.includes('tls://')) return {}
-  return { tls: { ...(caFile && { caFile }), ...(certFile && { certFile, keyFile }) } }
+/** What a reload may replace. */
+export type NatsSecrets = Pick<BackendOptions, 'tls' | 'natsLogin'>
+
+const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: string): Transport.Auth => {
+  const { servers = '', token, credentials } = natsLogin ?? {}
+  const login = urlsOf(servers).find(({ username }) => username !== '')
+  return {
+    ...(login && { user: decodeURIComponent(login.username), pass: decodeURIComponent(login.password) }),
+    ...(token && { auth_token: token }),
+    ...(credentials && transport.credsAuthenticator(Buffer.from(credentials))(nonce)),
+  } as Transport.Auth
 }
 
-/** Returns the options of the NATS client. Reads the files that the options name. */
-export const connectionOptions = async (
-  options: JetStreamOptions,
-  { transport }: Nats,
-): Promise<NodeConnectionOptions> => {
-  const { jetstream, jetstreamCredentials, jetstreamTokenFile } = options
-  const urls = urlsOf(jetstream)
-  const login = urls.find(({ username }) => username !== '')
+/** Returns the options of the NATS client. It takes the current secrets at each attempt to connect. */
+export const connectionOptions = (
+  { name, jetstream, jetstreamTlsCa }: JetStreamOptions,
+  nats: Nats,
+  secrets: () => NatsSecrets,
+): NodeConnectionOptions => {
+  // The node presents its own certificate to NATS servers that ask for one.
+  const tls = {
+    get ca() {
+      return secrets().natsLogin?.ca ?? ''
+    },
+    get cert() {
+      return secrets().tls?.cert ?? ''
+    },
+    get key() {
+      return secrets().tls?.key ?? ''
+    },
+  }
   return {
-    servers: urls.map(({ protocol, host }) => `${protocol}//${host}`),
+    name: `carillon ${name}`.trim(),
+    servers: urlsOf(jetstream).map(({ protocol, host }) => `${protocol}//${host}`),
     maxReconnectAttempts: -1,
     reconnectTimeWait: 250,
     reconnectJitter: 100,
@@ -95,9 +103,7 @@ export const connectionOptions = async (
     // A connection without a response to two pings counts as lost.
     pingInterval: 2000,
     maxPingOut: 2,
-    ...tlsOf(options),
-    ...(login && { user: decodeURIComponent(login.username), pass: decodeURIComponent(login.password) }),
-    ...(jetstreamTokenFile && { token: (await readText(jetstreamTokenFile)).trim() }),
-    ...(jetstreamCredentials && { authenticator: transport.credsAuthenticator(await readFile(jetstreamCredentials)) }),
+    ...((jetstreamTlsCa !== '' || jetstream.includes('tls://')) && { tls }),
+    authenticator: (nonce) => authenticate(nats, secrets(), nonce),
   }
 }

@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import type { NodeId } from '../../core/log/node-id.js'
-import { isLoopback, parseAddress } from '../../runtime/address.js'
+import { parseAddress } from '../../runtime/address.js'
 import type { BackendOptions } from '../backend.js'
 import type { PeerOptions } from './limits.js'
 
@@ -47,7 +47,7 @@ interface Target {
 
 const observerOnly = 'it is an observer: --join needs the address of a member'
 
-interface DialerDependencies extends Pick<BackendOptions, 'step'> {
+interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
   readonly options: PeerOptions
   readonly random: () => number
   linked(peer: NodeId): boolean
@@ -74,8 +74,6 @@ export class Dialer {
   /** Names in `--join` that were not looked up yet. */
   readonly #unresolved = new Set<string>()
   #resolveTimer: NodeJS.Timeout | undefined
-  /** Loopback addresses at which this node found itself. */
-  readonly #selfAddresses = new Set<string>()
 
   constructor(dependencies: DialerDependencies) {
     this.#dependencies = dependencies
@@ -99,10 +97,22 @@ export class Dialer {
       for (const name of names) void this.#lookUp(name)
     }
     for (const name of names) this.#unresolved.add(name)
-    if (names.length > 0) this.#resolveTimer ??= setInterval(lookUpAll, this.#dependencies.options.resolveMs)
+    const explore = (): void => {
+      lookUpAll()
+      this.#dialShared()
+    }
+    if (addresses.length > 0) this.#resolveTimer ??= setInterval(explore, this.#dependencies.options.resolveMs)
     lookUpAll()
     for (const address of addresses) if (!isNamed(address)) this.#add(address, true)
     this.#report()
+  }
+
+  /** An address that is not a member's own may lead to others, too. Else groups could stay separate clusters. */
+  #dialShared(): void {
+    const { self, connect, linked } = this.#dependencies
+    if (self.observes) return
+    for (const { seed, own, peer, address, ip } of this.#targets.values())
+      if (seed && !own && peer && linked(peer)) void connect(address, ip)
   }
 
   /** Dials every IP address of a name. Addresses that the name lost are dropped, unless a node was found there. */
@@ -111,7 +121,7 @@ export class Dialer {
     this.#unresolved.delete(address)
     for (const target of this.#targets.values())
       if (target.address === address && target.ip && !ips.includes(target.ip) && !target.peer) this.#remove(target)
-    for (const ip of ips) if (!this.#selfAddresses.has(keyOf(address, ip))) this.#add(address, true, ip)
+    for (const ip of ips) this.#add(address, true, ip)
     if (!this.#closed) this.#report()
   }
 
@@ -247,9 +257,8 @@ export class Dialer {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
     this.#hasFoundSelf ||= outcome.type === 'self'
-    // Behind a virtual IP address, another node may answer the next time.
-    if (outcome.type === 'self' && (!target.ip || isLoopback(target.ip))) {
-      if (target.ip) this.#selfAddresses.add(keyOf(target.address, target.ip))
+    // An address of `--join` stays: behind a virtual address, another node may answer the next time.
+    if (outcome.type === 'self' && !target.seed) {
       this.#remove(target)
       return
     }

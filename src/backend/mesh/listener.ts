@@ -4,7 +4,7 @@ import { createServer as createSecureServer, Server as SecureServer } from 'node
 import type { AddressInfo, Server as NetServer, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type WebSocket, WebSocketServer } from 'ws'
-import { listenToo } from '../../runtime/listening.js'
+import { listenToo, ownPort } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import { endsOf, peerPort } from '../../runtime/tls.js'
 import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
@@ -125,7 +125,7 @@ export class PeerListener {
   /** Listens on the first address, and with the same port on the others. */
   async listen(addresses: readonly string[], port: number): Promise<{ port: number }> {
     const [first = '', ...others] = addresses
-    await once(this.#server.listen(port, first), 'listening')
+    await once(this.#server.listen({ ...ownPort, port, host: first }), 'listening')
     const bound = { port: (this.#server.address() as AddressInfo).port }
     this.#others = await listenToo(this.#server, others, bound)
     return bound

@@ -41,6 +41,9 @@ export const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): 
 /** A socket is read on until this much input waits, so that the node notices when its client leaves. */
 const heldMax = 4096
 
+/** Time for a proxy to pass on the last bytes of a response. */
+const passOnMs = 500
+
 /**
  * One client connection. It passes its input to its protocol, one request or frame at a time.
  * 1. Input waits while the protocol is busy or the client does not read. The socket is paused then, so a client can
@@ -193,6 +196,16 @@ export class Connection {
     if (this.ended) return
     this.abandon()
     this.all.linger(this.socket, last)
+  }
+
+  /** Like `end`, for a response that stays incomplete. A proxy drops what it has not passed on when that breaks off. */
+  breakOff(last: Body): void {
+    if (this.ended) return
+    this.abandon()
+    const { socket } = this
+    const timer = setTimeout(() => this.all.linger(socket, ''), passOnMs).unref()
+    socket.once('end', () => socket.destroySoon()).once('close', () => clearTimeout(timer))
+    socket.resume().write(plain(last), 'latin1')
   }
 
   /** Closes the connection of a client that sends no more. It has as long to read the rest as after `end`. */

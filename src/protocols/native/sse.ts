@@ -127,8 +127,7 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
 /** Server-sent events. The response begins when the start position is known, and lasts as long as the connection. */
 class EventStream implements StreamTransport, Protocol {
   readonly format: EventFormat
-  /** A request behind the stream can never have its turn. */
-  readonly isBusy = true
+  readonly isBusy = false
   readonly isIdle = false
   readonly #stream: Stream
   #hasBegun = false
@@ -174,13 +173,14 @@ class EventStream implements StreamTransport, Protocol {
   #begin(first: Body): void {
     this.#hasBegun = true
     this.request.connection.protocol = this
+    this.request.connection.proceed()
     this.#stream.write(framed(headFor(this.request), first))
   }
 
   end(why: End): void {
     const { connection, context } = this.request
     if (why === 'slow') connection.destroy()
-    else if (this.#hasBegun) connection.end(this.format.wrap(endEvent(why, reconnectMs(context.options))))
+    else if (this.#hasBegun) connection.breakOff(this.format.wrap(endEvent(why, reconnectMs(context.options))))
     else this.request.refuse(why)
   }
 
@@ -188,8 +188,9 @@ class EventStream implements StreamTransport, Protocol {
     return this.request.authenticate('subscribe', { known: this.#stream.identity })
   }
 
-  read(_bytes: Buffer, at: number): number {
-    return at
+  /** Drops the input: a request behind the stream can never have its turn. */
+  read(_bytes: Buffer, _at: number, size: number): number {
+    return size
   }
 
   inputEnded(): void {

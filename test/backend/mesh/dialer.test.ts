@@ -38,13 +38,14 @@ test('peers reach each address of a host, and closing ends all of them', async (
   t.same(late.links.status().links, [])
 })
 
-test('its own address is dropped, quietly', async (t) => {
+test('its own address makes no link, and no refusal', async (t) => {
   const side = await open(t, { id: idOf(1) })
   side.links.seeds([`localhost:${side.port}`])
-  await until('it has found itself', () => side.links.status().addresses.length === 0)
+  await until('it has found itself', () => side.links.status().addresses.some(({ attempts }) => attempts > 1))
   side.links.dial(side.id, 'other:1')
   side.links.dial(idOf(2), side.address)
-  t.strictSame(side.links.status().addresses, [])
+  t.strictSame([...new Set(side.links.status().addresses.map(({ address }) => address))], [`localhost:${side.port}`])
+  t.strictSame(side.links.status().links, [])
   t.equal(side.links.status().refused, 0)
 })
 

@@ -78,6 +78,11 @@ export class NatsServer {
     await until(`${this.place.name} listens`, () => listens(this.port))
   }
 
+  /** Replaces a text in the configuration, for the next start. */
+  configure(old: string, text: string): void {
+    writeFileSync(this.#config, readFileSync(this.#config, 'utf8').replace(old, text))
+  }
+
   /** Resolves when all threads have stopped. Until then the server may still answer. */
   async pause(): Promise<void> {
     this.signal('SIGSTOP')

@@ -200,9 +200,8 @@ test('carillon config', async (t) => {
   t.match(unread, { code: 2, stderr: /\/nowhere/ })
 })
 
-test('for production, workers with tokens need a secret, and an observer needs no --join', (t) => {
+test('for production, workers with tokens need no secret, and an observer needs no --join', (t) => {
   const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
-  t.match(missingForProduction(resolveOptions(given)).join(), '--secret-file')
-  t.notMatch(missingForProduction(resolveOptions({ ...given, secret: 'y'.repeat(32) })).join(), /--secret-file|--join/)
+  t.notMatch(missingForProduction(resolveOptions(given)).join(), /--secret-file|--join/)
   t.end()
 })

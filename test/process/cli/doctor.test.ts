@@ -3,7 +3,9 @@ import type { AddressInfo } from 'node:net'
 import { type Test, test } from 'tap'
 import { examineCluster, type Finding, type Report } from '../../../src/cli/doctor.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
+import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
+import { FakeServer } from '../../support/fake-server.js'
 import { freePort } from '../../support/free-port.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 
@@ -128,4 +130,20 @@ test('a node that answers nobody is not said to run', async (t) => {
   const found = textOf(await examine(url))
   t.match(found, /wrong: b .*neither/)
   t.notMatch(found, 'b runs')
+})
+
+test('a token that came by HTTPS is not sent to a member without TLS', async (t) => {
+  const member = await FakeServer.listen(() => ({ status: 401 }))
+  t.teardown(() => member.close())
+  const authority = new Authority(t.testdir(), 'ca')
+  const { cert: tlsCert, key: tlsKey } = authority.issue('node')
+  const token = 'the-key-of-an-administrator'
+  const tls = { tlsCert, tlsKey, peerCa: authority.file }
+  const node = await startNode(t, { ...tls, url: member.url, auth: 'jwt', jwtSecret, token })
+  const server = `https://127.0.0.1:${node.http.port}`
+  const other = await startNode(t, { ...tls, url: member.url, name: 'other', join: [node.address] })
+  await agreed([node, other])
+  const env = { CARILLON_TOKEN: token, NODE_EXTRA_CA_CERTS: authority.file }
+  t.match((await run(['doctor', '--server', server], '', env)).stdout, /^check +Nodes without TLS were not asked/m)
+  t.same(member.asked, [])
 })
