@@ -221,7 +221,8 @@ export class Admin {
   #readiness(showsReason: boolean): View {
     this.isChecked = true
     const refusal = this.othersUnready ?? this.unready
-    if (refusal) throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
+    if (refusal)
+      throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
     return asJson({ status: 'ready' })
   }
 

@@ -1,0 +1,41 @@
+import tap, { test } from 'tap'
+import { connect } from '../../src/client/index.js'
+import { TestProcesses } from '../support/node-processes.js'
+import { ask } from '../support/request.js'
+import { Inbox } from '../support/stream-clients.js'
+import { TestCluster } from '../support/test-cluster.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(180_000)
+
+test('a node with too few members says so, also through its workers, and serves again with a majority', async (t) => {
+  const cluster = await TestProcesses.launch(2, ['--min-members', '2', '--workers', '1'])
+  t.teardown(() => cluster.stop())
+  const [first, second] = cluster.nodes
+  if (!first || !second) return
+  const publish = () => ask(first.url, 'POST', '/main/bus/publish', { channel: 'a', message: {}, ack: 'local' })
+  t.match(await publish(), { status: 200, text: /"copies":2/ })
+  await second.kill()
+  await until('it says why', async () => /1 of the 2 members/.test((await ask(first.url, 'GET', '/readyz')).text))
+  t.match(await publish(), { status: 503, text: /not_ready/ })
+  second.start()
+  await cluster.joined()
+  t.match(await publish(), { status: 200 })
+})
+
+test('a trial cluster starts with a majority', async (t) => {
+  const { urls } = await TestCluster.start(t, 3, undefined, ['--min-members', '2'])
+  for (const url of urls) t.equal((await ask(url, 'GET', '/readyz')).status, 200)
+})
+
+test('a subscriber that has had no message hears of a restart of its only node, through a worker', async (t) => {
+  const cluster = await TestProcesses.launch(1, ['--workers', '1'])
+  t.teardown(() => cluster.stop())
+  const bus = connect({ servers: cluster.urls })
+  t.teardown(() => bus.close())
+  const events = new Inbox<object>()
+  await bus.subscribe('a', (event) => events.put(event)).ready
+  await cluster.nodes[0]?.kill()
+  cluster.nodes[0]?.start()
+  t.match(await events.nth(0), { type: 'gap', reason: 'unknown_origin' })
+})
