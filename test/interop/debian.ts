@@ -1,5 +1,5 @@
 import { existsSync, readdirSync } from 'node:fs'
-import { readText } from '../support/paths.js'
+import { fromRoot, readText } from '../support/paths.js'
 
 /** Debian packages, each with a file that it installs. install.sh reads the same list. */
 const files = new Map(
@@ -18,6 +18,9 @@ export const requirePackage = (name: string): string => {
   if (file === undefined) throw new Error(`add ${name} to test/interop/packages`)
   return requireFile(file, name)
 }
+
+/** Returns a program that test/interop/conda-packages lists. Throws if it is not installed. */
+export const requireConda = (name: string): string => requireFile(fromRoot('test/interop/conda/bin', name), name)
 
 export const isRoot = process.getuid?.() === 0
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Installs what the process, interop and soak suites need: the Debian packages in the file `packages`, and the npm
-# packages of other people's clients. It needs root if a Debian package is missing. It fails if it can't install one.
+# Installs what the process, interop and soak suites need: the Debian packages in the file `packages`, the programs
+# in `conda-packages`, and the npm packages of other people's clients. It needs root if a Debian package is missing,
+# and micromamba if one of those programs is missing. It fails if it can't install one.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
@@ -37,6 +38,16 @@ if [ ${#names[@]} -gt 0 ]; then
   apt install -y --no-install-recommends "${names[@]}"
   mapfile -t names < <(missing)
   [ ${#names[@]} -eq 0 ] || fail "still missing: ${names[*]}"
+fi
+
+# Debian 12 has an old Caddy and no Traefik. The copy of the list tells which versions are installed.
+if ! cmp -s conda-packages conda/installed; then
+  mapfile -t names < <(grep '^[a-z]' conda-packages)
+  command -v micromamba >/dev/null || fail "install micromamba, which fetches ${names[*]} from conda-forge"
+  echo "installing ${names[*]}"
+  rm -rf conda
+  micromamba create --quiet --yes --prefix "$PWD/conda" --override-channels --channel conda-forge "${names[@]}"
+  cp conda-packages conda/installed
 fi
 
 # Debian has the web client of Tryton 6.0. The one of Tryton 8 comes from npm.

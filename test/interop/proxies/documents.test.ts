@@ -1,20 +1,27 @@
 import { test } from 'tap'
 import { readText } from '../../support/paths.js'
 
-const read = (path: string): string => readText('test/interop/proxies', path)
+const shown = [
+  ['docs/proxies.md', 'nginx', 'nginx.conf'],
+  ['docs/proxies.md', 'haproxy', 'haproxy.cfg'],
+  ['docs/proxies.md', 'caddyfile', 'Caddyfile'],
+  ['docs/proxies.md', 'yaml', 'traefik.yml'],
+  ['docs/proxies.md', 'yaml', 'traefik-routes.yml'],
+  ['docs/tryton.md', 'nginx', '../tryton/proxies/nginx.conf'],
+  ['docs/tryton.md', 'haproxy', '../tryton/proxies/haproxy.cfg'],
+] as const
 
 test('the documents show the proxies as they are tested', (t) => {
-  for (const [document, folder] of [
-    ['docs/proxies.md', ''],
-    ['docs/tryton.md', '../tryton/proxies/'],
-  ] as const) {
-    for (const [kind, file] of [
-      ['nginx', 'nginx.conf'],
-      ['haproxy', 'haproxy.cfg'],
-    ] as const) {
-      const tested = read(folder + file).replace(/^#.*\n\n/, '')
-      t.ok(readText(document).includes(`\`\`\`${kind}\n${tested}\`\`\``), `${document}: ${kind}`)
-    }
+  for (const [document, language, file] of shown) {
+    const tested = readText('test/interop/proxies', file).replace(/^#.*\n\n/, '')
+    t.ok(readText(document).includes(`\`\`\`${language}\n${tested}\`\`\``), `${document}: ${file}`)
   }
+  t.end()
+})
+
+test('the document names the versions that are tested', (t) => {
+  const text = readText('docs/proxies.md').toLowerCase()
+  for (const [line, name, version] of readText('test/interop/conda-packages').matchAll(/^(\w+)=(.+)$/gm))
+    t.ok(text.includes(`${name} ${version}`), line)
   t.end()
 })

@@ -1,16 +1,14 @@
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { test } from 'tap'
-import { readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
+import { hasTrytonFile, proxies, startProxy, startTrytonProxy } from './proxy.js'
 
-const files = [
-  ['nginx', 'nginx.conf'],
-  ['haproxy', 'haproxy.cfg'],
-  ['nginx', '../tryton/proxies/nginx.conf'],
-  ['haproxy', '../tryton/proxies/haproxy.cfg'],
-] as const
+const configurations = [
+  ...proxies.map((proxy) => ({ proxy, isForTryton: false })),
+  ...proxies.filter(hasTrytonFile).map((proxy) => ({ proxy, isForTryton: true })),
+]
 
 /** Closes the sending side after the request, as `nc -N` does. */
 const publishAndHalfClose = async (url: string): Promise<string> => {
@@ -22,8 +20,8 @@ const publishAndHalfClose = async (url: string): Promise<string> => {
   return text
 }
 
-for (const [proxy, file] of files) {
-  test(`${file}: the node is told when a client leaves`, async (t) => {
+for (const { proxy, isForTryton } of configurations) {
+  test(`${proxy}${isForTryton ? ' for Tryton' : ''}: the node is told when a client leaves`, async (t) => {
     const waiting = new Set<string>()
     const node = createServer(({ url = '' }, response) => {
       if (url === '/readyz') {
@@ -44,9 +42,11 @@ for (const [proxy, file] of files) {
       node.close()
     })
     const nodeUrl = `http://127.0.0.1:${(node.address() as AddressInfo).port}`
-    const text = readText('test/interop/proxies', file)
-    const url = await Site.bare(t)[proxy]([nodeUrl, nodeUrl, nodeUrl], nodeUrl, text)
-    const paths = file.includes('tryton') ? ['/main/bus'] : ['/main/bus', '/main/bus/poll', '/main/bus/events']
+    const [site, nodes] = [Site.bare(t), [nodeUrl, nodeUrl, nodeUrl]]
+    const url = await (isForTryton && hasTrytonFile(proxy)
+      ? startTrytonProxy(site, proxy, nodes)
+      : startProxy(site, proxy, nodes))
+    const paths = isForTryton ? ['/main/bus'] : ['/main/bus', '/main/bus/poll', '/main/bus/events']
     for (const path of paths) {
       const client = new AbortController()
       const request = path.endsWith('/events') ? {} : { method: 'POST', body: '{}' }

@@ -1,17 +1,17 @@
 import tap, { type Test, test } from 'tap'
+import { mint, secret } from '../../support/auth-server.js'
 import { TestProcesses } from '../../support/node-processes.js'
-import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { check, roll } from '../../support/rolling-restart.js'
 import { Site } from '../tryton/site.js'
+import { proxies, startProxy } from './proxy.js'
 
 // Several processes from source, on a machine that may be busy.
 tap.setTimeout(600_000)
 
-const files = { nginx: 'nginx.conf', haproxy: 'haproxy.cfg' } as const
-
-const launch = async (t: Test): Promise<TestProcesses> => {
-  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
+const launch = async (t: Test, site: Site): Promise<TestProcesses> => {
+  const auth = ['--auth', 'jwt', '--jwt-secret-file', site.write('jwt-secret', secret)]
+  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000', ...auth])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()
@@ -19,13 +19,12 @@ const launch = async (t: Test): Promise<TestProcesses> => {
   return cluster
 }
 
-for (const proxy of ['nginx', 'haproxy'] as const) {
-  const name = `behind ${proxy}, round-robin: a restart of all nodes loses nothing, on any transport, and shows no error`
-  test(name, async (t) => {
-    const cluster = await launch(t)
-    const text = readText('test/interop/proxies', files[proxy])
-    const url = await Site.bare(t)[proxy](cluster.urls, cluster.urls[0] ?? '', text)
-    const options = { discover: false }
-    check(t, await roll({ cluster, servers: [url], transports: ['poll', 'sse', 'ws'], subscribers: 10, options }))
+for (const proxy of proxies) {
+  test(`behind ${proxy}: a restart of all nodes loses nothing, on any transport, and shows no error`, async (t) => {
+    const site = Site.bare(t)
+    const cluster = await launch(t, site)
+    const servers = [await startProxy(site, proxy, cluster.urls)]
+    const options = { discover: false, token: await mint({ subscribe: ['*'], publish: ['*'] }) }
+    check(t, await roll({ cluster, servers, transports: ['poll', 'sse', 'ws'], subscribers: 10, options }))
   })
 }

@@ -1,59 +1,94 @@
+import { chmodSync } from 'node:fs'
 import { EventSource } from 'eventsource'
-import tap, { type Test, test } from 'tap'
+import tap, { test } from 'tap'
 import { type Answered, FakeServer } from '../../support/fake-server.js'
 import { TestProcesses } from '../../support/node-processes.js'
-import { readText } from '../../support/paths.js'
-import { ask, hangUp } from '../../support/request.js'
+import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
+import { proxies, startProxy } from './proxy.js'
 
 tap.setTimeout(180_000)
+// The tests mostly wait for the pauses between attempts.
+tap.jobs = 4
 
-const proxies = [
-  ['nginx', 'nginx.conf'],
-  ['haproxy', 'haproxy.cfg'],
-] as const
-
-const open = (t: Test, proxy: 'nginx' | 'haproxy', file: string, urls: readonly string[]): Promise<string> => {
-  const text = readText('test/interop/proxies', file)
-  return Site.bare(t)[proxy](urls, urls[0] ?? '', text)
-}
-
-/** Nodes that take a request and then fail. */
+/** Nodes that take a request and then fail. Real nodes also send the length of an error. */
 const failures: { readonly [name: string]: Answered | 'cut' } = {
   'closes the connection': 'cut',
-  'answers 503': { status: 503, body: '{}' },
+  'answers 503': { status: 503, headers: { 'Content-Length': '2' }, body: '{}' },
 }
 
-for (const [proxy, file] of proxies) {
+for (const proxy of proxies) {
   for (const [failure, answer] of Object.entries(failures)) {
     test(`${proxy}, and a node that ${failure}: only safe requests are repeated`, async (t) => {
-      const paths: string[] = []
+      const bodies: string[] = []
       const nodes = await Promise.all(
         [1, 2, 3].map(() =>
-          FakeServer.listen(({ path }) => {
+          FakeServer.listen(({ path, body }) => {
             if (path === '/readyz') return { status: 200, body: '{}' }
-            paths.push(path)
+            bodies.push(body)
             return answer
           }),
         ),
       )
       t.teardown(() => Promise.all(nodes.map((node) => node.close())))
       const urls = nodes.map(({ url }) => url)
-      const url = await open(t, proxy, file, urls)
       const times = async (path: string, headers: Record<string, string> = {}): Promise<number> => {
-        paths.length = 0
-        const sent = { method: 'POST', body: '{}', headers: { 'Content-Type': 'application/json', ...headers } }
-        await fetch(url + path, sent).catch(() => undefined)
-        return paths.length
+        const body = JSON.stringify({ path, headers })
+        const sent = { method: 'POST', body, headers: { 'Content-Type': 'application/json', ...headers } }
+        const response = await fetch(url + path, sent).catch(() => undefined)
+        t.not(response?.status, 200, `${path} fails`)
+        return bodies.filter((each) => each === body).length
       }
-      t.equal(await times('/main/bus/publish'), 1, 'a publish without a key')
-      t.equal(await times('/main/bus/notify'), 1, 'a notification without a key')
-      t.ok((await times('/main/bus/publish', { 'Idempotency-Key': 'a' })) > 1, 'a publish with a key')
-      t.ok((await times('/main/bus/poll')) > 1, 'a poll')
-      t.ok((await times('/main/bus')) > 1, 'a poll of Tryton')
+      const url = await startProxy(Site.bare(t), proxy, urls)
+      const [publish, notify, ...safe] = await Promise.all([
+        times('/main/bus/publish'),
+        times('/main/bus/notify'),
+        times('/main/bus/publish', { 'Idempotency-Key': 'a' }),
+        times('/main/bus/poll'),
+        times('/main/bus'),
+        times('/main/bus/events'),
+      ])
+      t.equal(publish, 1, 'a publish without a key')
+      t.equal(notify, 1, 'a notification without a key')
+      // Caddy passes a 503 on, as docs/proxies.md says.
+      const repeats = proxy !== 'caddy' || answer === 'cut'
+      t.same(
+        safe.map((count) => count > 1),
+        [repeats, repeats, repeats, repeats],
+        'a publish with a key, a poll, a poll of Tryton, and a stream of the library',
+      )
     })
   }
+
+  test(`${proxy}: a publish without a key goes to the next node if one refuses the connection`, async (t) => {
+    const listen = (): Promise<FakeServer> => FakeServer.listen(() => ({ headers: { Connection: 'close' } }))
+    const nodes = await Promise.all([listen(), listen(), listen()])
+    t.teardown(() => Promise.all(nodes.map((node) => node.close())))
+    const url = await startProxy(
+      Site.bare(t),
+      proxy,
+      nodes.map(({ url }) => url),
+    )
+    await nodes[0].close()
+    const bodies = ['1', '2', '3', '4', '5', '6']
+    for (const body of bodies) t.equal((await fetch(`${url}/main/bus/publish`, { method: 'POST', body })).status, 200)
+    const received = nodes.flatMap(({ asked }) => asked).filter(({ method }) => method === 'POST')
+    t.same(received.map(({ body }) => body).sort(), bodies, 'each arrives once')
+  })
+
+  test(`${proxy} passes on a batch of 7 MiB, with a key and without`, async (t) => {
+    const node = await FakeServer.listen(() => ({}))
+    t.teardown(() => node.close())
+    const site = Site.bare(t)
+    // The workers of nginx keep large bodies in this folder.
+    chmodSync(site.folder, 0o755)
+    const url = await startProxy(site, proxy, [node.url, node.url, node.url])
+    const body = 'x'.repeat(7 * 2 ** 20)
+    for (const headers of [{}, { 'Idempotency-Key': 'a' }])
+      t.equal((await fetch(`${url}/main/bus/publish`, { method: 'POST', headers, body })).status, 200)
+    t.equal(node.asked.filter((asked) => asked.body === body).length, 2)
+  })
 
   test(`${proxy}: an EventSource reconnects after all nodes were away`, async (t) => {
     const cluster = await TestProcesses.launch(1)
@@ -62,12 +97,7 @@ for (const [proxy, file] of proxies) {
       await cluster.stop()
     })
     const [node] = cluster.nodes
-    const url = await open(
-      t,
-      proxy,
-      file,
-      [1, 2, 3].map(() => node?.url ?? ''),
-    )
+    const url = await startProxy(Site.bare(t), proxy, [...cluster.urls, ...cluster.urls, ...cluster.urls])
     const source = new EventSource(`${url}/main/bus/events?channel=a`)
     t.teardown(() => source.close())
     let positions = 0
@@ -81,7 +111,12 @@ for (const [proxy, file] of proxies) {
     t.not(source.readyState, source.CLOSED)
     node?.start()
     await until('the stream begins again', () => positions === 2, 60_000)
-    await ask(node?.url ?? '', 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } })
+    const body = JSON.stringify({ channel: 'a', message: { n: 1 } })
+    await fetch(`${node?.url}/main/bus/publish`, {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json' },
+      body,
+    })
     t.equal(JSON.parse(await message).message.n, 1)
   })
 }

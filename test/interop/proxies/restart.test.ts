@@ -1,16 +1,14 @@
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
-import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { cursorClient, eventSource, type PlainClient, trytonClient } from './plain-clients.js'
+import { hasTrytonFile, type ProxyName, proxies, startProxy, startTrytonProxy } from './proxy.js'
 
 // Several processes, on a machine that may be busy.
 tap.setTimeout(600_000)
-
-type Proxy = 'nginx' | 'haproxy'
 
 type Groups = ReadonlyMap<string, readonly PlainClient[]>
 
@@ -18,13 +16,9 @@ const many = (count: number, make: (i: number) => PlainClient): readonly PlainCl
   Array.from({ length: count }, (_, i) => make(i))
 
 /** All kinds of plain clients, behind the proxy as it is documented for them. */
-const groupsBehind = async (t: Test, proxy: Proxy, { urls }: TestProcesses, channel: string): Promise<Groups> => {
-  const file = proxy === 'nginx' ? 'nginx.conf' : 'haproxy.cfg'
-  const open = (path: string): Promise<string> => {
-    const text = readText('test/interop/proxies', path + file)
-    return Site.bare(t)[proxy](urls, urls[0] ?? '', text)
-  }
-  const [url, tryton] = [await open(''), await open('../tryton/proxies/')]
+const groupsBehind = async (t: Test, proxy: ProxyName, { urls }: TestProcesses, channel: string): Promise<Groups> => {
+  const url = await startProxy(Site.bare(t), proxy, urls)
+  const tryton = hasTrytonFile(proxy) ? await startTrytonProxy(Site.bare(t), proxy, urls) : url
   const groups = new Map([
     ['EventSource', many(40, () => eventSource(url, channel))],
     ['cursor', many(40, () => cursorClient(url, channel))],
@@ -41,10 +35,11 @@ interface Trial {
   readonly groups: Groups
   readonly channel: string
   readonly fault: (cluster: TestProcesses) => Promise<void>
+  readonly isExcused: (error: string) => boolean
 }
 
 /** Publishes to the nodes themselves, with keys, while `fault` runs. Returns what was published. */
-const publishDuring = async ({ cluster, groups, channel, fault }: Trial): Promise<readonly string[]> => {
+const publishDuring = async ({ cluster, groups, channel, fault, isExcused }: Trial): Promise<readonly string[]> => {
   const bus = connect({ servers: cluster.urls })
   const all = [...groups.values()].flat()
   const published: string[] = []
@@ -67,7 +62,8 @@ const publishDuring = async ({ cluster, groups, channel, fault }: Trial): Promis
   }
   await running
   await publish('last')
-  const isDone = ({ seen, errors }: PlainClient): boolean => seen.includes('last') || errors.length > 0
+  const isDone = ({ seen, errors }: PlainClient): boolean =>
+    seen.includes('last') || errors.some((error) => !isExcused(error))
   await until('each client has the last message, or an error', () => all.every(isDone), 60_000).catch(() => {})
   await bus.close()
   return published
@@ -96,19 +92,21 @@ const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<voi
   },
 }
 
-for (const proxy of ['nginx', 'haproxy'] as const) {
+for (const proxy of proxies) {
   test(`plain clients behind ${proxy}`, async (t) => {
     const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
     t.teardown(async () => {
       hangUp()
       await cluster.stop()
     })
+    // Caddy passes on the 503 of a node that stops or starts, as docs/proxies.md says. The client then polls again.
+    const isExcused = (error: string): boolean => proxy === 'caddy' && /^Error: 503 \{"error"/.test(error)
     for (const [channel, fault] of Object.entries(faults)) {
       await t.test(channel, async (t) => {
         const groups = await groupsBehind(t, proxy, cluster, channel)
-        const published = await publishDuring({ cluster, groups, channel, fault })
+        const published = await publishDuring({ cluster, groups, channel, fault, isExcused })
         for (const [kind, clients] of groups) {
-          const errors = clients.flatMap((client) => client.errors)
+          const errors = clients.flatMap((client) => client.errors).filter((error) => !isExcused(error))
           t.same([errors.length, errors.slice(0, 3)], [0, []], `${kind}: no error`)
           const wrong = clients.filter(({ seen }) => seen.slice(seen.indexOf('first')).join() !== published.join())
           t.equal(wrong.length, 0, `${kind}: each of ${published.length} messages once, in order`)

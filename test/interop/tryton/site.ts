@@ -1,11 +1,13 @@
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import http from 'node:http'
+import https from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort, host } from '../../support/free-port.js'
 import { KillOnExit } from '../../support/kill-on-exit.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
-import { isRoot, postgresBin, requirePackage } from '../debian.js'
+import { isRoot, postgresBin, requireConda, requirePackage } from '../debian.js'
 import { run, Service, succeeds } from './service.js'
 
 export const database = 'tryton'
@@ -115,6 +117,35 @@ export class Site {
     return `http://${host}:${port}`
   }
 
+  /** Caddy keeps its state and its admin socket in the site's folder, and gets no certificates by itself. */
+  async caddy(nodes: readonly string[], text: string): Promise<string> {
+    const port = await freePort()
+    const own = `{\n\tadmin unix/${this.folder}/caddy.sock\n\tauto_https off\n`
+    const caddyfile = adapted(text, port, nodes).replace(':8080 {', `:${port} {`).replace(/^\{\n/m, own)
+    const args = ['run', '--config', this.write('Caddyfile', caddyfile)]
+    const env = { XDG_CONFIG_HOME: this.folder, XDG_DATA_HOME: this.folder }
+    await this.start({ name: 'caddy', file: requireConda('caddy'), args, env }, port)
+    return `http://${host}:${port}`
+  }
+
+  /** `settings` is what Traefik calls its static configuration. Traefik answers 404 until it has loaded the routes. */
+  async traefik(nodes: readonly string[], routes: string, settings: string): Promise<string> {
+    const port = await freePort()
+    const routesFile = this.write('carillon.yml', adapted(routes, port, nodes))
+    const own = adapted(settings, port, nodes).replace('/etc/traefik/carillon.yml', routesFile)
+    const file = this.write('traefik.yml', `${own}global:\n  checkNewVersion: false\n`)
+    await this.start({ name: 'traefik', file: requireConda('traefik'), args: ['--configFile', file] }, port)
+    const probe = `${/^tls:/m.test(routes) ? 'https' : 'http'}://${host}:${port}/readyz`
+    const hasRoutes = async (): Promise<boolean> => (await statusOf(probe).catch(() => 404)) !== 404
+    await until('traefik has loaded its routes', hasRoutes, 60_000)
+    return `http://${host}:${port}`
+  }
+
+  /** The output of all programs. */
+  get said(): string {
+    return this.#services.map(({ said }) => said).join('')
+  }
+
   async start(command: ConstructorParameters<typeof Service>[0], port: number): Promise<Service> {
     const service = new Service(command)
     this.#services.push(service)
@@ -178,11 +209,23 @@ export class Site {
   }
 }
 
+/** Accepts any certificate. */
+export const statusOf = (url: string, method = 'GET'): Promise<number | undefined> =>
+  new Promise((resolve, reject) => {
+    const { request } = url.startsWith('https:') ? https : http
+    const asked = request(url, { method, rejectUnauthorized: false, agent: false }, (response) => {
+      response.resume()
+      resolve(response.statusCode)
+    })
+    asked.on('error', reject)
+    asked.end()
+  })
+
 /** Replaces the usual ports in the files by free ones. */
-const adapted = (text: string, port: number, nodes: readonly string[], trytond: string): string => {
+const adapted = (text: string, port: number, nodes: readonly string[], trytond?: string): string => {
   const hosts = nodes.map((url) => new URL(url).host)
   return text
     .replace(/127\.0\.0\.1:740(\d)/g, (_, i) => hosts[Number(i)] ?? '')
-    .replace('127.0.0.1:8000', new URL(trytond).host)
+    .replace('127.0.0.1:8000', (usual) => (trytond ? new URL(trytond).host : usual))
     .replace('127.0.0.1:8080', `${host}:${port}`)
 }
