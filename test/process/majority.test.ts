@@ -24,8 +24,8 @@ test('a node with too few members says so, also through its workers, and serves 
 })
 
 test('a trial cluster starts with a majority', async (t) => {
-  const { urls } = await TestCluster.start(t, 3, undefined, ['--min-members', '2'])
-  for (const url of urls) t.equal((await ask(url, 'GET', '/readyz')).status, 200)
+  const { cli } = await TestCluster.start(t, 3, undefined, ['--min-members', '2'])
+  t.ok(await cli.shows(/ready: node-1, node-2, node-3/))
 })
 
 test('a subscriber that has had no message hears of a restart of its only node, through a worker', async (t) => {

@@ -77,12 +77,12 @@ export const mutants = {
   /** R4: a node accepts nothing between its STATE message and the new view. */
   freeze: {
     edits: [alwaysOpen, ['viewChange.pausedTooLong || viewChange.frozen', 'viewChange.pausedTooLong']],
-    caughtBy: ['crashes', 2],
+    caughtBy: ['crashes', 8],
   },
   /** R4: publishes during a view change wait for the new view. */
   queueWhileFrozen: {
     edits: [alwaysOpen],
-    caughtBy: ['crashes', 2],
+    caughtBy: ['crashes', 8],
   },
   /** R6: the target of a view is the most that any member holds, not what the proposer holds. */
   targetOfAll: {
@@ -249,7 +249,7 @@ export const mutants = {
   /** No view has fewer members than `minMembers`. */
   majorityViews: {
     edits: [['members.length < mesh.options.minMembers', 'false']],
-    caughtBy: ['majority', 1],
+    caughtBy: ['majority', 2],
   },
   /** A node that reaches too few members is not ready. */
   minorityUnready: {
@@ -364,6 +364,6 @@ export const mutants = {
   /** An observer drops all that it has when its source is of another cluster. */
   startOver: {
     edits: [['this.log.isForeignTo(following)', 'false']],
-    caughtBy: 'observerOutlivesMembers',
+    caughtBy: 'restartBeforeFirstCursorMoves',
   },
 } as const satisfies Record<string, Mutant>
