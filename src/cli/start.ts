@@ -1,8 +1,9 @@
 import { type Command, Option } from 'commander'
 import { type GivenFlags, givenOptions, unreadableFile } from '../config/sources.js'
 import { resolveOptions } from '../config/validate.js'
-import { BusError, createNode, type Node, type Options } from '../index.js'
+import { BusError, type Options } from '../index.js'
 import { startNode } from '../node/create-node.js'
+import type { Node } from '../node/node.js'
 import { startWorker } from '../node/worker.js'
 import type { Workers } from '../node/workers.js'
 import { messageOf } from '../runtime/error-message.js'
@@ -85,7 +86,7 @@ const reload = async ({ node }: Running, flags: StartFlags): Promise<void> => {
 }
 
 /** Runs a node until a signal. Tests pass their own `make`. */
-export const start = async (flags: StartFlags, make: Make = createNode): Promise<void> => {
+export const start = async (flags: StartFlags, make: Make = startNode): Promise<void> => {
   ignoreClosedOutput()
   const tethered = flags.tethered === true
   // The parent has ended while this process was starting.

@@ -1,7 +1,7 @@
 import type { ChannelList, Effect, Input, Now, Report, Status, Subscriber } from './protocol.js'
 
 /** What the client port may use of the node. */
-export interface Bus {
+export interface InnerBus {
   /** Runs one step. Its results reach the `ResultHandler` of each request, during or after the call. */
   step(input: Input): void
   readonly ready: boolean

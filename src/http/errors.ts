@@ -1,4 +1,4 @@
-import type { Bus } from '../core/bus.js'
+import type { InnerBus } from '../core/bus.js'
 import { BusError, type Circumstances, type Code, type Limit } from '../core/errors.js'
 import { bodyOf } from '../json/latin1.js'
 import type { Identity } from './access/authenticator.js'
@@ -39,7 +39,7 @@ const moreHeaders = (status: number, retryAfterSeconds = 1): readonly string[] =
 }
 
 /** Throws BusError while the node joins or drains. */
-export const checkReady = ({ draining, serves }: Pick<Bus, 'draining' | 'serves'>): void => {
+export const checkReady = ({ draining, serves }: Pick<InnerBus, 'draining' | 'serves'>): void => {
   if (draining) throw new BusError('draining', 'the node is stopping')
   if (!serves) throw new BusError('not_ready', 'the node is not ready yet')
 }

@@ -1,6 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { performance } from 'node:perf_hooks'
-import type { Bus, ResultHandler } from '../core/bus.js'
+import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { BusError } from '../core/errors.js'
 import type { Answer, Effect, Outcome, Poll, Publish } from '../core/protocol.js'
 import { refuse } from '../json/fields.js'
@@ -25,7 +25,7 @@ import type { Routable, Router, Target } from './router.js'
 
 /** What all requests of a port share. It has no getters, because they would slow down access to every member. */
 export interface RequestContext {
-  readonly bus: Bus
+  readonly bus: InnerBus
   readonly options: HttpOptions
   readonly router: Router<Route>
   /** Undefined if everyone may publish and subscribe. */

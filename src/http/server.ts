@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type ListenOptions, type Server, type Socket } from 'node:net'
-import type { Bus } from '../core/bus.js'
+import type { InnerBus } from '../core/bus.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { listenToo, ownPort } from '../runtime/listening.js'
@@ -28,7 +28,7 @@ import { HttpSession, type SessionContext } from './session.js'
 import { Streams } from './stream.js'
 
 export interface HttpServerOptions {
-  readonly bus: Bus
+  readonly bus: InnerBus
   /** All parts share this object, and `renew` changes it in place. */
   readonly options: HttpOptions
   readonly authenticator?: Authenticator | undefined

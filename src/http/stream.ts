@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { Bus, ResultHandler } from '../core/bus.js'
+import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { Quota } from '../core/channels/usage.js'
 import { BusError, shareHint } from '../core/errors.js'
 import type { Answer, Effect, From } from '../core/protocol.js'
@@ -291,7 +291,7 @@ const checkedMax = 32
 
 /** All streams of a node, with their limits, heartbeats and access checks. */
 export class Streams {
-  readonly bus: Bus
+  readonly bus: InnerBus
   readonly options: HttpOptions
   /** Time of the last check. It is precise enough for limits in seconds. */
   nowMs = Math.floor(performance.now())

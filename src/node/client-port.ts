@@ -1,6 +1,6 @@
 import type { Metrics, Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
-import type { Bus } from '../core/bus.js'
+import type { InnerBus } from '../core/bus.js'
 import { BusError } from '../core/errors.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { HttpOptions } from '../http/limits.js'
@@ -14,7 +14,7 @@ import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 
 export interface ClientPortOptions {
-  readonly bus: Bus
+  readonly bus: InnerBus
   readonly options: HttpOptions
   readonly authenticator?: Authenticator | undefined
   readonly adminListen?: Address | undefined

@@ -10,7 +10,7 @@ import type { Options } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
 import { type Reload, reloadOf } from '../config/sources.js'
 import { addressOf, isWildcard } from '../config/validate.js'
-import type { Bus, ResultHandler } from '../core/bus.js'
+import type { InnerBus, ResultHandler } from '../core/bus.js'
 import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
@@ -132,7 +132,7 @@ export interface NodeParts {
  * 2. Inputs that arrive before the engine exists are queued, too.
  * 3. A handler that throws does not prevent the effects for others.
  */
-export class Node implements Bus {
+export class Node implements InnerBus {
   #options: Options
   readonly #budget: MemoryBudget
   #log: Logger

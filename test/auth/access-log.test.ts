@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import type { Node } from '../../src/index.js'
+import type { Node } from '../../src/node/node.js'
 import { talk } from '../node/raw-requests.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { freePort, host } from '../support/free-port.js'

@@ -3,8 +3,8 @@ import { get } from 'node:http'
 import { get as getSecurely } from 'node:https'
 import { test } from 'tap'
 import { httpDefaults } from '../../src/http/limits.js'
-import { createNode } from '../../src/index.js'
 import { ClientPort } from '../../src/node/client-port.js'
+import { startNode } from '../../src/node/create-node.js'
 import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
 import { FakeBus } from '../support/fake-bus.js'
@@ -74,7 +74,7 @@ test('a site that lets its name point to this machine learns nothing of it', asy
 test('--admin-listen shows it to everyone who gets there, and nothing else', async (t) => {
   const port = await freePort()
   const quiet = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent', drainTimeout: 0.2 } as const
-  const node = await createNode({ ...quiet, adminListen: `127.0.0.1:${port}`, allowHost: ['node.site.example'] })
+  const node = await startNode({ ...quiet, adminListen: `127.0.0.1:${port}`, allowHost: ['node.site.example'] })
   t.teardown(() => node.close())
   const ask = (path: string, method = 'GET'): Promise<Response> =>
     fetch(`http://127.0.0.1:${port}${path}`, { method, headers: { 'X-Forwarded-For': '10.0.0.1' } })

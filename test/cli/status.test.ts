@@ -2,7 +2,8 @@ import { stripVTControlCharacters } from 'node:util'
 import { test } from 'tap'
 import { redrawn, statusLines } from '../../src/cli/status.js'
 import { Histogram } from '../../src/core/results.js'
-import type { NodeStatus, Status } from '../../src/index.js'
+import type { Status } from '../../src/index.js'
+import type { NodeStatus } from '../../src/node/node.js'
 
 const status: Status = {
   id: 'a' as Status['id'],

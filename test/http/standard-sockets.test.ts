@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { createNode } from '../../src/index.js'
+import { startNode } from '../../src/node/create-node.js'
 import { TestServer } from '../support/test-server.js'
 
 // The same tests as for other nodes, but without undocumented functions of Node.js.
@@ -10,7 +10,7 @@ await import('./bus.test.js')
 
 test('/cluster says whether undocumented functions of Node.js are in use', async (t) => {
   for (const standardSockets of [false, true]) {
-    const node = await createNode({
+    const node = await startNode({
       listen: '127.0.0.1:0',
       peerListen: '127.0.0.1:0',
       logLevel: 'silent',

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Bus } from '../../src/core/bus.js'
+import type { InnerBus } from '../../src/core/bus.js'
 import type { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import type { Stream } from '../../src/http/stream.js'
@@ -10,7 +10,7 @@ import { WorkQueue } from '../../src/runtime/work-queue.js'
 const readOn = async (count: number, eachMs: number, turns: number): Promise<number[]> => {
   let nowMs = 0
   const streams = new Streams({
-    bus: {} as Bus,
+    bus: {} as InnerBus,
     counters: {} as Counters,
     options: httpDefaults,
     connections: { isClosing: false, isBacklogged: false },

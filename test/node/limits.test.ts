@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import type { Limit } from '../../src/core/errors.js'
 import type { Status } from '../../src/core/protocol.js'
-import type { Node } from '../../src/index.js'
+import type { Node } from '../../src/node/node.js'
 import { freePort, host } from '../support/free-port.js'
 import { codeOf, RawConnection } from '../support/raw-connection.js'
 import { ask } from '../support/request.js'

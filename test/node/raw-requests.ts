@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { WebSocket } from 'ws'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Node } from '../../src/index.js'
+import type { Node } from '../../src/node/node.js'
 import { closeOf, greet, handshakeOf, nextFrame, peerHeaderLine, peerHeaders } from '../backend/mesh/raw.js'
 import { secret } from '../support/test-nodes.js'
 

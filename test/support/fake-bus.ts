@@ -1,4 +1,4 @@
-import type { Bus, ResultHandler } from '../../src/core/bus.js'
+import type { InnerBus, ResultHandler } from '../../src/core/bus.js'
 import type { Code } from '../../src/core/errors.js'
 import type {
   Answer,
@@ -33,7 +33,7 @@ export const empty: Answer = { messages: [], cursor: '1.a' }
 const settle = (patron: object, effect: Effect): void => (patron as ResultHandler).settle(effect)
 
 /** Stands in for the core: records its inputs, accepts every publish, and lets polls wait until the test answers. */
-export class FakeBus implements Bus {
+export class FakeBus implements InnerBus {
   ready = true
   draining = false
   readonly inputs: Input[] = []

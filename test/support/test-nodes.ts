@@ -1,7 +1,8 @@
 import type { LimitOverrides } from '../../src/config/limits.js'
 import { resolveOptions } from '../../src/config/validate.js'
-import type { Node, Options, Status } from '../../src/index.js'
+import type { Options, Status } from '../../src/index.js'
 import { startNode as start } from '../../src/node/create-node.js'
+import type { Node } from '../../src/node/node.js'
 import { ask, type Reply } from './request.js'
 import { until } from './until.js'
 

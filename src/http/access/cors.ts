@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Bus } from '../../core/bus.js'
+import type { InnerBus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
 
 const anyPort = /:\*$/
@@ -119,7 +119,7 @@ export class Cors {
 
   constructor(
     origins: readonly string[],
-    private readonly bus: Pick<Bus, 'status' | 'report'>,
+    private readonly bus: Pick<InnerBus, 'status' | 'report'>,
     /** False for a port that no page of another origin may use. */
     private readonly allowsNodes = true,
   ) {

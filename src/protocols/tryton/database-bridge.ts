@@ -1,4 +1,4 @@
-import type { Bus } from '../../core/bus.js'
+import type { InnerBus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { detachMessage } from '../../core/log/record-store.js'
@@ -18,7 +18,7 @@ export const databaseBridgeDefaults = {
 export type DatabaseBridgeOptions = typeof databaseBridgeDefaults
 
 export interface DatabaseBridgeDependencies {
-  readonly bus: Pick<Bus, 'step' | 'draining'>
+  readonly bus: Pick<InnerBus, 'step' | 'draining'>
   readonly report: (report: Report) => void
   readonly http: HttpOptions
   readonly random: () => number

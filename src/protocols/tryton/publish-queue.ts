@@ -1,4 +1,4 @@
-import type { Bus, ResultHandler } from '../../core/bus.js'
+import type { InnerBus, ResultHandler } from '../../core/bus.js'
 import type { OwnedMessage } from '../../core/log/record.js'
 import type { Effect, Outcome, Report } from '../../core/protocol.js'
 
@@ -16,7 +16,7 @@ export type PublishQueueOptions = typeof publishQueueDefaults
 
 /** The bus of the node, and a clock. */
 export interface PublishQueueDependencies {
-  readonly bus: Pick<Bus, 'step' | 'draining'>
+  readonly bus: Pick<InnerBus, 'step' | 'draining'>
   readonly report: (report: Report) => void
   readonly now: () => number
   readonly options: PublishQueueOptions

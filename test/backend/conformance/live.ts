@@ -1,4 +1,4 @@
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 import { ask, type Reply } from '../../support/request.js'
 import { message, SingleNode } from '../../support/single-node.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { ofAStream, pollAt, publishTo } from './live.js'
 import { conforms } from './suite.js'

@@ -1,7 +1,7 @@
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test } from 'tap'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { delivers } from '../../protocols/delivery/contract.js'
 import { freePort } from '../../support/free-port.js'
 import type { TestOptions } from '../../support/test-nodes.js'

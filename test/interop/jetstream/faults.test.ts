@@ -4,7 +4,7 @@ import { checkedPage, deliveredOf } from '../../../src/backend/jetstream/consume
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
 import { streamOf } from '../../../src/backend/jetstream/streams.js'
 import type { Stream, StreamMessage } from '../../../src/core/jetstream/port.js'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
 import { ask } from '../../support/request.js'

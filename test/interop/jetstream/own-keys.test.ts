@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { mint, secret } from '../../support/auth-server.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'

@@ -6,7 +6,8 @@ import tap, { test } from 'tap'
 import { parse, parseAllDocuments } from 'yaml'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
-import { createNode, type Node } from '../../../src/index.js'
+import { startNode } from '../../../src/node/create-node.js'
+import type { Node } from '../../../src/node/node.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { mint } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
@@ -71,7 +72,7 @@ test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) 
 test('HEALTHCHECK: 0 while the node is ready; 1 when it is not, or is no more', async (t) => {
   const [program, ...args] = one('HEALTHCHECK')
   t.equal(program, 'carillon')
-  const node = await createNode({ listen: `${host}:0`, peerListen: `${host}:0`, logLevel: 'silent' })
+  const node = await startNode({ listen: `${host}:0`, peerListen: `${host}:0`, logLevel: 'silent' })
   t.teardown(() => node.close())
   await until('ready', () => node.ready)
   const unready = createServer((_request, response) => response.writeHead(503).end())
@@ -149,7 +150,7 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
       const listen = `${host}:${i === 0 ? port : 0}`
       const options = withSecrets(folder, optionsOf(command, environment))
       const [advertise, join] = [here(options.advertise), options.join.map(here)]
-      return createNode({ ...options, listen, peerListen: advertise, advertise, join, logLevel: 'silent' })
+      return startNode({ ...options, listen, peerListen: advertise, advertise, join, logLevel: 'silent' })
     }),
   )
   t.teardown(() => Promise.all(nodes.map((node) => node.close())))

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { FakePostgres } from '../../protocols/tryton/fake-postgres.js'
 import { run } from '../../support/cli.js'
 import { ask } from '../../support/request.js'

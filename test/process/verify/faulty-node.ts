@@ -139,7 +139,7 @@ class PlantedMesh extends Mesh {
   }
 }
 
-/** Like `createNode`, with a fault. */
+/** Like `startNode`, with a fault. */
 export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<Node> => {
   const options = resolveOptions(given)
   const core = await coreWith(name)

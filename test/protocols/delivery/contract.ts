@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { host } from '../../support/free-port.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import type { TestOptions } from '../../support/test-nodes.js'

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { connect, type Message } from '../../../src/client/index.js'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { EventReader, SocketReader } from '../../support/stream-clients.js'
 import { agreed, poll, secret, startNode, startNodes } from '../../support/test-nodes.js'
 

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/index.js'
+import type { Node } from '../../../src/node/node.js'
 import { RawConnection, type Reply } from '../../support/raw-connection.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
