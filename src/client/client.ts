@@ -1,11 +1,13 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event, Gap, Message } from './core/event.js'
+import type { Interest } from './core/feed.js'
 import { type Input, Machine } from './core/machine.js'
 import type { Effect } from './core/network.js'
 import { type ConnectOptions, checkTime, withDefaults } from './core/options.js'
 import { checkJson, jsonOf, type Publish, type Published, type PublishOptions } from './core/outbox.js'
 import { connectSocket, type Io, type Platform, request } from './io.js'
+import { Presence, type PresenceOptions } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
 /** The type of the messages of each channel, as in `{ orders: Order; [user: `user:${string}`]: Note }`. */
@@ -18,6 +20,48 @@ type Names<Name> = Name | readonly Name[]
 export type EventOf<Channels, Name extends NameOf<Channels>> =
   | Gap
   | (Name extends unknown ? Message<Channels[Name], Name> : never)
+
+/** Channels by name and by pattern. In a pattern, `*` matches any characters. Names are always literal. */
+export interface Selection<Name extends string = string> {
+  readonly channels?: Names<Name> | undefined
+  readonly patterns?: Names<string> | undefined
+}
+
+export interface HistoryOptions extends Pick<SubscribeOptions, 'text' | 'signal'> {
+  /** `earliest` (default), `last`, `last:50` or a cursor. */
+  readonly from?: string | undefined
+  /** Time limit in milliseconds for reaching a node. Default: 30 s. */
+  readonly connectMs?: number | undefined
+}
+
+/** What was kept of some channels. */
+export interface History<Events = Event> {
+  readonly messages: readonly Exclude<Events, Gap>[]
+  /** A subscription from here gets exactly the later messages. */
+  readonly cursor: string
+  /** Present if messages are missing before or between these. */
+  readonly gap?: Gap
+}
+
+const historyConnectMs = 30_000
+
+const listOf = (what: string, given: unknown): readonly string[] => {
+  const all: readonly unknown[] = Array.isArray(given) ? given : [given]
+  if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
+  throw new TypeError(
+    `${what}s must be a ${what === 'channel' ? 'name or a list of names' : 'text or a list of texts'}`,
+  )
+}
+
+/** Throws TypeError for anything but names and patterns. */
+const interestOf = (given: Names<string> | Selection): Interest => {
+  const { channels, patterns } = (given ?? {}) as Selection
+  if (channels === undefined && patterns === undefined) return { channels: listOf('channel', given) }
+  return {
+    channels: listOf('channel', channels ?? []),
+    patterns: patterns === undefined ? undefined : listOf('pattern', patterns),
+  }
+}
 
 const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
 
@@ -75,12 +119,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Publishes a JSON object. Its idempotency key ensures that it is delivered once, even after retries. Messages
-   * published in the same tick share a request, and all messages of a client keep their order.
+   * published in the same tick share a request, and all messages of a client keep their order. A message on several
+   * channels has one id, and reaches each subscription once.
    * Rejects with `UnknownOutcomeError` if it may be stored: publish it again with the `key` of that error. After
    * `RefusedError`, `UnreachableError` and `ClosedError`, it is not stored.
    */
   publish<Name extends NameOf<Channels>>(
-    channel: Name,
+    channel: Names<Name>,
     message: AnyChannels extends Channels ? object : Channels[Name],
     options: PublishOptions = {},
   ): Promise<Published> {
@@ -88,17 +133,18 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /** Publishes a message given as JSON text. Subscribers get the same bytes. */
-  publishText(channel: NameOf<Channels>, json: string, options: PublishOptions = {}): Promise<Published> {
+  publishText(channel: Names<NameOf<Channels>>, json: string, options: PublishOptions = {}): Promise<Published> {
     return this.#publish(channel, () => checkJson(json), options)
   }
 
-  #publish(channel: string, json: () => string, options: PublishOptions): Promise<Published> {
+  #publish(channel: Names<string>, json: () => string, options: PublishOptions): Promise<Published> {
     const { signal } = options
     let cancel = (): void => {}
     const published = new Promise<Published>((resolve, reject) => {
       if (this.#state === 'closed') throw new ClosedError()
       signal?.throwIfAborted()
       checkTime('timeoutMs', options.timeoutMs)
+      checkTime('ttlMs', options.ttlMs)
       const randomKey = `${this.#keyPrefix}-${(this.#keys++).toString(36)}`
       const publish: Publish = { channel, json: json(), options, randomKey, resolve, reject }
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
@@ -109,7 +155,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Subscribes to channels, from now on or from a position in `options`. Read the result with `for await`, or pass a
+   * Subscribes to channels or to `{ channels, patterns }`, from now on or from a position in `options`. Read the result with `for await`, or pass a
    * handler. An exception in the handler goes to `onError`, and the subscription goes on.
    * `subscribe<Order>('orders')` sets the type of the messages.
    */
@@ -122,29 +168,89 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     handler: Handler<EventOf<Channels, Name>>,
     options?: SubscribeOptions,
   ): Subscription<EventOf<Channels, Name>>
-  subscribe<Body extends object>(
-    channels: Names<NameOf<Channels>>,
+  subscribe<Body extends object = Content>(
+    channels: Names<NameOf<Channels>> | Selection<NameOf<Channels>>,
     options?: SubscribeOptions,
   ): Subscription<Event<Body>>
-  subscribe<Body extends object>(
-    channels: Names<NameOf<Channels>>,
+  subscribe<Body extends object = Content>(
+    channels: Names<NameOf<Channels>> | Selection<NameOf<Channels>>,
     handler: Handler<Event<Body>>,
     options?: SubscribeOptions,
   ): Subscription<Event<Body>>
   subscribe(
-    channels: Names<string>,
+    channels: Names<string> | Selection,
     first?: Handler<never> | SubscribeOptions,
     second?: SubscribeOptions,
   ): Subscription<unknown> {
-    if (this.#state !== 'open') throw new ClosedError()
     const [handler, options = {}] =
       typeof first === 'function' ? [first as Handler<unknown>, second] : [undefined, first]
-    const names: readonly unknown[] = Array.isArray(channels) ? channels : [channels]
-    if (!names.every((name) => typeof name === 'string'))
-      throw new TypeError('channels must be a name or a list of names')
-    if (typeof (options.from ?? '') !== 'string') throw new TypeError("from must be 'now', 'earliest' or a cursor")
+    return this.#subscribe(interestOf(channels), handler, options)
+  }
+
+  /**
+   * Returns the kept messages of some channels up to now. Rejects with `RefusedError`, with `UnreachableError` after
+   * `connectMs`, with `ClosedError`, or with the reason of the signal.
+   */
+  history<Name extends NameOf<Channels>>(
+    channels: Names<Name>,
+    options?: HistoryOptions,
+  ): Promise<History<EventOf<Channels, Name>>>
+  history<Body extends object = Content>(
+    channels: Names<NameOf<Channels>> | Selection<NameOf<Channels>>,
+    options?: HistoryOptions,
+  ): Promise<History<Event<Body>>>
+  async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
+    const { from = 'earliest', connectMs = historyConnectMs, text, signal } = options
+    const messages: Message[] = []
+    let gap: Gap | undefined
+    let cursor: string | undefined
+    const onCaughtUp = (): void => {
+      cursor = subscription.cursor
+      void subscription.close()
+    }
+    const subscription = this.#subscribe<Event>(interestOf(channels), undefined, {
+      from,
+      connectMs,
+      text,
+      signal,
+      onCaughtUp,
+      onError: () => {},
+    })
+    for await (const event of subscription) {
+      if (event.type === 'gap') gap ??= event
+      else messages.push(event)
+    }
+    if (cursor === undefined) throw signal?.aborted ? signal.reason : new ClosedError()
+    return { messages, cursor, ...(gap && { gap }) }
+  }
+
+  /**
+   * Watches who is in a room, which is the channel `presence:` and its name. With `member`, this client is present
+   * there until the result is closed. Throws TypeError for invalid arguments.
+   */
+  presence<Info extends object = Content>(room: string, options: PresenceOptions<Info> = {}): Presence<Info> {
+    const { member } = options
+    if (typeof room !== 'string') throw new TypeError('room must be a name')
+    if (member !== undefined && typeof member !== 'string') throw new TypeError('member must be a string')
+    if (member === undefined && options.info !== undefined) throw new TypeError('info needs a member')
+    // Each request sends it again, so later changes of the object must not count.
+    const info: unknown = options.info === undefined ? undefined : JSON.parse(JSON.stringify(options.info))
+    if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
+      throw new TypeError('info must be an object')
+    const interest = { channels: [`presence:${room}`], member, info }
+    return new Presence(this.#owner, (handler, terms) => this.#subscribe(interest, handler, terms), options)
+  }
+
+  #subscribe<Events>(
+    interest: Interest,
+    handler: Handler<Events> | undefined,
+    options: SubscribeOptions,
+  ): Subscription<Events> {
+    if (this.#state !== 'open') throw new ClosedError()
+    if (typeof (options.from ?? '') !== 'string')
+      throw new TypeError("from must be 'now', 'earliest', 'last', 'last:N' or a cursor")
     checkTime('connectMs', options.connectMs)
-    const subscription = new Subscription(this.#owner, [...new Set(names)], options, handler)
+    const subscription = new Subscription(this.#owner, interest, options, handler)
     const forget = (): void => void this.#subscriptions.delete(subscription)
     this.#subscriptions.add(subscription)
     subscription.done.then(forget, forget)

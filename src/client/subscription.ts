@@ -2,7 +2,7 @@ import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import type { Status, Subscriber } from './core/feed.js'
+import type { Interest, Status, Subscriber } from './core/feed.js'
 import type { Input } from './core/machine.js'
 
 /** Stores a cursor, so that a subscription continues where it stopped before a restart. */
@@ -14,7 +14,10 @@ export interface Store {
 }
 
 export interface SubscribeOptions {
-  /** `now` (default), `earliest` (the oldest kept message) or a cursor. A cursor in `store` has priority. */
+  /**
+   * `now` (default), `earliest` (the oldest kept message), `last` (the newest message of each channel), `last:50` (the
+   * newest 50 of each) or a cursor. A cursor in `store` has priority.
+   */
   readonly from?: string | undefined
   readonly store?: Store | undefined
   /** Closes the subscription when it aborts. */
@@ -27,6 +30,8 @@ export interface SubscribeOptions {
   readonly connectMs?: number | undefined
   /** Called when the subscription is connected, waits for a node, or has ended. */
   readonly onStatus?: ((status: Status) => unknown) | undefined
+  /** Called once, after the last event from the past is processed and before the first new one is handed out. */
+  readonly onCaughtUp?: (() => unknown) | undefined
   /** Gets the error that ends the subscription, and errors of its handler and its store, after which it goes on. */
   readonly onError?: ((error: CarillonError) => unknown) | undefined
 }
@@ -44,7 +49,7 @@ export interface Owner {
 }
 
 /** A promise with its two ends. A rejection that nobody awaits is fine, because `report` tells it. */
-const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
+export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
   let settle = (_error?: unknown): void => {}
   const promise = new Promise<void>((resolve, reject) => {
     settle = (error) => (error ? reject(error) : resolve())
@@ -69,6 +74,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   #error: CarillonError | undefined
   #isRead = false
   #hasHandler = false
+  #isCaughtUp = false
   /** True while the handler runs without having awaited anything. */
   #isInHandler = false
   /** Set from when an event is handed out until it is processed or given up. */
@@ -80,13 +86,13 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   readonly #abort = (): void => void this.close()
 
   /** Use `Client.subscribe` to create a subscription. */
-  constructor(owner: Owner, channels: readonly string[], options: SubscribeOptions, handler?: Handler<Events>) {
+  constructor(owner: Owner, interest: Interest, options: SubscribeOptions, handler?: Handler<Events>) {
     this.#owner = owner
     this.#options = options
     this.#backlog = this.#backlogFrom(options.from ?? 'now')
     options.signal?.addEventListener('abort', this.#abort)
     if (options.signal?.aborted) this.#abort()
-    else void this.#start(channels)
+    else void this.#start(interest)
     if (handler) void this.#handle(handler)
   }
 
@@ -129,7 +135,10 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     try {
       while (this.#state !== 'closed') {
         const event = this.#backlog.next
-        if (event) {
+        if (!this.#isCaughtUp && this.#backlog.isCaughtUp) {
+          this.#isCaughtUp = true
+          this.#notify('onCaughtUp', () => this.#options.onCaughtUp?.())
+        } else if (event) {
           this.#processing = deferred()
           yield event as Events
           this.#processed()
@@ -150,7 +159,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     return new Backlog(cursor, Math.max(1, this.#options.backlog ?? 1000))
   }
 
-  async #start(channels: readonly string[]): Promise<void> {
+  async #start(interest: Interest): Promise<void> {
     const { store, text = false, connectMs } = this.#options
     try {
       const stored = store && (await store.load())
@@ -169,7 +178,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
       this.#save()
     }
     const changed = (status: Status): void => this.#changed(status)
-    this.#subscriber = { channels, backlog: this.#backlog, withText: text, connectMs, received, changed }
+    this.#subscriber = { ...interest, backlog: this.#backlog, withText: text, connectMs, received, changed }
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
 
@@ -228,8 +237,12 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   }
 
   #tell(status: Status): void {
-    const tell = async (): Promise<unknown> => await this.#options.onStatus?.(status)
-    tell().catch((cause) => this.#report('handler_failed', 'onStatus failed', cause))
+    this.#notify('onStatus', () => this.#options.onStatus?.(status))
+  }
+
+  #notify(name: string, listener: () => unknown): void {
+    const call = async (): Promise<unknown> => await listener()
+    call().catch((cause) => this.#report('handler_failed', `${name} failed`, cause))
   }
 
   #report(code: string, what: string, cause: unknown): void {

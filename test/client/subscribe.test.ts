@@ -219,3 +219,51 @@ test('parts of JSON text keep every byte', (t) => {
   t.equal(memberOf(text, 'b'), undefined)
   t.end()
 })
+
+test('a member whose event stream is ended returns to its node at once, and nobody is told', (t) => {
+  const world = new World({ transport: 'sse' })
+  const consumer = Object.assign(world.subscribe(['a']), { member: 'ann' })
+  for (const n of numbers(5)) {
+    world.run(120_000)
+    world.endStreams('timeout')
+    world.append({ channel: 'a', n })
+  }
+  world.run(100)
+  t.same([consumer.numbers, consumer.statuses.length], [numbers(5), 1])
+  const requests = world.of('sse').map(({ server, body }) => [server, JSON.parse(body).subscriptions[0].member])
+  t.same(requests, Array(6).fill([world.of('sse')[0]?.server, 'ann']))
+  world.endStreams('timeout')
+  world.run(100)
+  t.match(consumer.statuses[1], { type: 'waiting' }, 'a stream that ends right after its start has failed')
+  t.end()
+})
+
+test('a poll is replaced when its member leaves, and not for other subscriptions', (t) => {
+  const world = new World({ transport: 'poll' })
+  const [other, member] = [world.subscribe(['a']), Object.assign(world.subscribe(['b']), { member: 'ann' })]
+  world.subscribe(['c'])
+  world.run(1000)
+  const polls = world.of('poll').length
+  other.close()
+  world.run(1000)
+  t.equal(world.of('poll').length, polls)
+  member.close()
+  world.run(1000)
+  t.notMatch(world.of('poll').at(-1)?.body, /"member"/)
+  t.end()
+})
+
+test('a backlog has caught up when the events before the first mark are processed', (t) => {
+  const backlog = new Backlog('earliest', 10)
+  const add = (cursor: string): void => backlog.add({ type: 'gap', reason: 'evicted' }, cursor, 1)
+  add('c1')
+  add('c2')
+  backlog.processed()
+  backlog.reachPresent()
+  add('c3')
+  backlog.reachPresent()
+  t.same([backlog.hasReachedPresent, backlog.isCaughtUp], [true, false])
+  backlog.processed()
+  t.same([backlog.isCaughtUp, backlog.cursor], [true, 'c2'])
+  t.end()
+})

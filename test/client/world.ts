@@ -61,6 +61,7 @@ export class Consumer implements Subscriber {
   readonly withText = false
   readonly events: Event[] = []
   readonly statuses: Status[] = []
+  member: string | undefined
   isClosed = false
   #isBusy = false
 
@@ -223,6 +224,14 @@ export class World {
       if (wire.server !== server) continue
       if (health === 'up') this.#push(wire)
       else if (health === 'dead' || typeof health === 'object') this.#fail(wire, 'the connection was reset')
+    }
+  }
+
+  /** The nodes end their streams with this error. */
+  endStreams(code: string): void {
+    for (const wire of this.open.values()) {
+      this.#send(wire, [{ error: { code, message: code } }])
+      this.#fail(wire, 'the stream ended')
     }
   }
 

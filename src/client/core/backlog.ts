@@ -24,6 +24,8 @@ export class Backlog {
   /** Index of the first entry that is not processed. */
   #first = 0
   #size = 0
+  /** Events to process before the subscription has caught up. Infinity until a node says where that is. */
+  #behind = Number.POSITIVE_INFINITY
 
   constructor(
     from: string,
@@ -41,6 +43,21 @@ export class Backlog {
   /** True if nothing more may be added. */
   get isOverfull(): boolean {
     return this.#size >= backlogSizes.drop
+  }
+
+  /** True once it has received all that was kept when a node answered. */
+  get hasReachedPresent(): boolean {
+    return this.#behind !== Number.POSITIVE_INFINITY
+  }
+
+  /** True once it has also processed all of that. */
+  get isCaughtUp(): boolean {
+    return this.#behind <= 0
+  }
+
+  /** Records that `end` is the present. Only the first call counts. */
+  reachPresent(): void {
+    if (!this.hasReachedPresent) this.#behind = this.#entries.length - this.#first
   }
 
   add(event: Event, cursor: string, size: number): void {
@@ -64,6 +81,7 @@ export class Backlog {
     if (!entry) return
     this.cursor = entry.cursor
     this.#size -= entry.size
+    this.#behind--
     // Removing each entry from the front would be slow.
     if (++this.#first * 2 >= this.#entries.length) {
       this.#entries = this.#entries.slice(this.#first)

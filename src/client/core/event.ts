@@ -8,7 +8,10 @@ export interface Content {
 
 export interface Message<Body = Content, Channel extends string = string> {
   readonly type: 'message'
+  /** Of a message on several channels: the first in alphabetical order that this subscription includes. */
   readonly channel: Channel
+  /** Present if the subscription includes several channels of this message. */
+  readonly channels?: readonly string[]
   /** The published object, with the id that the node added. */
   readonly message: Body & { readonly message_id: string }
   /** Id of the message. It is also a cursor: reading from it returns the messages after this one. */
@@ -42,12 +45,16 @@ export type Event<Body = Content> = Message<Body> | Gap
 
 /** What a node sends on any transport. Each type has some of these members. */
 export interface Frame
-  extends Partial<Pick<Message, 'channel' | 'message' | 'late' | 'traceparent'> & Pick<Gap, 'reason' | 'oldest'>> {
+  extends Partial<
+    Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent'> & Pick<Gap, 'reason' | 'oldest'>
+  > {
   readonly type?: string
   readonly subscription?: number
   /** Of the request that this frame answers. */
   readonly id?: unknown
   readonly cursor?: string
+  /** In the heartbeat of a poll: true if its cursor is not the present. */
+  readonly more?: boolean
   readonly error?: { readonly code?: string; readonly message?: string }
   readonly retry_after?: number
 }
@@ -61,12 +68,12 @@ export const frameOf = (text: string): Frame | undefined => {
 
 /** Returns the event in a frame, if it has one. With the `text` of the frame, a message gets its own text. */
 export const eventOf = (frame: Frame, text: string | undefined): Event | undefined => {
-  const { type, channel = '', message, late = false, traceparent, reason = '', oldest } = frame
+  const { type, channel = '', channels, message, late = false, traceparent, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
   const own = text === undefined ? undefined : memberOf(text, 'message')
   const extras = { ...(traceparent !== undefined && { traceparent }), ...(own !== undefined && { text: own }) }
-  return { type, channel, message, id: message.message_id, late, ...extras }
+  return { type, channel, ...(channels && { channels }), message, id: message.message_id, late, ...extras }
 }
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.

@@ -16,9 +16,17 @@ export type Status =
   /** No more messages come. Without `error`, it was closed. */
   | { readonly type: 'ended'; readonly error?: CarillonError }
 
-/** A subscription as the shell hands it over. */
-export interface Subscriber {
+/** What a subscription asks a node for. */
+export interface Interest {
   readonly channels: readonly string[]
+  readonly patterns?: readonly string[] | undefined
+  /** Who is present on the presence channels while the subscription is requested. */
+  readonly member?: string | undefined
+  readonly info?: unknown
+}
+
+/** A subscription as the shell hands it over. */
+export interface Subscriber extends Interest {
   readonly backlog: Backlog
   /** Adds the JSON text to each message. */
   readonly withText: boolean
@@ -71,6 +79,12 @@ export const feedLimits = {
   /** After working for this long, a connection's failure counts as the first. */
   steadyMs: 1000,
 }
+
+const isMember = ({ subscriber }: Entry): boolean => subscriber.member !== undefined
+
+/** `from` is the position before the frame. A subscription from `now` starts at the present. */
+const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
+  from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)
 
 /**
  * Feeds all subscriptions from one connection. Each has a cursor of its own, the end of its backlog, and is always
@@ -213,18 +227,20 @@ export class Feed {
     const requested = [...entries.values()].filter(({ state }) => state !== 'off')
     if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
     if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
+    // A waiting poll would keep a member present that has left.
+    if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
     return transport === 'sse' && (token !== used || requested.length > wanted.size)
   }
 
   /** Gives a subscription a new number, so that frames from an earlier position no longer count. */
   #request(connection: Pick<Connection, 'entries' | 'numbers'>, entry: Entry): object {
-    const { channels, backlog } = entry.subscriber
+    const { channels, patterns, member, info, backlog } = entry.subscriber
     const subscription = connection.numbers++
     connection.entries.delete(entry.number ?? -1)
     connection.entries.set(subscription, entry)
     entry.number = subscription
     entry.state = 'pending'
-    return { subscription, channels, from: backlog.end }
+    return { subscription, channels, patterns, member, info, from: backlog.end }
   }
 
   /** A node answers a request at once, and then sends heartbeats. */
@@ -261,7 +277,8 @@ export class Feed {
       // A poll with a new subscription returns at once. Its cursor ensures that later messages are not missed.
       const isKnown = [...wanted].every(({ server }) => server === attempt.server)
       if (isKnown) for (const entry of wanted) entry.state = 'on'
-      const ms = isKnown ? waitMs : 0
+      // A poll that waits would not tell a subscription that it has caught up.
+      const ms = isKnown && [...wanted].every(({ subscriber }) => subscriber.backlog.hasReachedPresent) ? waitMs : 0
       const body = JSON.stringify({ subscriptions, limit: feedLimits.pollLimit, timeout: ms / 1000 })
       const answered = (reply: HttpReply): void => this.#polled(connection, reply)
       return network.fetch(attempt, { path, body }, ms + attemptMs, { answered, failed })
@@ -317,6 +334,7 @@ export class Feed {
       Object.assign(entry, { state: 'off', number: undefined })
       return false
     }
+    if (showsPresent(frame, connection.transport, backlog.end)) backlog.reachPresent()
     if (event) backlog.add(event, cursor, text.length)
     else backlog.advance(cursor)
     if (!connection.isLive) this.#worked(connection)
@@ -386,13 +404,21 @@ export class Feed {
   #endedByNode(connection: Connection, frame: Frame): void {
     const failure = failureOfFrame(frame)
     const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
-    if (!isAboutToken) {
-      this.#failOver(connection, failure)
-      return
-    }
-    // The next request shows whether the client may continue. It may have a newer token or cookie.
-    if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
-    this.#disconnect(connection.server)
+    if (isAboutToken) {
+      // The next request shows whether the client may continue. It may have a newer token or cookie.
+      if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
+      this.#disconnect(connection.server)
+    } else if (!failure.isRefusal && this.#mayBeRoutineEnd(connection)) {
+      this.#steadyFromMs = Number.POSITIVE_INFINITY
+      this.#failover.rounds = 0
+      this.#disconnect(connection.server)
+    } else this.#failOver(connection, failure)
+  }
+
+  /** A node ends the event stream of a member regularly, to learn whether its client is still there. */
+  #mayBeRoutineEnd({ transport, isLive, entries }: Connection): boolean {
+    const isSteady = isLive === true && this.network.now.ms >= this.#steadyFromMs
+    return transport === 'sse' && isSteady && [...entries.values()].some(isMember)
   }
 
   #failed(connection: Connection, failure: Failure): void {

@@ -19,6 +19,8 @@ export interface PublishOptions {
   readonly ack?: 'all' | 'local' | undefined
   /** Refuses the message if the cluster has fewer nodes. */
   readonly minCopies?: number | undefined
+  /** Milliseconds after which nobody receives the message any more, from when a node accepts it. Its loss is no gap. */
+  readonly ttlMs?: number | undefined
   /** Time limit in milliseconds, from the call on. */
   readonly timeoutMs?: number | undefined
   /** Ends the publish with the reason of the signal, or with `UnknownOutcomeError` if it may be stored. */
@@ -34,7 +36,7 @@ export interface Published {
 }
 
 export interface Publish {
-  readonly channel: string
+  readonly channel: string | readonly string[]
   /** The message as JSON text. */
   readonly json: string
   readonly options: PublishOptions
@@ -107,12 +109,13 @@ export class Outbox {
   add(publish: Publish): void {
     const { network } = this
     const { channel, json, options, randomKey } = publish
-    const { key = randomKey, traceparent, ack, minCopies, timeoutMs = network.options.publishMs } = options
+    const { key = randomKey, traceparent, ttlMs, ack, minCopies, timeoutMs = network.options.publishMs } = options
     if (this.#items.size >= outboxLimits.queueCount) {
       network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
       return
     }
-    const text = `${JSON.stringify({ channel, key, traceparent }).slice(0, -1)},"message":${json}}`
+    const target = Array.isArray(channel) ? { channels: channel } : { channel }
+    const text = `${JSON.stringify({ ...target, key, traceparent, ttl: ttlMs && ttlMs / 1000 }).slice(0, -1)},"message":${json}}`
     const terms = JSON.stringify({ ack, min_copies: minCopies }).slice(1, -1)
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, { publish, key, text, terms: terms && `,${terms}`, endMs, inDoubt: false })
