@@ -1,11 +1,11 @@
-import { createHash, timingSafeEqual } from 'node:crypto'
+import { hash, timingSafeEqual } from 'node:crypto'
 import { BusError } from '../core/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { bearerOf, insufficient, invalidToken } from './bearer.js'
 import { type Claims, Permissions } from './permissions.js'
 import type { Secrets } from './secrets.js'
 
-export const digestOf = (text: string): Buffer => createHash('sha256').update(text).digest()
+const digestOf = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
 
 /** The key of a trusted backend, and what it permits. */
 export class ApiKey extends Permissions {
@@ -76,11 +76,17 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
+    // A WebSocket asks again for each publish.
+    if (caller.known && !(caller.known instanceof ApiKey)) return this.next.admit(caller)
     const token = bearerOf(caller.headers)
     const key = token === undefined ? undefined : this.#keyOf(token)
     if (!key) return this.next.admit(caller)
     key.checkRequest(caller)
     return key
+  }
+
+  isUnchanged(identity: Identity): boolean {
+    return identity instanceof ApiKey ? this.#keys.includes(identity) : this.next.isUnchanged?.(identity) === true
   }
 
   confirm(identity: Identity): void | Promise<void> {

@@ -1,16 +1,16 @@
-import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:crypto'
-import { type CryptoKey, createLocalJWKSet, errors, type JWTHeaderParameters } from 'jose'
+import { createHash, createPublicKey, type JsonWebKey, KeyObject } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
-import type { Key, KeySource } from './secrets.js'
+import { algorithmOf } from './jwt.js'
+import type { Key, KeySource, TokenHeader } from './secrets.js'
 
 export const asymmetric = ['RS256', 'ES256']
 const rsaBitsMin = 2048
 
 export const secretKeys = (secrets: readonly string[]): KeySource => {
   const keys = secrets.map((secret) => Buffer.from(secret))
-  return { algorithms: ['HS256'], keysFor: async () => keys }
+  return { algorithms: ['HS256'], keysFor: () => keys }
 }
 
 const fingerprints = new WeakMap<Key, string>()
@@ -19,32 +19,15 @@ const fingerprints = new WeakMap<Key, string>()
 export const fingerprintOf = (key: Key): string => {
   const known = fingerprints.get(key)
   if (known !== undefined) return known
-  const publicKey =
-    key instanceof Uint8Array || key instanceof KeyObject ? key : KeyObject.from(key as webcrypto.CryptoKey)
-  const bytes = publicKey instanceof KeyObject ? publicKey.export({ type: 'spki', format: 'der' }) : publicKey
+  const bytes = key instanceof KeyObject ? key.export({ type: 'spki', format: 'der' }) : key
   const name = createHash('sha256').update('carillon-key\0').update(bytes).digest('base64url').slice(0, 22)
   fingerprints.set(key, name)
   return name
 }
 
-type KeySet = (header: JWTHeaderParameters) => Promise<CryptoKey>
-
-/** Returns all keys that match the header. Without a `kid` there may be several. */
-export const matchingKeys = async (set: KeySet, header: JWTHeaderParameters): Promise<readonly Key[]> => {
-  try {
-    return [await set(header)]
-  } catch (error) {
-    if (!(error instanceof errors.JWKSMultipleMatchingKeys)) throw error
-    const keys: Key[] = []
-    for await (const key of error) keys.push(key)
-    return keys
-  }
-}
-
-const algorithmOf = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject): string | undefined => {
+const isAccepted = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject): boolean => {
   const { modulusLength = 0, namedCurve } = asymmetricKeyDetails
-  if (asymmetricKeyType === 'rsa' && modulusLength >= rsaBitsMin) return 'RS256'
-  return asymmetricKeyType === 'ec' && namedCurve === 'prime256v1' ? 'ES256' : undefined
+  return asymmetricKeyType === 'rsa' ? modulusLength >= rsaBitsMin : namedCurve === 'prime256v1'
 }
 
 const badFile = (file: string, why: string): BusError => new BusError('bad_option', `the key file ${file} ${why}`)
@@ -55,23 +38,41 @@ const pemKeys = (text: string, file: string): KeySource => {
   const keys = blocks.map((block) => {
     if (block.includes('PRIVATE KEY')) throw badFile(file, 'holds a private key: nodes need the public one only')
     const key = createPublicKey(block)
-    const algorithm = algorithmOf(key)
-    if (!algorithm) throw badFile(file, `holds a key that is neither RSA of ${rsaBitsMin} bits at least nor EC P-256`)
-    return { key, algorithm }
+    if (isAccepted(key)) return key
+    throw badFile(file, `holds a key that is neither RSA of ${rsaBitsMin} bits at least nor EC P-256`)
   })
   return {
-    algorithms: [...new Set(keys.map(({ algorithm }) => algorithm))],
-    keysFor: async ({ alg }) => keys.filter(({ algorithm }) => algorithm === alg).map(({ key }) => key),
+    algorithms: [...new Set(keys.map(algorithmOf))],
+    keysFor: ({ alg }) => keys.filter((key) => algorithmOf(key) === alg),
   }
 }
 
-const keySetIn = (text: string): ReturnType<typeof createLocalJWKSet> | undefined => {
+/** Returns undefined for a key that is private, broken, or meant for something else (RFC 7517, section 4). */
+const signatureKeyOf = (jwk: JsonWebKey): KeyObject | undefined => {
+  const { use = 'sig', key_ops: operations = ['verify'], d: privatePart } = jwk
+  if (use !== 'sig' || !Array.isArray(operations) || !operations.includes('verify') || privatePart) return undefined
   try {
-    return createLocalJWKSet(JSON.parse(text))
+    const key = createPublicKey({ key: jwk, format: 'jwk' })
+    return isAccepted(key) && (jwk.alg ?? algorithmOf(key)) === algorithmOf(key) ? key : undefined
   } catch {
     return undefined
   }
 }
+
+/** The members of a JSON Web Key Set. */
+type KeySet = readonly { readonly kid: unknown; readonly key: KeyObject | undefined }[]
+
+const keySetIn = (text: string): KeySet | undefined => {
+  try {
+    return JSON.parse(text).keys.map((jwk: JsonWebKey) => ({ kid: jwk.kid, key: signatureKeyOf(jwk) }))
+  } catch {
+    return undefined
+  }
+}
+
+/** Without a `kid`, several keys may match. */
+const matchingKeys = (set: KeySet, header: TokenHeader): readonly Key[] =>
+  set.flatMap(({ kid, key }) => (key && algorithmOf(key) === header.alg && (header.kid ?? kid) === kid ? key : []))
 
 /** Reads public keys or certificates as PEM, or a JSON Web Key Set. Throws BusError `bad_option`. */
 export const fileKeys = (text: string, file: string): KeySource => {
@@ -79,7 +80,7 @@ export const fileKeys = (text: string, file: string): KeySource => {
   const set = keySetIn(text)
   if (!set) throw badFile(file, 'holds no JSON Web Key Set')
   // Without a key, every token would be refused.
-  if (set.jwks().keys.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
+  if (set.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
   return { algorithms: asymmetric, keysFor: (header) => matchingKeys(set, header) }
 }
 
@@ -125,13 +126,16 @@ export class RemoteKeys implements KeySource {
 
   constructor(private readonly options: RemoteOptions) {}
 
-  async keysFor(header: JWTHeaderParameters): Promise<readonly Key[]> {
+  keysFor(header: TokenHeader): readonly Key[] | Promise<readonly Key[]> {
+    const known = matchingKeys(this.#set ?? [], header)
+    return known.length > 0 ? known : this.#lookFor(header)
+  }
+
+  async #lookFor(header: TokenHeader): Promise<readonly Key[]> {
     const id = String(header.kid)
-    const known = await this.#matching(header)
-    if (known.length > 0) return known
     const mayFetch = !this.#set || this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
     if (mayFetch && (await this.#refresh())) this.#checkedIds.set(id, true)
-    const keys = await this.#matching(header)
+    const keys = matchingKeys(this.#set ?? [], header)
     if (keys.length > 0 || this.#checkedIds.has(id)) return keys
     throw new BusError('auth_unavailable', 'the key of the token is not known yet, and the node cannot look for it now')
   }
@@ -164,15 +168,6 @@ export class RemoteKeys implements KeySource {
   close(): void {
     clearInterval(this.#timer)
     this.#changed = () => {}
-  }
-
-  async #matching(header: JWTHeaderParameters): Promise<readonly Key[]> {
-    try {
-      return this.#set ? await matchingKeys(this.#set, header) : []
-    } catch (error) {
-      if (error instanceof errors.JWKSNoMatchingKey) return []
-      throw error
-    }
   }
 
   /** Resolves with false if the URL fails. Rejects if there are no keys then. */
@@ -209,7 +204,7 @@ export class RemoteKeys implements KeySource {
     if (!set) throw new Error('the answer is no JSON Web Key Set')
     this.#set = set
     this.known = fetched
-    for (const { kid } of set.jwks().keys) this.#checkedIds.set(String(kid), true)
+    for (const { kid } of set) this.#checkedIds.set(String(kid), true)
     if (before && before.text !== fetched.text) this.#changed()
     this.onKnown()
   }

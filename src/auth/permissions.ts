@@ -24,16 +24,18 @@ export const isLike = (pattern: string, text: string): boolean => {
   return p === pattern.length
 }
 
+/** A shorter list is searched item by item, because a set would take more memory than the rest of a token. */
+const shortListMax = 8
+
 /** A list of patterns. */
 export class Patterns {
-  readonly #isEverything: boolean
-  readonly #exact: ReadonlySet<string>
-  readonly #wildcards: readonly string[]
+  readonly #exact: ReadonlySet<string> | undefined
+  readonly #others: readonly string[]
 
   constructor(readonly all: readonly string[]) {
-    this.#isEverything = all.includes('*')
-    this.#exact = new Set(all.filter((pattern) => !pattern.includes('*')))
-    this.#wildcards = all.filter((pattern) => pattern.includes('*'))
+    const isShort = all.length <= shortListMax
+    this.#exact = isShort ? undefined : new Set(all.filter((pattern) => !pattern.includes('*')))
+    this.#others = isShort ? all : all.filter((pattern) => pattern.includes('*'))
   }
 
   get isEmpty(): boolean {
@@ -41,20 +43,24 @@ export class Patterns {
   }
 
   allow(text: string): boolean {
-    return this.#isEverything || this.#exact.has(text) || this.#wildcards.some((pattern) => isLike(pattern, text))
+    if (this.#exact?.has(text) || this.#others.includes(text)) return true
+    return this.#others.some((pattern) => pattern === '*' || isLike(pattern, text))
   }
 }
+
+const nothing = new Patterns([])
+const everything = new Patterns(['*'])
 
 /** The claims of a token, or the settings of an API key. */
 export interface Claims {
   readonly [name: string]: unknown
 }
 
-const listOf = (claims: Claims, name: string): readonly string[] => {
+const patternsOf = (claims: Claims, name: string): Patterns | undefined => {
   const value = claims[name]
-  if (value === undefined) return []
-  if (typeof value === 'string') return [value]
-  if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
+  if (value === undefined) return undefined
+  if (typeof value === 'string') return new Patterns([value])
+  if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return new Patterns(value)
   throw invalidToken(`the claim ${name} must be a list of patterns`)
 }
 
@@ -78,9 +84,9 @@ export class Permissions implements Identity {
 
   /** Throws BusError for invalid claims. */
   constructor(claims: Claims) {
-    this.publish = new Patterns(listOf(claims, 'publish'))
-    this.subscribe = new Patterns(listOf(claims, 'subscribe'))
-    this.databases = new Patterns(claims.databases === undefined ? ['*'] : listOf(claims, 'databases'))
+    this.publish = patternsOf(claims, 'publish') ?? nothing
+    this.subscribe = patternsOf(claims, 'subscribe') ?? nothing
+    this.databases = patternsOf(claims, 'databases') ?? everything
     this.isAdmin = claims.admin === true
     this.subject = idOf(claims, 'sub')
   }

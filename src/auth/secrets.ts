@@ -1,15 +1,21 @@
 import type { KeyObject } from 'node:crypto'
-import type { CryptoKey, JWTHeaderParameters } from 'jose'
 import type { NatsLogin } from '../backend/backend.js'
 import type { Tls } from '../runtime/tls.js'
 
-export type Key = CryptoKey | KeyObject | Uint8Array
+export type Key = KeyObject | Uint8Array
+
+/** What a token says about its key. */
+export interface TokenHeader {
+  readonly alg: string
+  readonly kid?: string | undefined
+}
 
 /** The keys that may have signed a token with this header. */
 export interface KeySource {
   /** Fixed by the type of the key. A token cannot choose its algorithm. */
   readonly algorithms: readonly string[]
-  keysFor(header: JWTHeaderParameters): Promise<readonly Key[]>
+  /** Returns a promise only if the keys must be fetched. */
+  keysFor(header: TokenHeader): readonly Key[] | Promise<readonly Key[]>
   /** Calls back when the keys have changed without a reload of the node, or could not be fetched again. */
   watch?(changed: () => void, failed: (why: string) => void): void
   close?(): void

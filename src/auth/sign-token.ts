@@ -1,5 +1,5 @@
 import { KeyObject } from 'node:crypto'
-import { SignJWT } from 'jose'
+import { sign } from './jwt.js'
 
 /** What a token permits. In a pattern, `*` matches any characters. Further claims, such as `iss`, are passed on. */
 export interface TokenClaims {
@@ -36,6 +36,7 @@ const firstSecretOf = (text: string): Buffer => {
  *
  * `key` is the text of the nodes' secret file (HS256), or a private key (RS256 or ES256).
  */
+// biome-ignore lint/suspicious/useAwait: wrong arguments reject
 export const signToken = async (
   claims: TokenClaims,
   key: string | KeyObject,
@@ -45,9 +46,7 @@ export const signToken = async (
   if (typeof key !== 'string' && !(key instanceof KeyObject))
     throw new TypeError('the key must be the secret as a string, or a private KeyObject')
   if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
-  const alg = typeof key === 'string' ? 'HS256' : key.asymmetricKeyType === 'ec' ? 'ES256' : 'RS256'
   const iat = Math.floor(Date.now() / 1000)
-  return await new SignJWT({ iat, exp: iat + Math.ceil(expiresIn), ...claims })
-    .setProtectedHeader({ alg, typ: 'JWT', ...(keyId !== undefined && { kid: keyId }) })
-    .sign(typeof key === 'string' ? firstSecretOf(key) : key)
+  const all = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
+  return sign(all, typeof key === 'string' ? firstSecretOf(key) : key, keyId === undefined ? {} : { kid: keyId })
 }

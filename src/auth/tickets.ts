@@ -1,11 +1,10 @@
 import { hkdfSync, randomBytes } from 'node:crypto'
-import { jwtVerify, SignJWT } from 'jose'
 import type { Ticket } from '../http/access/authenticator.js'
+import { sign, timeOf, Verifier } from './jwt.js'
 import { fingerprintOf } from './keys.js'
 import { TokenPermissions, type TokenSource } from './permissions.js'
 
 const typ = 'carillon-ticket'
-const algorithm = 'HS256'
 
 /** A ticket that does not name its token matches no key. */
 const unknownSource: TokenSource = { alg: '', key: '' }
@@ -16,6 +15,13 @@ export const clockMs = (seconds: number): number => performance.now() + seconds 
 /** Derives a key for tickets, because the secret itself is for peers only. */
 const keyFrom = (secret: Uint8Array): Uint8Array => new Uint8Array(hkdfSync('sha256', secret, '', typ, 32))
 
+/** Times are in seconds. */
+export interface TicketOptions {
+  readonly ticketTimeout: number
+  /** The accepted difference between clocks. */
+  readonly jwtLeeway: number
+}
+
 /**
  * Issues and checks tickets. A ticket replaces a token in a URL, which proxies and browsers log, so it expires after
  * seconds.
@@ -23,13 +29,15 @@ const keyFrom = (secret: Uint8Array): Uint8Array => new Uint8Array(hkdfSync('sha
  */
 export class Tickets {
   #keys: readonly Uint8Array[]
+  readonly #verifier: Verifier
 
   constructor(
     secrets: readonly Uint8Array[],
-    private readonly seconds: number,
+    private readonly options: TicketOptions,
     fallback: Uint8Array = randomBytes(32),
   ) {
     this.#keys = (secrets.length > 0 ? secrets : [fallback]).map(keyFrom)
+    this.#verifier = new Verifier({ typ, leewaySeconds: options.jwtLeeway })
   }
 
   renew(secrets: readonly Uint8Array[]): void {
@@ -37,7 +45,7 @@ export class Tickets {
   }
 
   /** Issues a ticket with the permissions of the token, except administration. */
-  async issue(permissions: TokenPermissions, nowMs: number): Promise<Ticket> {
+  issue(permissions: TokenPermissions, nowMs: number): Ticket {
     const { publish, subscribe, databases, expires, subject, source } = permissions
     const [key] = this.#keys
     if (!key) throw new Error('there is always a key')
@@ -45,12 +53,11 @@ export class Tickets {
     const now = Math.ceil(nowMs / 1000)
     const rights = { publish: publish.all, subscribe: subscribe.all, databases: databases.all }
     const claims = { ...rights, until: expires, source }
+    const { ticketTimeout } = this.options
+    const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
     // The publish rate limit counts by subject.
-    const ticket = await new SignJWT(subject === undefined ? claims : { ...claims, sub: subject })
-      .setProtectedHeader({ alg: algorithm, typ })
-      .setExpirationTime(Math.min(now + this.seconds, expires))
-      .sign(key)
-    return { ticket, expires_in: Math.min(this.seconds, Math.max(0, expires - now)) }
+    const ticket = sign({ ...claims, sub: subject, exp }, key, { typ })
+    return { ticket, expires_in: Math.min(ticketTimeout, Math.max(0, exp - now)) }
   }
 
   /** True if the secret that signed a ticket is still in use. */
@@ -58,28 +65,12 @@ export class Tickets {
     return this.#keys.some((key) => fingerprintOf(key) === fingerprint)
   }
 
-  /**
-   * Returns the permissions of a ticket. Rejects with an error of jose.
-   * `leewaySeconds` is the accepted difference between the clocks of the nodes.
-   */
-  async read(ticket: string, leewaySeconds: number): Promise<TokenPermissions> {
-    let failure: unknown
-    for (const key of this.#keys) {
-      try {
-        const { payload } = await jwtVerify(ticket, key, {
-          algorithms: [algorithm],
-          typ,
-          requiredClaims: ['exp', 'until'],
-          clockTolerance: leewaySeconds,
-        })
-        const expires = Number(payload.until)
-        const source = (payload.source ?? unknownSource) as TokenSource
-        const untilMs = clockMs(expires + leewaySeconds)
-        return new TokenPermissions(payload, { expires, untilMs, source, ticketKey: fingerprintOf(key) })
-      } catch (error) {
-        failure = error
-      }
-    }
-    throw failure
+  /** Returns the permissions of a ticket. Throws BusError. */
+  read(ticket: string): TokenPermissions {
+    const { claims, key } = this.#verifier.verify(ticket, this.#keys)
+    const expires = timeOf(claims, 'until') ?? 0
+    const source = (claims.source ?? unknownSource) as TokenSource
+    const untilMs = clockMs(expires + this.options.jwtLeeway)
+    return new TokenPermissions(claims, { expires, untilMs, source, ticketKey: fingerprintOf(key) })
   }
 }

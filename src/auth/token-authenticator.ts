@@ -1,5 +1,4 @@
-import { createHash } from 'node:crypto'
-import { decodeProtectedHeader, errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose'
+import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
@@ -15,40 +14,31 @@ import {
   tokenNeeded,
   withOwnCookies,
 } from './bearer.js'
+import { headerOf, timeOf, Verifier, wrongAlgorithm } from './jwt.js'
 import { fingerprintOf, KeysUnavailable } from './keys.js'
 import { idOf, TokenPermissions } from './permissions.js'
-import type { Key, KeySource, RevokedTokens, Secrets } from './secrets.js'
-import { clockMs, Tickets } from './tickets.js'
+import type { Key, KeySource, RevokedTokens, Secrets, TokenHeader } from './secrets.js'
+import { clockMs, type TicketOptions, Tickets } from './tickets.js'
 
-/** `src/config` documents these options. Times are in seconds. */
-export interface JwtOptions {
+/** `src/config` documents these options. */
+export interface JwtOptions extends TicketOptions {
   readonly jwtCookie: string
   readonly jwtIssuer: string
   readonly jwtAudience: string
-  readonly jwtLeeway: number
-  readonly ticketTimeout: number
 }
 
-/** Maximum tokens whose permissions are cached. */
-const cachedTokensMax = 10_000
+/** Total length of the tokens whose permissions are cached: about 50,000 usual ones. */
+export const cachedTokenBytes = 2 ** 24
 
-const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
-
-const messageFor = (error: unknown): string => {
-  if (error instanceof errors.JWTExpired) return 'the token has expired'
-  if (error instanceof errors.JWTClaimValidationFailed) return `the claim ${error.claim} is missing or wrong`
-  if (error instanceof errors.JOSEAlgNotAllowed)
-    return 'the token is signed with an algorithm that is not accepted here'
-  if (error instanceof errors.JWSSignatureVerificationFailed) return 'the signature of the token is wrong'
-  if (error instanceof errors.JWKSNoMatchingKey) return 'the token is signed with a key that is not known here'
-  return 'the token is malformed'
-}
+/** The cache knows tokens by their digest, so the duration of a lookup reveals nothing. */
+const digest = (token: string): string => hash('sha256', token, 'base64')
 
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
   /** Tokens name their expiry, so an open stream needs no further checks. */
   readonly validMs = Number.POSITIVE_INFINITY
   readonly #tickets: Tickets
+  readonly #verifier: Verifier
   /** True if the client port uses TLS. */
   readonly #isTls: boolean
   #keys: KeySource
@@ -56,7 +46,7 @@ export class TokenAuthenticator implements Authenticator {
   /** Increases whenever a token may have lost its rights. Clients that were admitted before are checked again. */
   #generation = 1
   #changed = (): void => {}
-  readonly #permissions = new LRUCache<string, TokenPermissions>({ max: cachedTokensMax })
+  readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: cachedTokenBytes })
   #checks = 0
   #failures = 0
   #isDown = false
@@ -70,7 +60,9 @@ export class TokenAuthenticator implements Authenticator {
     this.#keys = keys
     this.#revoked = revoked
     this.#isTls = tls !== undefined
-    this.#tickets = new Tickets(secrets, options.ticketTimeout, ticketSecret)
+    this.#tickets = new Tickets(secrets, options, ticketSecret)
+    const { jwtIssuer: issuer, jwtAudience: audience, jwtLeeway: leewaySeconds } = options
+    this.#verifier = new Verifier({ issuer, audience, leewaySeconds })
     this.#watchKeys()
   }
 
@@ -87,16 +79,19 @@ export class TokenAuthenticator implements Authenticator {
     const tokens = given === undefined ? cookiesOf(headers, this.options.jwtCookie) : [given]
     const [first] = tokens
     if (first === undefined) throw tokenNeeded(headers === caller.headers ? undefined : foreignCookie)
-    if (ticket !== undefined) return this.#read(ticket, true).then((read) => this.#allow(read, caller))
-    const permissions = this.#cached(first)
-    if (permissions) return this.#allow(permissions, caller)
-    return this.#readFirstValid(tokens).then((read) => this.#allow(read, caller))
+    if (ticket !== undefined) return this.#readTicket(ticket).then((read) => this.#allow(read, caller))
+    const read = tokens.length === 1 ? this.#read(first) : this.#readFirstValid(tokens)
+    return read instanceof Promise ? read.then((late) => this.#allow(late, caller)) : this.#allow(read, caller)
+  }
+
+  isUnchanged(identity: Identity): boolean {
+    return identity instanceof TokenPermissions && this.#isCurrent(identity) && identity.untilMs > performance.now()
   }
 
   ticketFor(identity: Identity): Promise<Ticket> {
     if (!(identity instanceof TokenPermissions))
       throw insufficient('a ticket replaces a token, and the request has none')
-    return this.#tickets.issue(identity, Date.now())
+    return Promise.resolve(this.#tickets.issue(identity, Date.now()))
   }
 
   /** Applies new keys and revocations. */
@@ -163,10 +158,7 @@ export class TokenAuthenticator implements Authenticator {
   /** True if the key that signed the token is still accepted. Rejects if that is unknown for a new ticket. */
   async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
-      const keys = await this.#keys.keysFor({
-        alg: source.alg,
-        ...(source.kid === undefined ? {} : { kid: source.kid }),
-      })
+      const keys = await this.#keys.keysFor(source)
       return keys.some((key) => fingerprintOf(key) === source.key)
     } catch (error) {
       if (generation === 0 && (error instanceof KeysUnavailable || error instanceof BusError)) throw error
@@ -179,11 +171,6 @@ export class TokenAuthenticator implements Authenticator {
     return permissions
   }
 
-  #cached(token: string): TokenPermissions | undefined {
-    const permissions = this.#permissions.get(digest(token))
-    return permissions && permissions.untilMs > performance.now() ? permissions : undefined
-  }
-
   /**
    * Tries all tokens and rejects with the first error.
    * If the keys for one token were unavailable, it rejects with that error instead, because the token may be valid.
@@ -192,7 +179,7 @@ export class TokenAuthenticator implements Authenticator {
     let failure: unknown
     for (const token of tokens) {
       try {
-        return this.#cached(token) ?? (await this.#read(token, false))
+        return await this.#read(token)
       } catch (error) {
         if (!failure || !(error instanceof BusError && error.code === 'unauthorized')) failure = error
       }
@@ -200,71 +187,60 @@ export class TokenAuthenticator implements Authenticator {
     throw failure
   }
 
-  async #read(token: string, isTicket: boolean): Promise<TokenPermissions> {
+  /** Tickets are not cached: they expire sooner than their token. */
+  async #readTicket(ticket: string): Promise<TokenPermissions> {
     this.#checks++
-    try {
-      const { jwtLeeway } = this.options
-      const generation = this.#generation
-      const permissions = isTicket ? await this.#tickets.read(token, jwtLeeway) : await this.#readToken(token)
-      if (!isTicket) {
-        this.#refuseRevoked(permissions)
-        permissions.generation = generation
-      }
-      // The keys may have changed during the check, or since the ticket was issued.
-      await this.confirm(permissions)
-      // Tickets are not cached: they expire sooner than their token.
-      if (!isTicket && this.#isCurrent(permissions)) this.#permissions.set(digest(token), permissions)
-      return permissions
-    } catch (error) {
-      if (error instanceof BusError) throw error
-      if (!(error instanceof KeysUnavailable)) throw invalidToken(messageFor(error))
-      this.#failures++
-      this.#reportUnavailable(error.message)
-      throw new BusError('auth_unavailable', 'the keys that sign tokens are unavailable')
-    }
+    const permissions = this.#tickets.read(ticket)
+    // The keys may have changed since the ticket was issued.
+    await this.confirm(permissions).catch((error) => this.#failWithoutKeys(error))
+    return permissions
   }
 
-  async #readToken(token: string): Promise<TokenPermissions> {
-    const { algorithms } = this.#keys
-    const header = decodeProtectedHeader(token)
-    if (!algorithms.includes(header.alg ?? '')) throw new errors.JOSEAlgNotAllowed()
-    const keys = await this.#keys.keysFor({ ...header, alg: header.alg ?? '' })
+  /** Returns a promise only if keys must be fetched. */
+  #read(token: string): TokenPermissions | Promise<TokenPermissions> {
+    const name = digest(token)
+    const cached = this.#permissions.get(name)
+    if (cached && this.isUnchanged(cached)) return cached
+    this.#checks++
+    const header = headerOf(token)
+    if (!this.#keys.algorithms.includes(header.alg)) throw invalidToken(wrongAlgorithm)
+    const keys = this.#keys.keysFor(header)
+    if (keys instanceof Promise) return this.#readLater(token, header, keys)
+    const permissions = this.#verify(token, header, keys)
+    permissions.generation = this.#generation
+    this.#permissions.set(name, permissions, { size: token.length })
+    return permissions
+  }
+
+  async #readLater(token: string, header: TokenHeader, fetched: Promise<readonly Key[]>): Promise<TokenPermissions> {
+    const generation = this.#generation
+    const permissions = this.#verify(token, header, await fetched.catch((error) => this.#failWithoutKeys(error)))
+    permissions.generation = generation
+    // A reload may have replaced the keys meanwhile.
+    await this.confirm(permissions)
+    return permissions
+  }
+
+  #verify(token: string, { alg, kid }: TokenHeader, keys: readonly Key[]): TokenPermissions {
     this.#reportAvailable()
-    const { claims, key } = await this.#verify(token, keys)
-    const { exp = 0, iat } = claims
+    const { claims, key } = this.#verifier.verify(token, keys)
     // Such a token would share quotas, idempotency keys and its name in the log with an API key.
     if (/^api-key(:|$)/.test(idOf(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
-    const jti = idOf(claims, 'jti')
-    const source = { alg: header.alg ?? '', kid: header.kid, key: fingerprintOf(key), jti, iat }
-    return new TokenPermissions(claims, { expires: exp, untilMs: clockMs(exp + this.options.jwtLeeway), source })
+    const source = { alg, kid, key: fingerprintOf(key), jti: idOf(claims, 'jti'), iat: timeOf(claims, 'iat') }
+    const expires = timeOf(claims, 'exp') ?? 0
+    const untilMs = clockMs(expires + this.options.jwtLeeway)
+    const permissions = new TokenPermissions(claims, { expires, untilMs, source })
+    this.#refuseRevoked(permissions)
+    return permissions
   }
 
-  /** Tries each key. There are several while one key replaces another. */
-  async #verify(token: string, keys: readonly Key[]): Promise<{ readonly claims: JWTPayload; readonly key: Key }> {
-    const { jwtIssuer: issuer, jwtAudience: audience, jwtLeeway: clockTolerance } = this.options
-    const options: JWTVerifyOptions = {
-      algorithms: [...this.#keys.algorithms],
-      requiredClaims: ['exp'],
-      clockTolerance,
-      ...(issuer === '' ? {} : { issuer }),
-      ...(audience === '' ? {} : { audience }),
-    }
-    let failure: unknown = new errors.JWKSNoMatchingKey()
-    for (const key of keys) {
-      try {
-        return { claims: (await jwtVerify(token, key, options)).payload, key }
-      } catch (error) {
-        failure = error
-        if (!(error instanceof errors.JWSSignatureVerificationFailed)) break
-      }
-    }
-    throw failure
-  }
-
-  /** Reports an outage once, not for each request. */
-  #reportUnavailable(why: string): void {
-    if (!this.#isDown) this.report({ event: 'keys_unavailable', detail: { why } })
+  /** Reports an outage once, not for each request. Other errors are passed on. */
+  #failWithoutKeys(error: unknown): never {
+    if (!(error instanceof KeysUnavailable)) throw error
+    this.#failures++
+    if (!this.#isDown) this.report({ event: 'keys_unavailable', detail: { why: error.message } })
     this.#isDown = true
+    throw new BusError('auth_unavailable', 'the keys that sign tokens are unavailable')
   }
 
   #reportAvailable(): void {

@@ -7,14 +7,18 @@ import type { Target } from './router.js'
 /** A head that has passed all checks which do not depend on its client. */
 export interface KnownHead extends RequestHead {
   readonly target: Target<Route>
-  /** The head itself. Empty if it must not be cached. */
+  /** The head itself. */
   readonly text: string
-  /** False after a reload, which may have changed the allowed hosts. */
-  isValid: boolean
+  /** False if only its own connection may keep it: it has a secret, or differs with each request. */
+  readonly isShared: boolean
+  /** The options by which it was checked; see `FastPath.forget`. */
+  readonly generation: number
 }
 
 /** The end of a head. */
-export const headEnd = '\r\n\r\n'
+const headEnd = '\r\n\r\n'
+const headEndBytes = Buffer.from(headEnd)
+const letterP = 0x50
 
 /** Common heads are shorter. node:http parses longer ones. */
 const textMax = 2048
@@ -25,6 +29,7 @@ export const maxHeadLength = textMax + headEnd.length
 const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+) HTTP\/1\.1$/
 const headerLine = /^([\w-]+): ([!-~](?:[ -~]*[!-~])?)$/
 const hosts = /^[\w.:[\]-]+$/
+const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1\.1$/
 const lengths = /^(?:0|[1-9]\d{0,8})$/
 
 /** Headers that affect neither the length of the request nor the connection. */
@@ -45,38 +50,41 @@ const isFit = (name: string, value: string): boolean => {
   return harmless.has(name)
 }
 
+const isFitForUpgrade = (name: string, value: string): boolean => {
+  if (name === 'host') return hosts.test(value)
+  if (name === 'connection') return /^(?:keep-alive, )?upgrade$/i.test(value)
+  if (name === 'upgrade') return value === 'websocket'
+  return harmless.has(name) || /^sec-websocket-(?:key|version|protocol|extensions)$/.test(name)
+}
+
 /** Returns undefined if a header is unknown, repeated or written in an unusual way. */
-const headersOf = (lines: readonly string[]): IncomingHttpHeaders | undefined => {
+const headersOf = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
   const headers: IncomingHttpHeaders = {}
   for (const line of lines) {
-    const [, given = '', value = ''] = headerLine.exec(line) ?? []
-    const name = given.toLowerCase()
-    if (!isFit(name, value) || headers[name] !== undefined) return undefined
+    const match = headerLine.exec(line)
+    const name = match?.[1]?.toLowerCase() ?? ''
+    const value = match?.[2] ?? ''
+    if (!fits(name, value) || headers[name] !== undefined) return undefined
     headers[name] = value
   }
   return headers
 }
 
-const unkept = ['authorization', 'cookie', 'idempotency-key', ...tracingHeaders]
-
-/** False for heads with secrets, and for heads that differ with each request. */
-const isKept = (headers: IncomingHttpHeaders): boolean => !unkept.some((name) => headers[name] !== undefined)
+const unshared = ['authorization', 'cookie', 'idempotency-key', ...tracingHeaders]
 
 type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts' | 'authenticator'>
 
-const parseHead = (text: string, { options, router, allowedHosts }: Context): KnownHead | undefined => {
-  const [first = '', ...lines] = text.slice(0, -headEnd.length).split('\r\n')
-  const [, url = '', database = ''] = requestLine.exec(first) ?? []
+const parseHead = (text: string, context: Context, generation: number): KnownHead | undefined => {
+  const { options, router, allowedHosts } = context
+  const lines = text.slice(0, -headEnd.length).split('\r\n')
+  const [, url = '', database = ''] = requestLine.exec(lines.shift() ?? '') ?? []
   if (url === '' || url.length > options.urlBytes || database.length > options.channelBytes) return undefined
-  const headers = lines.length > options.headersMax ? undefined : headersOf(lines)
+  const headers = lines.length > options.headersMax ? undefined : headersOf(lines, isFit)
   if (headers?.host === undefined || headers['content-type'] === undefined) return undefined
   if (headers['content-length'] === undefined || !allowedHosts.isAllowed(headers.host)) return undefined
   const length = Number(headers['content-length'])
   const target = router.find(url)
   if (!target?.route.bodyLimit || length > options[target.route.bodyLimit]) return undefined
-  // Copy the string, because a substring keeps the whole input in memory.
-  const kept = isKept(headers) ? Buffer.from(text, 'latin1').toString('latin1') : ''
-  const size = text.length
   return {
     method: 'POST',
     url,
@@ -84,10 +92,11 @@ const parseHead = (text: string, { options, router, allowedHosts }: Context): Kn
     isHttp10: false,
     isLast: false,
     length,
-    size,
+    size: text.length,
     target,
-    text: kept,
-    isValid: true,
+    text,
+    isShared: !unshared.some((name) => headers[name] !== undefined),
+    generation,
   }
 }
 
@@ -104,6 +113,7 @@ interface RepeatedPoll {
  */
 export class FastPath {
   readonly #lengthMax: number
+  #generation = 0
   readonly #known = new Map<string, KnownHead>()
   /**
    * The last two polls. After each message, all its subscribers send the same next poll, so it is parsed only once. A
@@ -117,16 +127,37 @@ export class FastPath {
     this.#lengthMax = fastPath ? Math.min(textMax, headerBytes - 1) + headEnd.length : 0
   }
 
-  /** Looks up a head with the empty line at its end. `text` is latin1. */
-  headOf(text: string): KnownHead | undefined {
-    if (text.length > this.#lengthMax) return undefined
+  /** Returns the text of the head at `at`, with its empty line. Returns '' if it is incomplete or too long. */
+  #textAt(bytes: Buffer, at: number, size: number): string {
+    const end = bytes.subarray(at, Math.min(size, at + this.#lengthMax)).indexOf(headEndBytes)
+    return end < 0 ? '' : bytes.toString('latin1', at, at + end + headEnd.length)
+  }
+
+  /** Recognises the head of a POST. Clients repeat their heads, so the `last` one of the connection is compared first. */
+  headAt(bytes: Buffer, at: number, size: number, last: KnownHead | undefined): KnownHead | undefined {
+    const isCurrent = last?.generation === this.#generation
+    if (isCurrent && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text) return last
+    if (bytes[at] !== letterP) return undefined
+    const text = this.#textAt(bytes, at, size)
     const known = this.#known.get(text)
     if (known) return known
-    const head = parseHead(text, this.context)
-    if (!head || head.text === '') return head
-    if (this.#known.size >= cachedMax) this.forget()
-    this.#known.set(head.text, head)
+    const head = parseHead(text, this.context, this.#generation)
+    if (!head?.isShared) return head
+    if (this.#known.size >= cachedMax) this.#known.clear()
+    this.#known.set(text, head)
     return head
+  }
+
+  /** Recognises the head that opens a WebSocket. Its route is not checked yet. */
+  upgradeAt(bytes: Buffer, at: number, size: number): RequestHead | undefined {
+    const { urlBytes, headersMax } = this.context.options
+    const text = this.#textAt(bytes, at, size)
+    const lines = text.slice(0, -headEnd.length).split('\r\n')
+    const url = upgradeLine.exec(lines.shift() ?? '')?.[1]
+    if (url === undefined || url.length > urlBytes || lines.length > headersMax) return undefined
+    const headers = headersOf(lines, isFitForUpgrade)
+    if (!headers?.host || !headers.connection || !headers.upgrade) return undefined
+    return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }
   }
 
   repeatedPoll(text: string): RepeatedPoll | undefined {
@@ -136,14 +167,14 @@ export class FastPath {
 
   rememberPoll(text: string, head: KnownHead, command: PollCommand): void {
     // With access control, the meaning of a request depends on its client.
-    if (this.context.authenticator || head.text === '') return
+    if (this.context.authenticator || !head.isShared) return
     this.#pollBefore = this.#lastPoll
     this.#lastPoll = { text, head, command }
   }
 
   /** Call it when the options change. */
   forget(): void {
-    for (const head of this.#known.values()) head.isValid = false
+    this.#generation++
     this.#known.clear()
     this.#lastPoll = undefined
     this.#pollBefore = undefined

@@ -300,8 +300,11 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return this.#poll !== undefined
   }
 
-  /** Handles the head. `known`: the fast path has found and checked its target. */
-  begin(known?: Target<Route>): void {
+  /**
+   * Handles the head. `known`: the fast path has found and checked its target. `before`: the client that was admitted
+   * with the same head on this connection.
+   */
+  begin(known?: Target<Route>, before = anonymous): void {
     try {
       const hasRoom = known !== undefined || this.connection.holdHeap(excessOf(this.head))
       // Without room, the head must not stay until its body has arrived.
@@ -313,7 +316,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.database = database
       if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
       // Errors about the body come later, so they reveal nothing to anonymous clients.
-      if (route.right) this.#admit(route.right, target)
+      if (route.right) this.#admit(route.right, target, before)
       const bodyLimit = this.#bodyLimit
       if (!bodyLimit) this.#handleIfDue()
       else if (!known) {
@@ -342,9 +345,14 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     throw new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
   }
 
-  #admit(right: Right, { route, query }: Target<Route>): void {
-    checkReady(this.context.bus)
-    if (!this.context.authenticator) return
+  #admit(right: Right, { route, query }: Target<Route>, before: Identity): void {
+    const { bus, authenticator } = this.context
+    checkReady(bus)
+    if (!authenticator) return
+    if (before !== anonymous && authenticator.isUnchanged?.(before)) {
+      this.identity = before
+      return
+    }
     // Only a request without a body may carry a ticket in its query.
     const pending = this.authenticate(right, { path: route.path, query: this.#bodyLimit ? undefined : query })
     if (!pending) return

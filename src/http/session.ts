@@ -1,8 +1,9 @@
 import type { Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
+import type { Identity } from './access/authenticator.js'
 import type { Connection, Protocol } from './connections/connection.js'
 import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
-import { type FastPath, headEnd, type KnownHead, maxHeadLength } from './fast-path.js'
+import type { FastPath, KnownHead } from './fast-path.js'
 import { carriageReturn, lineFeed, notHttp, type RequestHead, RequestParser } from './parser.js'
 import { HttpRequest, type RequestContext } from './request.js'
 
@@ -42,6 +43,8 @@ export class HttpSession implements Protocol {
   #parser: RequestParser | undefined
   /** The last head that the fast path recognised. */
   #lastHead: KnownHead | undefined
+  /** The client that was admitted with that head. */
+  #lastIdentity: Identity | undefined
   /** When the connection opened, an incomplete request began, or the last response was sent. Whole, to save memory. */
   #sinceMs = Math.ceil(performance.now())
   #isNew = true
@@ -76,34 +79,19 @@ export class HttpSession implements Protocol {
       this.#open(repeated.head, true).repeat(repeated.command)
       return size
     }
-    const head = text === '' ? this.#recogniseIn(bytes, at, size) : this.#recognise(text)
+    const last = this.#lastHead
+    const head = fastPath.headAt(bytes, at, size, last)
     if (!head) return this.#beginToParse(bytes, at, size)
     const request = this.#open(head, true)
     const end = at + head.size + head.length
     if (end > size) this.#sinceMs = Math.ceil(performance.now())
-    request.begin(head.target)
+    request.begin(head.target, head === last ? this.#lastIdentity : undefined)
+    this.#lastHead = head
+    this.#lastIdentity = request.identity
     const poll = request.receive(bytes, at + head.size, Math.min(end, size), text)
     // The next input may be the same if it holds nothing else.
     if (poll && text !== '' && end === size) fastPath.rememberPoll(text, head, poll)
     return Math.min(end, size)
-  }
-
-  /** Finds the head in input that was not converted to a string as a whole. */
-  #recogniseIn(bytes: Buffer, at: number, size: number): KnownHead | undefined {
-    const last = this.#lastHead
-    if (last && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text)
-      return this.#recognise(last.text)
-    return this.#recognise(bytes.toString('latin1', at, Math.min(size, at + maxHeadLength)))
-  }
-
-  /** Clients send the same head again and again, so the last one is compared first. */
-  #recognise(text: string): KnownHead | undefined {
-    const last = this.#lastHead
-    if (last?.isValid && text.startsWith(last.text)) return last
-    const end = text.indexOf(headEnd)
-    const head = end < 0 ? undefined : this.context.fastPath.headOf(text.slice(0, end + headEnd.length))
-    this.#lastHead = head?.text === '' ? undefined : head
-    return head
   }
 
   #beginToParse(bytes: Buffer, at: number, size: number): number {
@@ -120,6 +108,11 @@ export class HttpSession implements Protocol {
       this.connection.pause()
       workQueue.begin(() => this.connection.resume())
       return at
+    }
+    const upgrade = this.context.fastPath.upgradeAt(bytes, at, size)
+    if (upgrade) {
+      this.#open(upgrade, true).begin()
+      return at + upgrade.size
     }
     this.#parser = new RequestParser(this.context.parserServer)
     return this.#parse(this.#parser, bytes, at, size)

@@ -75,7 +75,7 @@ test('tokens cause no requests during the pause after a failure', async (t) => {
   await t.rejects(source.fetch(), /no JSON Web Key Set/)
   for (let i = 0; i < 5; i++) {
     t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
-    await t.rejects(source.keysFor({ alg: 'ES256', kid: '2' }), { code: 'auth_unavailable' })
+    await t.rejects(async () => source.keysFor({ alg: 'ES256', kid: '2' }), { code: 'auth_unavailable' })
   }
   t.equal(requests, 2)
 })

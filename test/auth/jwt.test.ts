@@ -1,5 +1,8 @@
 import { test } from 'tap'
 import { fileKeys, secretKeys } from '../../src/auth/keys.js'
+import { cachedTokenBytes, TokenAuthenticator } from '../../src/auth/token-authenticator.js'
+import { authDefaults } from '../../src/config/limits.js'
+import { defaults } from '../../src/config/options.js'
 import { bearer, ec, mint, pemOf, rsa, secret, startAuthServer } from '../support/auth-server.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import type { TestServer } from '../support/test-server.js'
@@ -161,9 +164,13 @@ test('several secrets are valid at the same time, and a token can be inspected',
 test('a checked token is remembered until it expires', async (t) => {
   const { stage } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'] }, { expires: 4 })
-  for (let i = 0; i < 3; i++) t.equal((await poll(stage, token)).status, 200)
+  const wire = await stage.open()
+  const repeat = async (): Promise<number> =>
+    (await wire.send('POST', '/main/bus/poll', pollOf('a'), [bearer(token)]).reply()).status
+  for (let i = 0; i < 3; i++) t.same([(await poll(stage, token)).status, await repeat()], [200, 200])
   t.match(stage.server.counters(), { auth_checks: 1, auth_failures: 0 })
   await until('it has expired', async () => (await poll(stage, token)).status === 401, 10_000)
+  t.equal(await repeat(), 401, 'also on a connection that has sent it before')
 })
 
 test('a poll ends when its token expires', async (t) => {
@@ -201,4 +208,39 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
   t.throws(() => fileKeys(pemOf(ec('P-384').publicKey), 'f'), /neither RSA of 2048 bits at least nor EC P-256/)
   const priv = ecPair.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
   t.throws(() => fileKeys(priv, 'f'), /nodes need the public one only/)
+})
+
+test('a key of a set counts only if it is public, strong, and meant for such signatures', async (t) => {
+  const { publicKey, privateKey } = ec()
+  const jwk = publicKey.export({ format: 'jwk' })
+  const rows: readonly (readonly [key: object, count: number])[] = [
+    [{ ...jwk, use: 'sig', key_ops: ['verify'], alg: 'ES256' }, 1],
+    [{ ...jwk, use: 'enc' }, 0],
+    [{ ...jwk, key_ops: ['encrypt'] }, 0],
+    [{ ...jwk, alg: 'ECDH-ES' }, 0],
+    [{ ...jwk, x: 'broken' }, 0],
+    [privateKey.export({ format: 'jwk' }), 0],
+    [ec('P-384').publicKey.export({ format: 'jwk' }), 0],
+    [{ kty: 'oct', k: 'c2VjcmV0' }, 0],
+  ]
+  for (const [key, count] of rows) {
+    const source = fileKeys(JSON.stringify({ keys: [key] }), 'keys.json')
+    t.equal((await source.keysFor({ alg: 'ES256' })).length, count, JSON.stringify(key))
+  }
+})
+
+test('the cache of tokens drops the oldest when it is full', async (t) => {
+  const secrets = { secrets: [], tokens: [] }
+  const authenticator = new TokenAuthenticator(
+    { ...defaults, ...authDefaults },
+    secretKeys([secret]),
+    secrets,
+    () => {},
+  )
+  const padding = 'x'.repeat(cachedTokenBytes / 4)
+  const tokens = await Promise.all(['1', '2', '3'].map((sub) => mint({ sub, subscribe: '*', padding })))
+  const caller = { right: 'subscribe', database: 'main', address: '', clientAddress: '' } as const
+  for (const i of [0, 1, 0, 1, 2, 0])
+    await authenticator.admit({ ...caller, headers: { authorization: `Bearer ${tokens[i]}` } })
+  t.equal(authenticator.counters().auth_checks, 4)
 })

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { bearer, ec, mint, secret } from '../support/auth-server.js'
 import { FakeServer } from '../support/fake-server.js'
+import { RawConnection } from '../support/raw-connection.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { reload } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -195,4 +196,33 @@ test('a node that never got the key set refuses tickets with 503', async (t) => 
   const response = await fetch(`${other.node.url}/main/bus/events?channel=a&ticket=${ticket}`)
   await response.body?.cancel()
   t.equal(response.status, 503)
+})
+
+test('a connection that repeats its request loses its rights like any other', async (t) => {
+  const apiKey = 'k'.repeat(32)
+  const folder = t.testdir({ revoked: '# none', secret, keys: apiKey })
+  const [revokedTokens, jwtSecretFile, tokenFile] = [
+    join(folder, 'revoked'),
+    join(folder, 'secret'),
+    join(folder, 'keys'),
+  ]
+  const options = { auth: 'jwt', jwtSecretFile, revokedTokens, tokenFile } as const
+  const stage = await StreamingNode.set(t, options)
+  const rows = [
+    [await mint({ ...claims, sub: 'ann' }), revokedTokens, 'sub ann'],
+    [await mint(claims), jwtSecretFile, young],
+    [apiKey, tokenFile, 'j'.repeat(32)],
+  ] as const
+  for (const [token, file, text] of rows) {
+    const wire = await RawConnection.open(Number(new URL(stage.url).port))
+    t.teardown(() => wire.close())
+    const statusOf = async (channel: string, by = token): Promise<number> =>
+      (await wire.send('POST', '/main/bus/poll', `{"channels":["${channel}"],"timeout":0}`, [bearer(by)]).reply())
+        .status
+    t.same([await statusOf('a'), await statusOf('a'), await statusOf('b')], [200, 200, token === apiKey ? 200 : 403])
+    t.same([await statusOf('a', 'x'.repeat(token.length)), await statusOf('a')], [401, 200], 'as behind a proxy')
+    writeFileSync(file, text)
+    await reload(stage.node, options)
+    t.equal(await statusOf('a'), 401, text)
+  }
 })

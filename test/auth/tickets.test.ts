@@ -3,24 +3,26 @@ import { test } from 'tap'
 import { TokenPermissions } from '../../src/auth/permissions.js'
 import { Tickets } from '../../src/auth/tickets.js'
 
-test('a ticket names the subject of its token, if there is one', async (t) => {
-  const tickets = new Tickets([Buffer.from('s'.repeat(32))], 30)
+test('a ticket names the subject of its token, if there is one', (t) => {
+  const tickets = new Tickets([Buffer.from('s'.repeat(32))], { ticketTimeout: 30, jwtLeeway: 0 })
   const source = { alg: 'HS256', key: 'k', jti: 'j' }
   const expires = Math.floor(Date.now() / 1000) + 60
   for (const claims of [{ publish: ['a'], sub: 'alice' }, { publish: ['a'] }]) {
-    const { ticket } = await tickets.issue(new TokenPermissions(claims, { expires, untilMs: 0, source }), Date.now())
-    const read = await tickets.read(ticket, 0)
+    const { ticket } = tickets.issue(new TokenPermissions(claims, { expires, untilMs: 0, source }), Date.now())
+    const read = tickets.read(ticket)
     t.equal(read.subject, claims.sub)
     t.same(read.source, source, 'so that it can be revoked')
   }
+  t.end()
 })
 
-test('a ticket lasts as long as it says, also at the end of a second', async (t) => {
-  const tickets = new Tickets([], 1)
+test('a ticket lasts as long as it says, also at the end of a second', (t) => {
+  const tickets = new Tickets([], { ticketTimeout: 1, jwtLeeway: 0 })
   const permissions = new TokenPermissions({}, { expires: 2000, untilMs: 0, source: { alg: 'HS256', key: 'k' } })
   for (const nowMs of [1_000_000, 1_000_999, 1_999_500]) {
-    const { ticket, expires_in } = await tickets.issue(permissions, nowMs)
+    const { ticket, expires_in } = tickets.issue(permissions, nowMs)
     const { exp = 0 } = decodeJwt(ticket)
     t.ok(exp >= nowMs / 1000 + expires_in && exp <= 2000, `issued at ${nowMs} ms`)
   }
+  t.end()
 })

@@ -173,3 +173,25 @@ test('the server stops reading while a client is slow to read', async (t) => {
   for (let i = 0; i < 100; i++) t.equal((await wire.reply()).status, 200)
   t.equal(stage.server.counters().http_cut, 0)
 })
+
+test('the head that opens a WebSocket is answered alike', async (t) => {
+  const stages = await pair(t)
+  const key = 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=='
+  const usual = ['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
+  const rows: readonly (readonly [target: string, headers: readonly string[], fastPath: number])[] = [
+    ['/main/bus/socket', [key, 'Sec-WebSocket-Protocol: carillon.v1'], 1],
+    ['/main/bus/socket?channel=a%20b&channel=user:1', [key, 'Cookie: a=b'], 1],
+    ['/main/bus/socket', [key, 'Origin: http://elsewhere'], 1],
+    ['/main/bus/socket', [], 1],
+    ['/main/bus/poll', [key], 1],
+    ['/main/nowhere', [key], 1],
+    ['/main/bus/socket', [key, key], 0],
+    ['/main/bus/socket', [key, 'Content-Length: 0'], 0],
+    ['/main/bus/socket', [key, 'Transfer-Encoding: chunked'], 0],
+    ['/main/bus/socket?channel=a#b', [key], 0],
+  ]
+  for (const [target, headers, fastPath] of rows) {
+    const head = `${[`GET ${target} HTTP/1.1`, 'Host: h', ...usual, ...headers].join('\r\n')}\r\n\r\n`
+    t.equal((await compare(stages, Buffer.from(head), [])).fastPath, fastPath, head)
+  }
+})

@@ -49,6 +49,8 @@ export interface Authenticator {
    * no promise, because that would cost memory for each waiting poll.
    */
   admit(caller: AuthRequest): Identity | Promise<Identity>
+  /** True if `admit` would return this identity again for the same request. Without it, each request is admitted. */
+  isUnchanged?(identity: Identity): boolean
   /**
    * Checks a client that stays connected after secrets, keys or revocations have changed. Throws, or rejects with, an
    * BusError if the client may not stay.

@@ -1,0 +1,116 @@
+import { KeyObject } from 'node:crypto'
+import { createRequire } from 'node:module'
+import type * as FastJwt from 'fast-jwt'
+import { invalidToken } from './bearer.js'
+import type { Claims } from './permissions.js'
+import type { Key, TokenHeader } from './secrets.js'
+
+/** Loads the library with the first token, because that takes a fifth of the start of a node. */
+const library = (): typeof FastJwt => createRequire(import.meta.url)('fast-jwt')
+
+/** The type of a key decides the algorithm, so a token cannot choose it. */
+export const algorithmOf = (key: Key): FastJwt.Algorithm => {
+  if (!(key instanceof KeyObject) || key.type === 'secret') return 'HS256'
+  return key.asymmetricKeyType === 'ec' ? 'ES256' : 'RS256'
+}
+
+/** The library takes bytes or PEM. */
+const exported = (key: Key): string | Buffer => {
+  if (!(key instanceof KeyObject)) return Buffer.from(key)
+  if (key.type === 'secret') return key.export()
+  return key.export({ type: key.type === 'public' ? 'spki' : 'pkcs8', format: 'pem' })
+}
+
+/** Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not a whole number of seconds. */
+export const sign = (claims: Claims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
+  const algorithm = algorithmOf(key)
+  const options = { key: exported(key), algorithm, header: { alg: algorithm, ...header } }
+  return library().createSigner({ ...options, noTimestamp: claims.iat === undefined })(claims)
+}
+
+const malformed = 'the token is malformed'
+
+/** Reads the header of a token, which is not verified yet. Throws BusError. */
+export const headerOf = (token: string): TokenHeader => {
+  try {
+    const { alg, kid } = JSON.parse(Buffer.from(token.slice(0, token.indexOf('.')), 'base64url').toString())
+    return { alg, kid: typeof kid === 'string' ? kid : undefined }
+  } catch {
+    throw invalidToken(malformed)
+  }
+}
+
+export const wrongAlgorithm = 'the token is signed with an algorithm that is not accepted here'
+const wrongSignature = 'the signature of the token is wrong'
+const wrongClaim = (name: string): string => `the claim ${name} is missing or wrong`
+
+/** By the error codes of the library. */
+const messages: { readonly [code: string]: string } = {
+  FAST_JWT_EXPIRED: 'the token has expired',
+  FAST_JWT_INACTIVE: wrongClaim('nbf'),
+  FAST_JWT_INVALID_ALGORITHM: wrongAlgorithm,
+  FAST_JWT_INVALID_SIGNATURE: wrongSignature,
+  FAST_JWT_MISSING_SIGNATURE: wrongSignature,
+  FAST_JWT_VERIFY_ERROR: wrongSignature,
+}
+
+const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
+  const claim = code.includes('_CLAIM') ? /(\w+) claim/.exec(message)?.[1] : undefined
+  return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
+}
+
+/** What a token must have beside its signature and `exp`. An empty text is not checked. */
+export interface Checks {
+  readonly issuer?: string
+  readonly audience?: string
+  readonly typ?: string
+  /** The accepted difference between clocks. */
+  readonly leewaySeconds: number
+}
+
+/** Verifies tokens synchronously. It prepares each key once. */
+export class Verifier {
+  readonly #options: Partial<FastJwt.VerifierOptions>
+  readonly #byKey = new WeakMap<Key, (token: string) => Claims>()
+
+  constructor({ issuer, audience, typ, leewaySeconds }: Checks) {
+    this.#options = {
+      // The library checks the value of a claim only if the token has it.
+      requiredClaims: ['exp', ...(issuer ? ['iss'] : []), ...(audience ? ['aud'] : [])],
+      clockTolerance: leewaySeconds * 1000,
+      ...(issuer && { allowedIss: issuer }),
+      ...(audience && { allowedAud: audience }),
+      ...(typ && { checkTyp: typ }),
+    }
+  }
+
+  /** Tries each key, because there are several while one replaces another. Throws BusError. */
+  verify(token: string, keys: readonly Key[]): { readonly claims: Claims; readonly key: Key } {
+    let why = 'the token is signed with a key that is not known here'
+    for (const key of keys) {
+      const verify = this.#verifierOf(key)
+      try {
+        return { claims: verify(token), key }
+      } catch (error) {
+        why = messageFor(error as Error)
+        if (why !== wrongSignature) break
+      }
+    }
+    throw invalidToken(why)
+  }
+
+  #verifierOf(key: Key): (token: string) => Claims {
+    const verify =
+      this.#byKey.get(key) ??
+      library().createVerifier({ ...this.#options, key: exported(key), algorithms: [algorithmOf(key)] })
+    this.#byKey.set(key, verify)
+    return verify
+  }
+}
+
+/** Returns a time claim in calendar seconds. Throws BusError if it is not a number. */
+export const timeOf = (claims: Claims, name: string): number | undefined => {
+  const value = claims[name]
+  if (value === undefined || typeof value === 'number') return value
+  throw invalidToken(wrongClaim(name))
+}
