@@ -34,15 +34,37 @@ const emit = async (options) => {
   return outputFiles.map(({ path }) => path)
 }
 
-/** Strips the types of these folders, and removes the output of deleted sources. `npm run check` checks the types. */
+/** Removes the output of deleted sources. */
+const removeOthers = (folders, built) => {
+  for (const path of folders.flatMap((folder) => filesIn(join('dist', folder)))) {
+    const script = path.replace(/\.(d\.ts|js\.map)$/, '.js')
+    if (script.endsWith('.js') && !built.includes(resolve(script))) rmSync(path, { force: true })
+  }
+}
+
+/** Strips the types of these folders. `npm run check` checks the types. */
 const compile = async (folders) => {
   const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts') && !path.includes('node_modules'))
   const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', sourcemap: 'linked' }
-  const built = new Set(await emit({ ...options, entryPoints: sources, sourcesContent: false }))
-  for (const path of folders.flatMap((folder) => filesIn(join('dist', folder)))) {
-    const script = path.replace(/\.(d\.ts|js\.map)$/, '.js')
-    if (script.endsWith('.js') && !built.has(resolve(script))) rmSync(path, { force: true })
+  removeOthers(folders, await emit({ ...options, entryPoints: sources, sourcesContent: false }))
+}
+
+/**
+ * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Its parts lie as deep
+ * in dist/ as the folders of src/, so relative paths stay right. Coverage is measured for single modules.
+ */
+const bundleExecutable = async () => {
+  if (process.env.NODE_V8_COVERAGE) return await compile(['bin'])
+  const output = { outdir: 'dist/bin', chunkNames: 'parts/[name]-[hash]', sourcemap: 'linked', sourcesContent: false }
+  const options = {
+    bundle: true,
+    splitting: true,
+    packages: 'external',
+    platform: 'node',
+    format: 'esm',
+    target: 'node20',
   }
+  removeOthers(['bin'], await emit({ ...output, ...options, entryPoints: ['bin/carillon.ts'] }))
 }
 
 /** Members that only the client's own code reads. Short names for them save 4 % of the bundle. */
@@ -96,14 +118,16 @@ const packageClient = () => {
 }
 
 const buildAll = async () => {
-  await compile(['src', 'bin', 'bench'])
+  await compile(['src', 'bench'])
+  await bundleExecutable()
   await bundleForBrowsers()
   declareTypes()
   packageClient()
 }
 
 export const buildForTests = async () => {
-  await compile(['src', 'bin', 'bench', 'test'])
+  await compile(['src', 'bench', 'test'])
+  await bundleExecutable()
   await bundleForBrowsers()
 }
 

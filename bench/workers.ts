@@ -1,4 +1,5 @@
-import { fileURLToPath } from 'node:url'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
 import { addFaults, type Faults, noFaults } from './message.js'
 import type { Job } from './plan.js'
@@ -33,8 +34,8 @@ export type Reply =
 /** Interval between the reports of a worker. */
 export const reportMs = 250
 
-/** The program of a worker: the source or the build, like this file. */
-const program = fileURLToPath(new URL('./worker.js', import.meta.url))
+/** The program of a worker. It is found from the root of the package, because this module is also bundled. */
+const program = join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/bench/worker.js')
 
 /** Controls the worker processes. Each step begins when all have finished the previous one. */
 export class Workers {

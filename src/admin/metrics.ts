@@ -1,4 +1,5 @@
-import { AggregatorRegistry, Counter, collectDefaultMetrics, Gauge, type Histogram, Registry } from 'prom-client'
+import { createRequire } from 'node:module'
+import type { Histogram, Registry } from 'prom-client'
 import type { HistogramData, Status } from '../core/protocol.js'
 
 export interface Numbers {
@@ -198,9 +199,12 @@ const linesOf = (name: string, { bounds, counts, sum }: HistogramData): readonly
 
 const processMaxAgeMs = 5000
 
+/** Loads the library with the first request, so that a node starts sooner. */
+const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
+
 /** `/metrics`: formats the counters of the node for each request. */
 export class Metrics {
-  readonly #registry = new Registry()
+  #registry: Registry | undefined
   /** Processor time, memory and event loop. Created when needed, because these metrics need timers. */
   #process: Registry | undefined
   /** The last result of `ofProcess`, and when it was made. */
@@ -213,17 +217,16 @@ export class Metrics {
   constructor(private readonly snapshot: () => Snapshot) {}
 
   get contentType(): string {
-    return this.#registry.contentType
+    return library().prometheusContentType
   }
 
   /** Throws BusError while the node is starting. */
   async text(): Promise<string> {
-    const isFirst = this.#seen === undefined
     this.#seen = this.snapshot()
-    if (isFirst) this.#fill(this.#seen)
+    this.#registry ??= this.#createRegistry(this.#seen)
     const processes = await this.ofAllProcesses?.()
     const ofProcesses = processes
-      ? AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))
+      ? library().AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))
       : this.#ownProcess()
     return `${await this.#registry.metrics()}\n${await ofProcesses.metrics()}`
   }
@@ -244,25 +247,29 @@ export class Metrics {
 
   #ownProcess(): Registry {
     if (this.#process) return this.#process
+    const { Registry, collectDefaultMetrics } = library()
     this.#process = new Registry()
     collectDefaultMetrics({ register: this.#process })
     return this.#process
   }
 
-  #fill(first: Snapshot): void {
+  #createRegistry(first: Snapshot): Registry {
+    const registry = new (library().Registry)()
     const snapshot = (): Snapshot => this.#seen ?? first
-    for (const family of families) this.#add(family, snapshot)
+    for (const family of families) this.#add(registry, family, snapshot)
+    return registry
   }
 
-  #add(family: Family, snapshot: () => Snapshot): void {
+  #add(registry: Registry, family: Family, snapshot: () => Snapshot): void {
     const { name, help, type } = family
     if (type === 'histogram') {
       const get = async (): Promise<object> => ({ name, help, type, values: linesOf(name, family.spread(snapshot())) })
       // The counters of the library are too slow for each message.
-      this.#registry.registerMetric({ name, help, type, get } as unknown as Histogram)
+      registry.registerMetric({ name, help, type, get } as unknown as Histogram)
       return
     }
-    const own = { name, help, registers: [this.#registry], labelNames: [...(family.labels ?? [])] }
+    const { Gauge, Counter } = library()
+    const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
     const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
     // Remove values that no longer exist, such as those of forgotten members.
     Object.assign(metric, {

@@ -1,4 +1,4 @@
-import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
@@ -18,10 +18,17 @@ const buildWith = ({ min, max }: Protocols): string => {
   symlinkSync(fromRoot('node_modules'), join(folder, 'node_modules'))
   for (const path of ['package.json', 'dist/bin', 'dist/bench', 'dist/src'])
     cpSync(fromRoot(path), join(folder, path), { recursive: true })
-  const file = join(folder, 'dist/src/backend/wire/protocol.js')
-  const parts = readFileSync(file, 'utf8').split(`{ min: ${protocols.min}, max: ${protocols.max} }`)
-  if (parts.length !== 2) throw new Error(`the range of protocols is no longer in ${file}`)
-  writeFileSync(file, parts.join(`{ min: ${min}, max: ${max} }`))
+  const range = `{ min: ${protocols.min}, max: ${protocols.max} }`
+  // The executable has its own copy of the module.
+  const files = readdirSync(join(folder, 'dist'), { recursive: true, encoding: 'utf8' })
+    .map((name) => join(folder, 'dist', name))
+    .filter((file) => file.endsWith('.js') && readFileSync(file, 'utf8').includes(`protocols = ${range}`))
+  if (files.length === 0) throw new Error('the range of protocols is no longer in the build')
+  for (const file of files)
+    writeFileSync(
+      file,
+      readFileSync(file, 'utf8').replace(`protocols = ${range}`, `protocols = { min: ${min}, max: ${max} }`),
+    )
   return join(folder, 'dist/bin/carillon.js')
 }
 
