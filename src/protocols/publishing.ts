@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../core/errors.js'
 import type { NewMessage, Unfinished } from '../core/log/record.js'
@@ -18,6 +18,7 @@ import {
   wholeOf,
   wrongType,
 } from '../json/fields.js'
+import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 
 /** A message, and the id that its publisher gave it. */
@@ -61,9 +62,8 @@ export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
 }
 
 const digestOf = (channel: string, { head, tail }: Message): string => {
-  const hash = createHash('sha256').update(channel).update('\0').update(head, 'latin1')
-  const whole = typeof tail === 'string' ? hash.update(tail, 'latin1') : hash.update(tail.bytes)
-  return whole.digest('base64url').slice(0, 16)
+  const text = Buffer.from(`${bodyOf(channel)}\0${head}${typeof tail === 'string' ? tail : ''}`, 'latin1')
+  return hash('sha256', typeof tail === 'string' ? text : Buffer.concat([text, tail.bytes]), 'base64url').slice(0, 16)
 }
 
 /** What all messages of a request have in common. */
@@ -91,9 +91,7 @@ const ownMark = '\u0001'
  * others, or find out that they are in use. Clients without a subject share theirs.
  */
 const ownKeyOf = (key: string, subject: string | undefined): string =>
-  subject === undefined
-    ? key
-    : ownMark + createHash('sha256').update(subject).update('\0').update(key).digest('base64url')
+  subject === undefined ? key : ownMark + hash('sha256', `${subject}\0${key}`, 'base64url')
 
 export interface Item {
   channel?: string | undefined

@@ -50,6 +50,10 @@ export class SharedLimit {
     readonly share: number,
   ) {}
 
+  get isUnused(): boolean {
+    return this.#byTenant.size === 0
+  }
+
   hasRoom(tenant: string, count = 1): boolean {
     return count <= this.roomFor(tenant)
   }
@@ -75,28 +79,35 @@ export class SharedLimit {
   }
 }
 
-/** Equal subjects in different databases are different users. */
-const userOf = (database: string, subject: string): string => `${database}\0${subject}`
-
 /** A limit that databases share. The subjects of a database share its part in the same way. */
 export class Quota {
   readonly byDatabase: SharedLimit
-  readonly #bySubject: SharedLimit
+  /** By database, because equal subjects in different databases are different users. */
+  readonly #bySubject = new Map<string, SharedLimit>()
+  readonly #subjectShare: number
 
   constructor(max: number, { databaseShare, subjectShare }: Pick<CoreOptions, 'databaseShare' | 'subjectShare'>) {
     this.byDatabase = new SharedLimit(max, databaseShare / 100)
-    this.#bySubject = new SharedLimit(Number.POSITIVE_INFINITY, subjectShare / 100)
+    this.#subjectShare = subjectShare / 100
   }
 
   roomFor(database: string, subject: string | undefined): number {
     const room = this.byDatabase.roomFor(database)
-    return subject === undefined ? room : Math.min(room, this.#bySubject.roomFor(userOf(database, subject), room))
+    return subject === undefined ? room : Math.min(room, this.#subjectsOf(database).roomFor(subject, room))
   }
 
   /** `count` is negative for what is given back. `subjectCount` is for things that the database counts elsewhere. */
   add(database: string, subject: string | undefined, count: number, subjectCount = count): void {
     this.byDatabase.add(database, count)
-    if (subject !== undefined) this.#bySubject.add(userOf(database, subject), subjectCount)
+    if (subject === undefined) return
+    const subjects = this.#subjectsOf(database)
+    subjects.add(subject, subjectCount)
+    if (subjects.isUnused) this.#bySubject.delete(database)
+    else this.#bySubject.set(database, subjects)
+  }
+
+  #subjectsOf(database: string): SharedLimit {
+    return this.#bySubject.get(database) ?? new SharedLimit(Number.POSITIVE_INFINITY, this.#subjectShare)
   }
 }
 

@@ -129,7 +129,8 @@ export class OwnLog implements PublishLog {
   /** This node looked for the key among all messages that it has committed. */
   #withTerms(message: NewMessage): NewMessage & Terms {
     const { orderedLog, options } = this.#mesh
-    return { ...message, seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs) }
+    // A spread with further members takes ten times as long, and its garbage reaches the old generation.
+    return Object.assign({}, message, { seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs) })
   }
 
   /** The ids name the messages, but messages of other nodes may still come before them in the order. */
