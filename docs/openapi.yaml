@@ -48,6 +48,9 @@ paths:
       parameters:
         - $ref: '#/components/parameters/database'
         - $ref: '#/components/parameters/channel'
+        - $ref: '#/components/parameters/pattern'
+        - $ref: '#/components/parameters/member'
+        - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
         - name: Last-Event-ID
@@ -82,6 +85,9 @@ paths:
       parameters:
         - $ref: '#/components/parameters/database'
         - $ref: '#/components/parameters/channel'
+        - $ref: '#/components/parameters/pattern'
+        - $ref: '#/components/parameters/member'
+        - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
       responses:
@@ -213,6 +219,12 @@ components:
       { name: database, in: path, required: true, schema: { $ref: '#/components/schemas/Name' }, description: The tenant. }
     channel:
       { name: channel, in: query, schema: { $ref: '#/components/schemas/Channels' }, description: Once for each channel. }
+    pattern:
+      { name: pattern, in: query, schema: { $ref: '#/components/schemas/Patterns' }, description: Once for each pattern. }
+    member:
+      { name: member, in: query, schema: { $ref: '#/components/schemas/Member' } }
+    info:
+      { name: info, in: query, content: { application/json: { schema: { $ref: '#/components/schemas/Info' } } } }
     from:
       { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where to start. }
     lastEventId:
@@ -258,7 +270,18 @@ components:
       maxLength: 256
     Channels: { type: array, items: { $ref: '#/components/schemas/Name' }, minItems: 1, maxItems: 1000 }
     Cursor: { type: string, description: A position in the order of a database. It is valid on every node. }
-    From: { anyOf: [{ enum: [now, earliest] }, { $ref: '#/components/schemas/Cursor' }] }
+    Patterns:
+      description: Each `*` matches any characters. A pattern has at most 8. A token needs the claim `patterns`.
+      type: array
+      items: { $ref: '#/components/schemas/Name' }
+      maxItems: 32
+    Member:
+      description: Makes the subscriber a member of its `presence:` channels. With a token, it must equal `sub`.
+      type: string
+      minLength: 1
+      maxLength: 128
+    Info: { type: object, description: 'What lists show about the member, at most 512 bytes. With a token, its claim `info`.' }
+    From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Copies: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
     GapReason: { enum: [evicted, unknown_origin, other_log] }
@@ -266,9 +289,12 @@ components:
     # Publishing
     NewMessage:
       type: object
-      required: [channel, message]
+      required: [message]
+      oneOf: [{ required: [channel] }, { required: [channels] }]
       properties:
         channel: { $ref: '#/components/schemas/Name' }
+        channels: { $ref: '#/components/schemas/Channels' }
+        ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: Seconds after which nobody receives it. }
         message: { type: object, description: At most 1 MiB. }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
@@ -321,16 +347,21 @@ components:
       required: [channel, message]
       properties:
         channel: { $ref: '#/components/schemas/Name' }
+        channels: { $ref: '#/components/schemas/Channels', description: Present if the subscriber follows several of them. }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true, description: The message comes from the other side of a healed partition. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
     SubscriptionNumber: { type: integer, minimum: 0, description: 'The client chooses it, and the frames repeat it.' }
     Subscription:
       type: object
-      required: [subscription, channels]
+      required: [subscription]
+      anyOf: [{ required: [channels] }, { required: [patterns] }]
       properties:
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channels: { $ref: '#/components/schemas/Channels' }
+        patterns: { $ref: '#/components/schemas/Patterns' }
+        member: { $ref: '#/components/schemas/Member' }
+        info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     Subscriptions:
       type: object
@@ -339,10 +370,13 @@ components:
         subscriptions: { type: array, items: { $ref: '#/components/schemas/Subscription' }, minItems: 1, maxItems: 1000 }
     Poll:
       type: object
-      oneOf: [{ required: [channels] }, { required: [subscriptions] }]
+      oneOf: [{ anyOf: [{ required: [channels] }, { required: [patterns] }] }, { required: [subscriptions] }]
       properties:
         subscriptions: { $ref: '#/components/schemas/Subscriptions/properties/subscriptions' }
         channels: { $ref: '#/components/schemas/Channels' }
+        patterns: { $ref: '#/components/schemas/Patterns' }
+        member: { $ref: '#/components/schemas/Member' }
+        info: { $ref: '#/components/schemas/Info' }
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
         timeout: { type: number, minimum: 0, default: 30, description: Seconds. The node waits 300 at most. }
@@ -353,6 +387,7 @@ components:
       properties:
         messages: { type: array, items: { $ref: '#/components/schemas/Delivery' } }
         cursor: { $ref: '#/components/schemas/Cursor' }
+        more: { const: true, description: The poll has not reached the present. }
         gap: { const: true, description: Messages before these may be lost. }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
@@ -368,6 +403,7 @@ components:
         - $ref: '#/components/schemas/MessageFrame'
         - $ref: '#/components/schemas/GapFrame'
         - $ref: '#/components/schemas/HeartbeatFrame'
+        - $ref: '#/components/schemas/CaughtUpFrame'
         - $ref: '#/components/schemas/ErrorFrame'
     Polled:
       anyOf: [{ $ref: '#/components/schemas/Page' }, { $ref: '#/components/schemas/Frames' }]
@@ -389,6 +425,7 @@ components:
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
     HeartbeatEvent: { $ref: '#/components/schemas/PositionEvent' }
+    CaughtUpEvent: { $ref: '#/components/schemas/PositionEvent' }
     EndEvent: { $ref: '#/components/schemas/Error' }
 
     # WebSocket frames that a client sends
@@ -397,23 +434,27 @@ components:
       anyOf: [{ type: string, maxLength: 256 }, { type: integer, minimum: 0 }]
     SubscribeFrame:
       type: object
-      required: [type, channels]
+      required: [type]
       anyOf: [{ required: [id] }, { required: [subscription] }]
       properties:
         type: { const: subscribe }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { $ref: '#/components/schemas/Channels' }
+        patterns: { $ref: '#/components/schemas/Patterns' }
+        member: { $ref: '#/components/schemas/Member' }
+        info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     UnsubscribeFrame:
       type: object
       required: [type]
-      anyOf: [{ required: [id, channels] }, { required: [subscription] }]
+      anyOf: [{ required: [id, channels] }, { required: [id, patterns] }, { required: [subscription] }]
       properties:
         type: { const: unsubscribe }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { $ref: '#/components/schemas/Channels' }
+        patterns: { $ref: '#/components/schemas/Patterns' }
     AuthenticateFrame:
       type: object
       required: [type, id, token]
@@ -439,6 +480,7 @@ components:
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+        patterns: { $ref: '#/components/schemas/Patterns' }
         cursor: { $ref: '#/components/schemas/Cursor' }
     UnsubscribedFrame:
       type: object
@@ -449,6 +491,7 @@ components:
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+        patterns: { $ref: '#/components/schemas/Patterns' }
     AuthenticatedFrame:
       type: object
       additionalProperties: false
@@ -476,6 +519,7 @@ components:
         type: { const: message }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channel: { $ref: '#/components/schemas/Name' }
+        channels: { $ref: '#/components/schemas/Channels', description: Present if the subscriber follows several of them. }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
@@ -495,6 +539,16 @@ components:
       required: [type, cursor]
       properties:
         type: { const: heartbeat }
+        subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
+        cursor: { $ref: '#/components/schemas/Cursor' }
+        more: { const: true, description: 'In a poll: this subscription has not reached the present.' }
+    CaughtUpFrame:
+      description: Comes once, when a stream that did not start at `now` has reached the present.
+      type: object
+      additionalProperties: false
+      required: [type, cursor]
+      properties:
+        type: { const: caught_up }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
     ErrorFrame:

@@ -37,10 +37,11 @@ const claimsOf = (settings: readonly string[]): Claims => {
   for (const setting of settings) {
     const [name = '', value] = setting.split(/=(.*)/s)
     const isList = (lists as readonly string[]).includes(name)
-    const isKnown = value === undefined ? name === 'admin' : value !== '' && (isList || name === 'name')
+    const isKnown =
+      value === undefined ? name === 'admin' || name === 'patterns' : value !== '' && (isList || name === 'name')
     if (!isKnown)
       refuse(
-        'may name databases=LIST, publish=LIST, subscribe=LIST, admin and name=TEXT after the key, and nothing else',
+        'may name databases=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key, and nothing else',
       )
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
@@ -57,9 +58,9 @@ export const readApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)
   const { name, ...claims } = claimsOf(settings)
   const sub = name === undefined ? {} : { sub: `api-key:${name}` }
-  const isLimited = Object.keys(claims).length > 0
+  const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
   const namesRight = claims.publish !== undefined || claims.subscribe !== undefined || claims.admin !== undefined
-  const everything = { publish: '*', subscribe: '*', ...(isLimited ? {} : { admin: true }) }
+  const everything = { publish: '*', subscribe: '*', patterns: true, ...(isLimited ? {} : { admin: true }) }
   return new ApiKey(line, key, { ...(namesRight ? {} : everything), ...claims, ...sub })
 }
 

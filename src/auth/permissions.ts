@@ -1,28 +1,8 @@
+import { Glob } from '../core/channels/glob.js'
+import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { TokenClaims } from './secrets.js'
-
-/**
- * True if the text matches the pattern, in which each `*` stands for any characters, or none.
- * Only the last star is retried, so the time is at most the product of both lengths.
- */
-export const isLike = (pattern: string, text: string): boolean => {
-  let [p, at, star, resume] = [0, 0, -1, 0]
-  while (at < text.length) {
-    if (pattern[p] === '*') {
-      star = p++
-      resume = at
-    } else if (pattern[p] === text[at]) {
-      p++
-      at++
-    } else if (star >= 0) {
-      p = star + 1
-      at = ++resume
-    } else return false
-  }
-  while (pattern[p] === '*') p++
-  return p === pattern.length
-}
 
 /** A shorter list is searched item by item, because a set would take more memory than the rest of a token. */
 const shortListMax = 8
@@ -30,12 +10,12 @@ const shortListMax = 8
 /** A list of patterns. */
 export class Patterns {
   readonly #exact: ReadonlySet<string> | undefined
-  readonly #others: readonly string[]
+  readonly #globs: readonly Glob[] | undefined
 
   constructor(readonly all: readonly string[]) {
-    const isShort = all.length <= shortListMax
-    this.#exact = isShort ? undefined : new Set(all.filter((pattern) => !pattern.includes('*')))
-    this.#others = isShort ? all : all.filter((pattern) => pattern.includes('*'))
+    const wildcards = all.filter((pattern) => pattern.includes('*'))
+    this.#exact = all.length > shortListMax ? new Set(all) : undefined
+    this.#globs = wildcards.length > 0 ? wildcards.map((pattern) => new Glob(pattern)) : undefined
   }
 
   get isEmpty(): boolean {
@@ -43,8 +23,8 @@ export class Patterns {
   }
 
   allow(text: string): boolean {
-    if (this.#exact?.has(text) || this.#others.includes(text)) return true
-    return this.#others.some((pattern) => pattern === '*' || isLike(pattern, text))
+    if (this.#exact ? this.#exact.has(text) : this.all.includes(text)) return true
+    return this.#globs?.some((glob) => glob.matches(text)) ?? false
   }
 }
 
@@ -79,6 +59,8 @@ export class Permissions implements Identity {
   readonly publish: Patterns
   readonly subscribe: Patterns
   readonly databases: Patterns
+  readonly readsPatterns: boolean
+  readonly info: unknown
   readonly isAdmin: boolean
   readonly subject: string | undefined
 
@@ -87,6 +69,8 @@ export class Permissions implements Identity {
     this.publish = patternsOf(claims, 'publish') ?? nothing
     this.subscribe = patternsOf(claims, 'subscribe') ?? nothing
     this.databases = patternsOf(claims, 'databases') ?? everything
+    this.readsPatterns = claims.patterns === true
+    this.info = claims.info
     this.isAdmin = claims.admin === true
     this.subject = idOf(claims, 'sub')
   }
@@ -107,10 +91,11 @@ export class Permissions implements Identity {
     return right === 'ticket' || right === 'admin' || !this[right].isEmpty
   }
 
+  /** A right covers every channel of a pattern exactly if it matches the text of the pattern. */
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
-      if (!this.subscribe.allow(channel))
-        throw insufficient(`the token has no right to subscribe to ${quoted(channel)}`)
+      const name = plainName(channel)
+      if (!this.subscribe.allow(name)) throw insufficient(`the token has no right to subscribe to ${quoted(name)}`)
     }
     return channels
   }

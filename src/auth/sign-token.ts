@@ -8,6 +8,10 @@ export interface TokenClaims {
   /** Patterns of the channels that the user may subscribe to. */
   readonly subscribe?: string | readonly string[]
   readonly publish?: string | readonly string[]
+  /** May subscribe to patterns that one entry of `subscribe` covers. They reveal the names of all their channels. */
+  readonly patterns?: boolean
+  /** What lists of members show about the user: at most 512 bytes as JSON. */
+  readonly info?: object
   /** Default: all. */
   readonly databases?: string | readonly string[]
   /** May see the state of the nodes. */

@@ -32,6 +32,10 @@ export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[
 /** Converts seconds to milliseconds, rounded to microseconds to remove floating-point errors. */
 const msOf = (seconds: number): number => Math.round(seconds * 1e6) / 1000
 
+/** A lease cannot outlast the messages of its node. */
+const presenceTimeoutMsOf = (options: Options): number =>
+  msOf(Math.min(options.presenceTimeout, options.retentionSeconds))
+
 const coreLimitsFor = (options: Options): CoreOptions => ({
   ...coreDefaults,
   minMembers: options.minMembers,
@@ -40,6 +44,10 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   goneMs: msOf(options.goneTimeout),
   publishTimeoutMs: msOf(options.publishTimeout),
   retentionCount: options.retentionCount,
+  channelRetention: options.channelRetention,
+  presenceMembersMax: options.presenceMembers,
+  presenceTimeoutMs: presenceTimeoutMsOf(options),
+  presenceGraceMs: msOf(options.presenceGrace),
   retentionMs: msOf(options.retentionSeconds),
   retentionBytes: options.retentionBytes,
   memoryBytes: options.maxMemory,
@@ -76,6 +84,7 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   publishRate: options.publishRate,
   publishBurst: options.publishBurst,
   longPollTimeoutMs: msOf(options.longPollTimeout),
+  presenceTimeoutMs: presenceTimeoutMsOf(options),
   heartbeatMs: msOf(options.streamHeartbeat),
   keepAliveMs: msOf(options.keepAliveTimeout),
   streamsMax: options.maxStreams,

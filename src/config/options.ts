@@ -17,6 +17,7 @@ export type Kind =
   | 'hosts'
   | 'networks'
   | 'databases'
+  | 'retentions'
   | 'servers'
   | 'auth'
 
@@ -163,6 +164,8 @@ const access = {
 const retention = {
   retentionCount: { kind: 'count', default: core.retentionCount, min: 1, max: million,
     help: 'Messages kept per channel.' },
+  channelRetention: { kind: 'retentions', default: core.channelRetention,
+    help: 'Messages kept in the channels of a pattern, such as answer:*=100000. With state:*=newest, a message replaces the earlier ones without a gap. The first match counts.' },
   retentionSeconds: { kind: 'seconds', default: core.retentionMs / 1000, min: 1, max: 86_400,
     help: 'How long messages and idempotency keys are kept.' },
   retentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 64 * gib,
@@ -193,6 +196,12 @@ const publishing = {
 
 // biome-ignore format: a table with two lines per option
 const subscribing = {
+  presenceMembers: { kind: 'count', default: core.presenceMembersMax, min: 1, max: 1000,
+    help: 'Members in the list of a presence channel. A larger list has their count only.' },
+  presenceTimeout: { kind: 'seconds', default: core.presenceTimeoutMs / 1000, min: 2, max: 3600,
+    advanced: true, help: 'How long a member stays after its last poll, or after its node has failed. At most --retention-seconds counts.' },
+  presenceGrace: { kind: 'seconds', default: core.presenceGraceMs / 1000, min: 0.5, max: 3600,
+    advanced: true, help: 'How long a member stays after its last connection has closed.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
     advanced: true, help: 'Longest wait of a poll, and the wait of Tryton clients.' },
   maxStreams: { kind: 'count', default: http.streamsMax, min: 1, max: 10 * million,
@@ -249,6 +258,7 @@ interface Types {
   hosts: readonly string[]
   networks: readonly string[]
   databases: readonly string[]
+  retentions: readonly string[]
 }
 
 type Value<S extends Spec> = S extends { readonly choices: readonly (infer Choice)[] }

@@ -1,3 +1,4 @@
+import { parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { isOrigin } from '../http/access/cors.js'
 import { trytondOf } from '../protocols/tryton/authenticator.js'
@@ -151,6 +152,11 @@ export const kinds: { readonly [Name in Kind]: KindRules } = {
   origins: listOf('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
   hosts: listOf('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
   networks: listOf('network', isNetwork, 'addresses or networks such as 10.0.0.0/8'),
+  retentions: listOf(
+    'rule',
+    (text) => parseRetentionRule(text) !== undefined,
+    'rules such as answer:*=100000 or state:*=newest',
+  ),
   databases: listOf('url', isDatabase, 'URLs such as postgresql://user@host/database'),
 }
 

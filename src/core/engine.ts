@@ -3,6 +3,9 @@ import type { MessageStore } from './channels/message-store.js'
 import { Usage } from './channels/usage.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
+import { Leases } from './presence/leases.js'
+import { OwnPublishes } from './presence/own-publishes.js'
+import { Rooms } from './presence/rooms.js'
 import type { ChannelList, Effect, Input, Now, Poll, Publish, Resubscribe, Status, Subscriber } from './protocol.js'
 import { stopping } from './publishing.js'
 import { Results } from './results.js'
@@ -16,6 +19,7 @@ export interface LogContext {
   readonly now: Now
   readonly results: Results
   readonly usage: Usage
+  readonly rooms: Rooms
 }
 
 /** Inputs from other nodes or from JetStream. */
@@ -39,6 +43,10 @@ export interface ReplicatedLog {
   readonly serves: boolean
   /** When it next needs `tick`, by the monotonic clock. */
   readonly nextMs: number
+  /** Set on the one node that publishes the lists of presence. It changes with the nodes that share its order. */
+  readonly announcerTerm: string | undefined
+  /** Returns the messages of this database, if the node has them. */
+  storeOf(database: string): MessageStore | undefined
   /** Starts a step. */
   begin(now: Now): void
   publish(publish: Publish): void
@@ -64,7 +72,7 @@ export interface ReplicatedLog {
 /** The effects of a step that has none. It is never written to. */
 const nothing: Effect[] = []
 
-/** How often old messages and idle channels are removed. */
+/** How often old messages and idle channels are removed, and leases and lists are published. */
 const sweepMs = 250
 
 export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | 'now'> {
@@ -81,6 +89,9 @@ export class Engine {
   readonly #log: ReplicatedLog
   readonly #results = new Results((effect) => this.#emit(effect))
   readonly #usage: Usage
+  readonly #leases: Leases
+  readonly #rooms: Rooms
+  readonly #ownPublishes = new OwnPublishes()
   #effects: Effect[] = nothing
   #sweptMs = Number.NEGATIVE_INFINITY
 
@@ -88,7 +99,10 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#log = new Log({ self: this.id, options, random, now, results: this.#results, usage: this.#usage })
+    const rooms = new Rooms(options)
+    this.#rooms = rooms
+    this.#log = new Log({ self: this.id, options, random, now, results: this.#results, usage: this.#usage, rooms })
+    this.#leases = new Leases(options, (database, name) => this.#log.storeOf(database)?.channels.find(database, name))
   }
 
   /** True if this node has all messages that it should have, and takes requests. */
@@ -144,10 +158,11 @@ export class Engine {
         break
       case 'poll':
         if (log.draining) this.#results.refuse(input, stopping)
-        else log.poll(input)
+        else this.#poll(input)
         break
       case 'cancel':
         log.cancel(input.subscriber)
+        this.#leases.release(input.subscriber, this.ready)
         break
       case 'refreshCursors':
         log.refreshCursors(input.subscribers)
@@ -171,6 +186,11 @@ export class Engine {
     }
   }
 
+  #poll(poll: Poll): void {
+    this.#log.poll(poll)
+    if (poll.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(poll)
+  }
+
   #tick(nowMs: number): void {
     this.#log.tick()
     const isDue = nowMs >= this.#sweptMs + sweepMs
@@ -180,6 +200,14 @@ export class Engine {
       store.subscribers.catchUp()
       store.subscribers.expire(nowMs)
     }
+    if (isDue && this.ready) this.#publishPresence(nowMs)
+  }
+
+  #publishPresence(nowMs: number): void {
+    // Each lease is checked once a second.
+    this.#leases.check(sweepMs / 1000, nowMs, this.#ownPublishes)
+    this.#rooms.announce(this.#log.announcerTerm, nowMs, this.#ownPublishes)
+    for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 
   status(now: Now): Status {

@@ -36,6 +36,7 @@ export type Limit =
   | 'subscriptions'
   | 'streams'
   | 'channels'
+  | 'patterns'
   | 'memory'
   | 'databases'
   | 'history'

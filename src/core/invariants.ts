@@ -1,4 +1,4 @@
-import type { Channel } from './channels/channel.js'
+import { type Channel, channelsOf } from './channels/channel.js'
 import type { Channels } from './channels/channels.js'
 import type { IdempotencyKeys } from './channels/idempotency-keys.js'
 import { precedes } from './log/lamport-order.js'
@@ -38,8 +38,12 @@ export const auditChannels = (channels: Channels): string[] => {
   let bytes = 0
   for (const channel of channels.all()) {
     broken.push(...auditChannel(channel))
-    for (let i = 0; i < channel.ring.length; i++) bytes += channel.ring.at(i)?.size ?? 0
-    count += channel.ring.length
+    for (let i = 0; i < channel.ring.length; i++) {
+      const entry = channel.ring.at(i)
+      if (!entry || entry.isPinned || channelsOf(entry)[0] !== channel) continue
+      bytes += entry.size
+      count++
+    }
   }
   if (count !== channels.count || bytes !== channels.bytes) broken.push('I9: the sums are off')
   return broken

@@ -39,6 +39,8 @@ export const coreDefaults = {
   proposeMs: 1000,
   publishTimeoutMs: 10_000,
   retentionCount: 1000,
+  /** Rules that replace `retentionCount`. See `parseRetentionRule`. */
+  channelRetention: [] as readonly string[],
   retentionMs: 300_000,
   retentionBytes: 256 * 2 ** 20,
   /** Publishes are refused if more bytes than this wait for confirmation. */
@@ -63,6 +65,19 @@ export const coreDefaults = {
   frameBytes: 256 * 1024,
   /** Maximum number of messages that a stream gets at once. The rest follows immediately. */
   streamBatchMax: 1000,
+  /** Patterns of a database that have the same text before their first star. A publish tests each of them. */
+  patternsPerPrefix: 256,
+  /** Names that new patterns and `last` may visit in a minute, for one subject or else one database. */
+  visitsPerMinute: 2_000_000,
+  /** Records that one poll of a pattern looks at. If none matches, it answers at once with a later cursor. */
+  scannedMax: 10_000,
+  /** Channels from which one `last` takes messages. */
+  lastChannelsMax: 10_000,
+  /** A member stays this long after the last sign of its client, and this long after its connection has closed. */
+  presenceTimeoutMs: 60_000,
+  presenceGraceMs: 10_000,
+  /** A list with more members has their count only. */
+  presenceMembersMax: 100,
   /** Only for JetStream, which has one stream for each database. */
   databasesMax: 64,
 }

@@ -355,14 +355,14 @@ export interface ObserverState extends Omit<KnownMember, 'address'> {
 }
 
 /** Observer to source, once a second: the sender and the observers that follow it. */
-export interface Presence {
-  readonly type: 'presence'
+export interface Observers {
+  readonly type: 'observers'
   readonly observers: readonly ObserverState[]
 }
 
 /** What observers and their sources say to each other, besides `copies`. */
 export type ObserverMessage =
-  | Presence
+  | Observers
   | Ping
   | Pong
   | Follow
@@ -381,7 +381,7 @@ const types: ReadonlySet<Message['type']> = new Set<ObserverMessage['type']>([
   'unfollowed',
   'forward',
   'forwarded',
-  'presence',
+  'observers',
   'ping',
   'pong',
 ])

@@ -42,15 +42,32 @@ export interface Resubscribe {
 
 export type { Outcome } from './errors.js'
 
-/** Where reading starts: at a cursor, now, at the oldest message, or at the oldest that is younger than `recentMs`. */
-export type From = { readonly cursor: string } | 'now' | 'earliest' | { readonly recentMs: number }
+/**
+ * Where reading starts: at a cursor, now, at the oldest message, at the `last` messages of each channel, or at the
+ * oldest that is younger than `recentMs`.
+ */
+export type From =
+  | { readonly cursor: string }
+  | 'now'
+  | 'earliest'
+  | { readonly last: number }
+  | { readonly recentMs: number }
+
+/** A subscriber is a member of this presence channel while it waits. */
+export interface Membership {
+  readonly channel: string
+  readonly id: string
+  /** The member as lists show it: a JSON object with one character for each byte. */
+  readonly entry: string
+}
 
 export interface Poll {
   readonly type: 'poll'
   readonly subscriber: Subscriber
   readonly database: string
-  /** At least one, each only once. */
+  /** At least one, each only once. Patterns are among them: see `patternName`. */
   readonly channels: readonly string[]
+  readonly memberships?: readonly Membership[] | undefined
   readonly from: From
   /** Maximum number of messages in the answer. */
   readonly limit: number
@@ -114,6 +131,8 @@ export type Input =
 /** A message as subscribers receive it. */
 export interface DeliveredMessage extends MessageBody {
   readonly channel: string
+  /** Present if the subscriber follows several channels of this message. `channel` is the first. */
+  readonly channels?: readonly string[]
   readonly id: string
   /** True if it comes before a message that this subscriber already has. */
   readonly late: boolean
@@ -129,6 +148,8 @@ export interface Answer {
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
+  /** True if the subscriber has not reached the present. */
+  readonly more?: true
 }
 
 /** An event for the log or a counter. */

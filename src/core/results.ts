@@ -43,6 +43,11 @@ export class ForwardedPublisher {
   ) {}
 }
 
+/** The core itself, when it publishes leases and lists. */
+export class OwnPublisher {
+  constructor(readonly settle: () => void) {}
+}
+
 /** Sends the results of requests, and counts them. */
 export class Results {
   /** The time of the current step, by the monotonic clock. */
@@ -81,6 +86,10 @@ export class Results {
 
   /** `sinceMs`: when the publish was received. */
   published(publisher: Publisher, outcome: Outcome, sinceMs = this.nowMs): void {
+    if (publisher instanceof OwnPublisher) {
+      publisher.settle()
+      return
+    }
     if (outcome.ok) {
       this.publishTimes.add(this.nowMs - sinceMs)
       if (outcome.duplicates.includes(true)) this.counters.duplicates++

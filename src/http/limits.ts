@@ -13,10 +13,19 @@ export const httpDefaults = {
   requestMemoryBytes: 16 * 2 ** 20,
   /** Bytes of unread responses on all connections. Beyond this, connections that do not read at once are closed. */
   outboundTotalBytes: 256 * 2 ** 20,
-  /** Messages in one publish. 400 */
+  /** Messages in one publish. A message counts once for each of its channels. 400 */
   messagesPerRequest: 1000,
   /** Channels in one poll. 400 */
   channelsPerRequest: 1000,
+  /** Patterns of one subscriber, and stars in a pattern. 400 */
+  patternsPerRequest: 32,
+  starsPerPattern: 8,
+  /** Presence channels in which one subscriber is a member; the member's id; its info as JSON. 400 */
+  membershipsPerRequest: 32,
+  memberBytes: 128,
+  infoBytes: 512,
+  /** A member's poll waits half of this at most, and its event stream lasts twice as long. */
+  presenceTimeoutMs: 60_000,
   /** Subscriptions on one connection, and their channels together. 400 */
   subscriptionsPerConnection: 1000,
   channelsPerConnection: 10_000,

@@ -1,8 +1,9 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
+import { isPatternName, namesIn, plainName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import type { Answer, Effect, Outcome, Poll, Publish } from '../core/protocol.js'
+import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/protocol.js'
 import { refuse } from '../json/fields.js'
 import { JsonReader } from '../json/reader.js'
 import { isEmpty, put } from '../runtime/node-internals/write-socket.js'
@@ -68,9 +69,35 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher'> {
 }
 
 /** A poll as the core takes it, and the format of the response. */
-export interface PollCommand extends Pick<Poll, 'database' | 'channels' | 'from' | 'limit' | 'waitMs' | 'lenientMs'> {
+export interface PollCommand
+  extends Pick<Poll, 'database' | 'channels' | 'memberships' | 'from' | 'limit' | 'waitMs' | 'lenientMs'> {
   readonly format: PollFormat
 }
+
+/** What a subscriber needs rights for. */
+export type Authorized = Pick<Poll, 'channels' | 'memberships'>
+
+/** True if a client may be present under any name. Otherwise it is present as the subject of its token. */
+export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
+
+/** Returns the channels that a client gets when it asks for these. Throws BusError if it lacks a right. */
+export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
+  if (!identity.readsPatterns && channels.some(isPatternName))
+    throw new BusError(
+      'forbidden',
+      'patterns need a token with the claim "patterns": true, or an API key with patterns',
+    )
+  for (const { channel, id } of memberships ?? []) {
+    if (!isUnnamed(identity) && id !== identity.subject)
+      throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
+    identity.checkPublish?.(channel)
+  }
+  return identity.reads(channels)
+}
+
+/** A message counts once for each of its channels. */
+export const countOf = (messages: Publish['messages']): number =>
+  messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)
 
 /**
  * A request over HTTP or on a WebSocket: who sent it, what that client may do, and the way of a publish. With access
@@ -122,7 +149,7 @@ export abstract class BusRequest implements ResultHandler {
    * Continues with another token of the same subject, if it permits these channels. Otherwise it rejects with a
    * BusError, and nothing changes.
    */
-  async replaceToken(right: Right, token: string, channels: readonly string[]): Promise<void> {
+  async replaceToken(right: Right, token: string, wanted: Authorized): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
     const { database, clientAddress, connection } = this
@@ -137,7 +164,7 @@ export abstract class BusRequest implements ResultHandler {
       })
       if (identity.subject !== this.identity.subject)
         throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
-      identity.reads(channels)
+      checkAccess(identity, wanted)
       this.identity = identity
       Object.assign(this.headers, headers)
     } catch (error) {
@@ -146,10 +173,10 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /** Returns the channels that the client gets when it asks for these. Throws BusError if it may not have them. */
-  authorizeChannels(wanted: readonly string[]): readonly string[] {
+  authorizeChannels(wanted: readonly string[], memberships?: readonly Membership[]): readonly string[] {
     let channels = wanted
     try {
-      channels = this.identity.reads(wanted)
+      channels = checkAccess(this.identity, { channels, memberships })
     } catch (error) {
       this.deny('subscribe', error, wanted)
     }
@@ -161,8 +188,8 @@ export abstract class BusRequest implements ResultHandler {
   /** Hands messages to the core. Throws BusError if the client may not publish them, or publishes too fast. */
   publish({ messages, ack, minCopies, format }: PublishCommand): void {
     const { authenticator, publishRate, bus, options } = this.context
-    if (authenticator) this.#authorizePublish([...new Set(messages.map(({ channel }) => channel))])
-    if (options.publishRate > 0) publishRate.charge(messages.length, this.identity, this.clientAddress)
+    if (authenticator) this.#authorizePublish([...new Set(messages.flatMap(({ channel }) => namesIn(channel)))])
+    if (options.publishRate > 0) publishRate.charge(countOf(messages), this.identity, this.clientAddress)
     this.#format = format
     bus.step({ type: 'publish', publisher: this, messages, ack, minCopies })
   }
@@ -191,7 +218,7 @@ export abstract class BusRequest implements ResultHandler {
       subject: identity.subject ?? (identity.isServer ? 'api-key' : undefined),
       address: this.clientAddress,
       database: this.database || undefined,
-      channels,
+      channels: channels?.map(plainName),
       reason: error instanceof Error ? error.message : undefined,
     }
     this.context.bus.report({ event: 'access', detail })
@@ -448,9 +475,19 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   /** The input is written out, because a spread costs more than the rest of a repeated poll. */
   #startPoll(command: PollCommand): void {
     if (this.answered) return
-    const { database, channels, from, limit, waitMs, lenientMs } = command
+    const { database, channels, memberships, from, limit, waitMs, lenientMs } = command
     this.#poll = command
-    this.context.bus.step({ type: 'poll', subscriber: this, database, channels, from, limit, waitMs, lenientMs })
+    this.context.bus.step({
+      type: 'poll',
+      subscriber: this,
+      database,
+      channels,
+      memberships,
+      from,
+      limit,
+      waitMs,
+      lenientMs,
+    })
     // Its client may have left already.
     this.connection.proceed()
   }

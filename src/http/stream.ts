@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { Quota } from '../core/channels/usage.js'
 import { BusError, shareHint } from '../core/errors.js'
-import type { Answer, Effect, From } from '../core/protocol.js'
+import type { Answer, Effect, From, Membership } from '../core/protocol.js'
 import { isFull, put } from '../runtime/node-internals/write-socket.js'
 import type { Body } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
@@ -35,6 +35,8 @@ export interface StreamTransport {
   readonly counts: TransportCounts
   /** The stream has these new channels, from this cursor on. */
   started(cursor: string, channels: readonly string[]): void
+  /** The client has all messages up to the present. A stream from `now` has them at its start, without this call. */
+  caughtUp(cursor: string): void
   end(why: End): void
   /** Checks the client again. Throws or rejects with a BusError if it may not stay. */
   recheck?(): Promise<void> | undefined
@@ -45,8 +47,21 @@ export interface StreamTransport {
 const sizeOf = ({ messages }: Answer): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
-export const cursorOf = (from: From): string =>
-  typeof from === 'string' ? from : 'cursor' in from ? from.cursor : 'earliest'
+/** Reads `now`, `earliest`, `last`, `last:N` or a cursor. Throws BusError for an invalid N. */
+export const fromText = (text: string): From => {
+  if (text === 'now' || text === 'earliest') return text
+  if (!text.startsWith('last')) return { cursor: text }
+  const count = text === 'last' ? '1' : /^last:([1-9]\d{0,8})$/.exec(text)?.[1]
+  if (count === undefined) throw new BusError('bad_cursor', 'write last, or last:N with a whole number N from 1')
+  return { last: Number(count) }
+}
+
+/** Returns the text for which `fromText` gives this start. */
+export const cursorOf = (from: From): string => {
+  if (typeof from === 'string') return from
+  if ('last' in from) return from.last === 1 ? 'last' : `last:${from.last}`
+  return 'cursor' in from ? from.cursor : 'earliest'
+}
 
 /**
  * One subscriber that stays connected, and its socket.
@@ -68,6 +83,10 @@ export class Stream implements ResultHandler {
   writtenMs: number
   subscription?: object | undefined
   channels: readonly string[] = []
+  /** Set before `follow`, if the client is a member of some of its channels. */
+  memberships: readonly Membership[] | undefined
+  /** Set if this connection has a member: when its client was last checked. Messages to it prove nothing. */
+  probedMs: number | undefined
   checkedMs: number
   /** Since when the socket has had unsent bytes. Infinity if it has none. */
   unsentSinceMs = Number.POSITIVE_INFINITY
@@ -82,6 +101,7 @@ export class Stream implements ResultHandler {
   #children: Set<Stream> | undefined
   #from: From = 'now'
   #hasStarted = false
+  #isCatchingUp = false
   /** New channels that the client does not know of yet. */
   #added: readonly string[] = []
   #isSubscribed = false
@@ -117,9 +137,9 @@ export class Stream implements ResultHandler {
     return this.#isSubscribed && !this.#isBehind
   }
 
-  /** A stream from `earliest` has no cursor until its first page has found room in the socket. */
+  /** A stream from `earliest` or `last` has no cursor until its first page has found room in the socket. */
   get #position(): From {
-    return this.#cursor === 'earliest' ? 'earliest' : { cursor: this.#cursor }
+    return fromText(this.#cursor)
   }
 
   /**
@@ -129,6 +149,9 @@ export class Stream implements ResultHandler {
   follow(channels: readonly string[], from?: From, added = channels): void {
     const before = this.channels
     this.channels = channels
+    this.memberships &&= this.memberships.filter(({ channel }) => channels.includes(channel))
+    if (this.memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
+    if (from !== undefined) this.#isCatchingUp = from !== 'now'
     if (this.#hasStarted || added.length > 0) this.#added = added
     this.#hasStarted = false
     // A current stream continues with the messages after this step.
@@ -140,10 +163,10 @@ export class Stream implements ResultHandler {
 
   /** Adds channels at the current position. */
   add(channels: readonly string[]): void {
-    if (this.isCurrent) this.#resubscribe(channels, [])
+    if (this.isCurrent && !this.memberships) this.#resubscribe(channels, [])
     else {
       const added = channels.filter((channel) => !this.channels.includes(channel))
-      this.follow([...this.channels, ...added], undefined, added)
+      this.follow([...this.channels, ...added], undefined, this.memberships ? channels : added)
     }
   }
 
@@ -152,7 +175,7 @@ export class Stream implements ResultHandler {
     const unwanted = new Set(channels)
     const removed = this.channels.filter((channel) => unwanted.has(channel))
     const left = this.channels.filter((channel) => !unwanted.has(channel))
-    if (!this.isCurrent || left.length === 0) this.follow(left, undefined, [])
+    if (!this.isCurrent || left.length === 0 || this.memberships) this.follow(left, undefined, [])
     else {
       this.channels = left
       this.#resubscribe([], removed)
@@ -171,6 +194,7 @@ export class Stream implements ResultHandler {
         this.#isSubscribed = true
         this.channels = effect.channels
         this.#start(this.#isBehind ? this.#cursor : effect.cursor)
+        this.#markCaughtUp(effect.cursor)
         break
       case 'catching_up':
         this.channels = effect.channels
@@ -185,6 +209,8 @@ export class Stream implements ResultHandler {
         // Another subscription may have filled the socket meanwhile.
         this.#isBehind ||= effect.answer.messages.length > 0 && isFull(this.socket)
         if (!this.#isBehind) this.#deliver(effect.answer)
+        // On a busy channel, the next page may never be empty.
+        if (!effect.answer.more) this.#markCaughtUp(this.#cursor)
         this.#streams.resumeSoon(this)
         break
       case 'push':
@@ -247,6 +273,7 @@ export class Stream implements ResultHandler {
       subscriber: this,
       database: this.request.database,
       channels: this.channels,
+      memberships: this.memberships,
       from,
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
@@ -262,6 +289,13 @@ export class Stream implements ResultHandler {
     this.#cursor = cursor
     if (this.#added.length > 0) this.owner.started(cursor, this.#added)
     this.#added = []
+  }
+
+  #markCaughtUp(cursor: string): void {
+    if (!this.#isCatchingUp || this.#isBehind) return
+    this.#isCatchingUp = false
+    this.#cursor = cursor
+    this.owner.caughtUp(cursor)
   }
 
   #deliver(answer: Answer): void {
@@ -390,6 +424,7 @@ export class Streams {
       if (this.#hasExpired(stream)) stream.owner.end(expired)
       else if (this.#isStale(stream)) this.#recheck(stream)
       else if (this.#isIdle(stream)) {
+        stream.probedMs &&= this.nowMs
         stream.owner.checkClient?.()
         if (stream.isCurrent) current.push(stream)
         else stream.heartbeat()
@@ -436,8 +471,8 @@ export class Streams {
     return !parent && untilMs !== undefined && this.nowMs >= untilMs
   }
 
-  #isIdle({ writtenMs }: Stream): boolean {
-    return writtenMs <= this.nowMs - this.options.heartbeatMs + this.options.streamCheckMs
+  #isIdle({ writtenMs, probedMs }: Stream): boolean {
+    return (probedMs ?? writtenMs) <= this.nowMs - this.options.heartbeatMs + this.options.streamCheckMs
   }
 
   #isStale({ checkedMs }: Stream): boolean {

@@ -96,7 +96,8 @@ const forbidden = /[\p{Cc}\p{Cs}]/u
 /** Matches ASCII names, whose length in bytes equals their length in characters. */
 const plain = /^[ -~]+$/
 
-const fits = (text: string, bytesMax: number): boolean => {
+/** True if the text has 1 to `bytesMax` bytes, and no control characters. */
+export const fits = (text: string, bytesMax: number): boolean => {
   if (text === '' || text.length > bytesMax) return false
   return plain.test(text) || (Buffer.byteLength(text) <= bytesMax && !forbidden.test(text))
 }

@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
+import { isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { NewMessage, Unfinished } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
@@ -13,6 +14,7 @@ import {
   Fields,
   isNull,
   refuse,
+  secondsOf,
   textOf,
   textOrNone,
   wholeOf,
@@ -20,6 +22,7 @@ import {
 } from '../json/fields.js'
 import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
+import { channelsOf } from './subscribing.js'
 
 /** A message, and the id that its publisher gave it. */
 export interface Message extends Pick<NewMessage, 'head' | 'tail'> {
@@ -95,14 +98,43 @@ const ownKeyOf = (key: string, subject: string | undefined): string =>
 
 export interface Item {
   channel?: string | undefined
+  channels?: readonly string[] | undefined
   message?: Message | undefined
   /** Has priority over the id in the message. */
   key?: string | undefined
   traceparent?: string | undefined
+  /** In seconds. */
+  ttl?: number | undefined
+}
+
+const checkPublishable = (channel: string): string => {
+  if (!isPresenceName(channel)) return channel
+  throw new BusError('bad_channel', 'only nodes publish to presence: channels; subscribe with member to be present')
+}
+
+const channelOf = ({ channel, channels }: Item): string | undefined => {
+  if (!channels) return channel && checkPublishable(channel)
+  if (channel !== undefined) refuse('either channel or channels')
+  return channels.length > 0
+    ? joinNames(channels.map(checkPublishable))
+    : refuse('channels must name at least one channel')
+}
+
+/** A day: no node keeps a message longer. */
+const ttlMaxSeconds = 86_400
+
+const ttlOf = (reader: JsonReader): number | undefined => {
+  if (isNull(reader)) return undefined
+  const seconds = secondsOf(reader, 'ttl')
+  return seconds > 0 && seconds <= ttlMaxSeconds
+    ? seconds
+    : refuse(`ttl must be above 0 and at most ${ttlMaxSeconds} seconds`)
 }
 
 /** Creates a message for the core. Throws BusError if a part is missing. */
-export const toNewMessage = ({ channel, message, key, traceparent }: Item, source: Source): NewMessage => {
+export const toNewMessage = (item: Item, source: Source): NewMessage => {
+  const { message, key, traceparent, ttl } = item
+  const channel = channelOf(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
   const { database, options, subject } = source
   const { head, tail, ownId } = message
@@ -114,6 +146,7 @@ export const toNewMessage = ({ channel, message, key, traceparent }: Item, sourc
   }
   const trace = traceparent ?? source.traceparent
   if (trace !== undefined) newMessage.traceparent = trace
+  if (ttl !== undefined) newMessage.ttlMs = Math.ceil(ttl * 1000)
   return newMessage
 }
 
@@ -123,6 +156,8 @@ export const itemReaders = {
   key: (reader: JsonReader): string | undefined => textOf(reader, 'key'),
   // An invalid value is ignored, as in a header.
   traceparent: (reader: JsonReader) => traceparentOf(textOrNone(reader)),
+  channels: (reader: JsonReader, { options }: Source): readonly string[] | undefined => channelsOf(reader, options),
+  ttl: ttlOf,
 }
 
 export const itemFields = new Fields<Required<Item>, Source>(itemReaders)

@@ -1,7 +1,10 @@
-import type { DeliveredMessage } from '../core/protocol.js'
+import { isPresenceName, patternName } from '../core/channels/names.js'
+import { BusError } from '../core/errors.js'
+import type { DeliveredMessage, Membership } from '../core/protocol.js'
 import type { Identity } from '../http/access/authenticator.js'
 import type { HttpOptions } from '../http/limits.js'
-import { checkChannel, refuse, textOf, wrongType } from '../json/fields.js'
+import { type Authorized, type BusRequest, isUnnamed } from '../http/request.js'
+import { checkChannel, fits, isNull, refuse, textOf, wrongType } from '../json/fields.js'
 import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 
@@ -19,6 +22,85 @@ export const channelsOf = (reader: JsonReader, options: HttpOptions): readonly s
   return channels.length > 1 ? [...new Set(channels)] : channels
 }
 
+export const listOf = <Item>(reader: JsonReader, name: string, readItem: () => Item): readonly Item[] => {
+  if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
+  const items: Item[] = []
+  for (reader.open(); reader.nextItem(); ) items.push(readItem())
+  return items
+}
+
+/** What a subscriber asks for. The names in `channels` are checked, the rest is not. */
+export interface Interest {
+  readonly channels?: readonly string[] | undefined
+  readonly patterns?: readonly string[] | undefined
+  readonly member?: string | undefined
+  /** As JSON. */
+  readonly info?: string | undefined
+}
+
+export const interestReaders = {
+  patterns: (reader: JsonReader) => listOf(reader, 'patterns', () => textOf(reader, 'a pattern')),
+  member: (reader: JsonReader) => (isNull(reader) ? undefined : textOf(reader, 'member')),
+  info: (reader: JsonReader): string | undefined => {
+    if (isNull(reader)) return undefined
+    if (reader.kind !== 'object') wrongType(reader, 'info must be an object')
+    const { at } = reader
+    reader.skip()
+    return Buffer.from(reader.own(at, reader.at), 'latin1').toString()
+  },
+}
+
+/** Returns the channels and patterns as one list for the core. Throws BusError for an invalid pattern. */
+export const namesOf = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
+  if (!patterns) return channels
+  const { patternsPerRequest, starsPerPattern } = options
+  if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use wider ones`)
+  for (const pattern of patterns)
+    if (checkChannel(pattern, options).split('*').length > starsPerPattern + 1)
+      refuse(`a pattern has at most ${starsPerPattern} stars`)
+  return [...channels, ...new Set(patterns.map(patternName))]
+}
+
+const parseInfo = (text: string): unknown => {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return text
+  }
+}
+
+/** Returns the member as lists show it. A user cannot choose what others read about them. */
+const entryOf = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
+  const { infoBytes, memberBytes } = context.options
+  if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
+  if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
+    throw new BusError('forbidden', 'with a token, info comes from its claim info: put it there')
+  const text = identity.info === undefined ? given : JSON.stringify(identity.info)
+  if (text === undefined) return bodyOf(JSON.stringify({ id }))
+  const info = Buffer.byteLength(text) <= infoBytes ? parseInfo(text) : undefined
+  if (typeof info !== 'object' || info === null || Array.isArray(info))
+    refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
+  return bodyOf(JSON.stringify({ id, info }))
+}
+
+const membershipsOf = (
+  request: BusRequest,
+  { channels = [], member, info }: Interest,
+): readonly Membership[] | undefined => {
+  if (member === undefined) return info === undefined ? undefined : refuse('info needs member')
+  const entry = entryOf(member, info, request)
+  const rooms = channels.filter(isPresenceName)
+  const max = request.context.options.membershipsPerRequest
+  if (rooms.length === 0 || rooms.length > max) refuse(`member needs 1 to ${max} channels that begin with presence:`)
+  return rooms.map((channel) => ({ channel, id: member, entry }))
+}
+
+/** Returns what the core takes of a subscriber. Throws BusError if that is invalid, or the client lacks a right. */
+export const authorize = (request: BusRequest, interest: Interest): Authorized => {
+  const memberships = membershipsOf(request, interest)
+  return { channels: request.authorizeChannels(namesOf(interest, request.context.options), memberships), memberships }
+}
+
 /** Ends the poll no later than the client's session or token. */
 export const waitWithin = (waitMs: number, { untilMs }: Identity): number =>
   untilMs === undefined ? waitMs : Math.min(waitMs, Math.max(0, untilMs - performance.now()))
@@ -29,8 +111,9 @@ const unescaped = /^[ !#-[\]-~]*$/
 const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : bodyOf(JSON.stringify(text)))
 
 /** Returns the channel and the beginning of a message, as members of an object. The tail follows as it was published. */
-export const headText = ({ channel, head, id }: DeliveredMessage): string => {
-  const name = `"channel":${quoted(channel)},"message":`
+export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
+  const all = channels ? `"channels":[${channels.map(quoted)}],` : ''
+  const name = `"channel":${quoted(channel)},${all}"message":`
   return head === '' ? `${name}{"message_id":"${id}",` : `${name}${head}"${id}"`
 }
 

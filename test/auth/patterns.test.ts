@@ -1,6 +1,9 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { isLike, Patterns } from '../../src/auth/permissions.js'
+import { Patterns } from '../../src/auth/permissions.js'
+import { Glob } from '../../src/core/channels/glob.js'
+
+const isLike = (pattern: string, text: string): boolean => new Glob(pattern).matches(text)
 
 const asRegExp = (pattern: string): RegExp =>
   new RegExp(`^${[...pattern].map((letter) => (letter === '*' ? '[^]*' : letter)).join('')}$`)

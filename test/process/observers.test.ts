@@ -31,6 +31,12 @@ const observerOf = async (name: string, sources: readonly TestProcess[]): Promis
 const publish = (node: TestProcess, n: number): Promise<Reply> =>
   ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n }, key: `key ${n}` }, 20_000)
 
+/** An observer never passes a publish to a second member. It reports the outcome as unknown, and the key allows a retry. */
+const publishSurely = async (node: TestProcess, n: number): Promise<Reply> => {
+  const reply = await publish(node, n)
+  return reply.text.includes('"outcome":"unknown"') ? publishSurely(node, n) : reply
+}
+
 interface Batch {
   readonly messages: readonly { readonly message: { readonly n: number; readonly message_id: string } }[]
 }
@@ -66,7 +72,7 @@ test('observers serve clients, and go on when the member that they follow is kil
   const followed = (await near.status())?.observer?.source
   const source = cluster.nodes.find(({ name }) => name === followed)
   t.ok(source, `it follows ${followed}`)
-  const publishing = Array.from({ length: countAfter }, (_, i) => publish(i % 2 ? near : far, countBefore + i))
+  const publishing = Array.from({ length: countAfter }, (_, i) => publishSurely(i % 2 ? near : far, countBefore + i))
   await source?.kill()
   for (const { status, text } of await Promise.all(publishing)) t.equal(status, 200, text)
 

@@ -3,6 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { connect } from 'node:net'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { connect as connectTls } from 'node:tls'
 import tap, { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
@@ -72,7 +73,7 @@ test('a connection from before the removal of a CA gives no lasting link', async
   t.equal(await closed, closeCodes.tryLater)
 })
 
-test('a worker links again when a secret is removed, and its publishes succeed', async (t) => {
+test('a worker links again when a secret is removed, and refuses no publish', async (t) => {
   const folder = t.testdir({ secret: `${young}\n${old}` })
   const [authority, secretFile] = [new Authority(folder, 'ca'), join(folder, 'secret')]
   // The worker does not trust this certificate: no --peer-ca names its CA.
@@ -89,7 +90,10 @@ test('a worker links again when a secret is removed, and its publishes succeed',
   const publish = (): Promise<number | undefined> =>
     new Promise((resolve) => {
       const options = { method: 'POST', ca: authority.pem, headers: { 'Content-Type': 'application/json' } }
-      request(`${url}/main/bus/publish`, options, (response) => resolve(response.resume().statusCode))
+      request(`${url}/main/bus/publish`, options, async (response) => {
+        // A publish that was on the old link has an unknown outcome.
+        resolve((await text(response)).includes('"outcome":"unknown"') ? publish() : response.statusCode)
+      })
         .on('error', () => resolve(undefined))
         .end('{"channel":"a","message":{}}')
     })

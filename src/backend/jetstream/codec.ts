@@ -1,21 +1,22 @@
-import { type Batch, messagesMax, type Presence } from '../../core/jetstream/port.js'
+import { type Announcement, type Batch, messagesMax } from '../../core/jetstream/port.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
-import { array, count, type Field, flag, nodeId, struct, text } from '../wire/fields.js'
+import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
-import { messageList } from '../wire/records.js'
+import { messageList, name } from '../wire/records.js'
 
 /** Version of all messages. They are MessagePack lists that begin with this number. */
 const version = 1
 
 const batch = struct<Batch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
 
-const presence = struct<Presence>({
+const announcement = struct<Announcement>({
   id: nodeId,
   name: text(512, 1),
   url: text(2048),
   ready: flag,
   leaving: flag,
   subscribers: count,
+  leaseDatabases: list(name, 4096),
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])
@@ -37,6 +38,6 @@ export const decodeBatch = (bytes: Uint8Array, database: string): Batch | undefi
   return read?.messages.every((message) => message.database === database) ? read : undefined
 }
 
-export const encodePresence = (value: Presence): Uint8Array => pack(presence, value)
+export const encodeAnnouncement = (value: Announcement): Uint8Array => pack(announcement, value)
 
-export const decodePresence = (bytes: Uint8Array): Presence | undefined => parse(presence, bytes)
+export const decodeAnnouncement = (bytes: Uint8Array): Announcement | undefined => parse(announcement, bytes)

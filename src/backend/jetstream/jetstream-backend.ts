@@ -10,7 +10,7 @@ import { clock, random } from '../../runtime/clock.js'
 import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../backend.js'
-import { decodePresence, encodePresence } from './codec.js'
+import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
 import { checkedPage, fetchPage, StreamConsumer } from './consumer.js'
 import {
   connectionOptions,
@@ -22,10 +22,10 @@ import {
   requestMs,
 } from './nats.js'
 import {
+  announcementsOf,
   type DatabaseResult,
   databaseOf,
   openStream,
-  presenceOf,
   type StoreRequest,
   store,
   streamFrom,
@@ -105,10 +105,10 @@ class JetStreamBackend implements Backend {
     const { nats } = this.#dependencies
     this.#connection = connection
     this.#manager = await nats.jetstream.jetstreamManager(connection, { checkAPI: false, timeout: requestMs })
-    connection.subscribe(presenceOf(this.#prefix), {
+    connection.subscribe(announcementsOf(this.#prefix), {
       callback: (error, message) => {
-        const presence = error ? undefined : decodePresence(message.data)
-        if (presence) this.#heard({ is: 'heard', presence })
+        const announcement = error ? undefined : decodeAnnouncement(message.data)
+        if (announcement) this.#heard({ is: 'heard', announcement })
       },
     })
     void this.#watch(connection)
@@ -172,7 +172,7 @@ class JetStreamBackend implements Backend {
       case 'announce':
         // The client may have closed the connection without having said so yet.
         if (this.#isConnected && !this.#connection?.isClosed())
-          this.#connection?.publish(presenceOf(this.#prefix), encodePresence(request.presence))
+          this.#connection?.publish(announcementsOf(this.#prefix), encodeAnnouncement(request.announcement))
         break
       default:
         request satisfies never

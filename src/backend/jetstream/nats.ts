@@ -50,6 +50,7 @@ export type JetStreamLimits = Readonly<typeof jetStreamDefaults>
 export interface JetStreamOptions extends JetStreamLimits {
   readonly name: string
   readonly retentionSeconds: number
+  readonly presenceTimeout: number
   readonly jetstream: string
   readonly jetstreamPrefix: string
   readonly jetstreamReplicas: number

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { StreamInfo } from '@nats-io/jetstream'
+import { isLeaseDatabase } from '../../core/channels/names.js'
 import type { DatabaseEvent, LogRequest, Stream } from '../../core/jetstream/port.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
@@ -25,7 +26,7 @@ export const subjectOf = (prefix: string, database: string): string => `${prefix
 export const subjectsOf = (prefix: string): string => `${prefix}.db.*`
 
 /** Returns the subject on which nodes announce themselves. */
-export const presenceOf = (prefix: string): string => `${prefix}.nodes`
+export const announcementsOf = (prefix: string): string => `${prefix}.nodes`
 
 const descriptionPrefix = 'Carillon: '
 
@@ -85,7 +86,8 @@ const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_repli
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, database: string): Promise<StreamInfo> => {
   const name = streamOf(options.jetstreamPrefix, database)
-  const maxAgeMs = (options.jetstreamRetentionSeconds || options.retentionSeconds) * 1000
+  const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
+  const maxAgeMs = Math.ceil((isLeaseDatabase(database) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
   try {
     await access.manager.streams.add({

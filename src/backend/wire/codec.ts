@@ -266,7 +266,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
     }),
   ],
   forwarded: [19, shape<'forwarded'>({ observer: nodeId, number: count, outcome })],
-  presence: [20, shape<'presence'>({ observers: list(observer, nodesMax) })],
+  observers: [20, shape<'observers'>({ observers: list(observer, nodesMax) })],
   ping: [21, shape<'ping'>({ sentMs: count })],
   pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count })],
 }

@@ -11,10 +11,13 @@ import { badFrame } from './peer-error.js'
  * A small record thus costs its data and a dozen bytes.
  */
 const recordsMax = 65_536
-const nameBytes = 256
+/** The database of leases has one byte more than that of their clients. */
+const nameBytes = 257
+const channelsMax = 1000
 const originsMax = 4096
 
 export const name = text(nameBytes, 1)
+const channels = text(channelsMax * nameBytes, 1)
 const digest = text(128)
 const traceparent = where(text(55, 55), 'a trace', (value) => traceparentOf(value) === value)
 const raw = bytes(0, Number.POSITIVE_INFINITY)
@@ -28,9 +31,9 @@ const content: Field<string> = {
   },
 }
 
-/** Fields: time, head, tail, channel, database, key, digest, traceparent, seen, holdMs, more. */
+/** Fields: time, head, tail, channel, database, key, digest, traceparent, seen, holdMs, more, ttlMs. */
 const fieldsMin = 3
-const fieldsMax = 11
+const fieldsMax = 12
 
 interface Before {
   readonly time: number
@@ -47,29 +50,30 @@ const trim = (fields: unknown[]): unknown[] => {
 
 /** Adds the fields of a record to a list. */
 const packRecord = (record: Record, before: Before, fields: unknown[] = []): unknown[] => {
-  const { traceparent, seen, holdMs, more } = record
+  const { traceparent, seen, holdMs, more, ttlMs } = record
   fields.push(
     record.time - before.time,
     record.head === '' ? null : content.pack(record.head),
     content.pack(record.tail),
-    record.channel === before.channel ? null : name.pack(record.channel),
+    record.channel === before.channel ? null : channels.pack(record.channel),
     record.database === before.database ? null : name.pack(record.database),
     record.key === undefined ? null : name.pack(record.key),
     record.digest ?? null,
   )
-  if (traceparent !== undefined || seen !== undefined || more !== undefined)
+  if (traceparent !== undefined || seen !== undefined || more !== undefined || ttlMs !== undefined)
     fields.push(traceparent ?? null, seen === undefined ? null : record.time - seen, holdMs ?? null, more ?? null)
+  if (ttlMs !== undefined) fields.push(ttlMs)
   return trim(fields)
 }
 
 const parseRecord = (fields: readonly unknown[], before: Before, seq: number): Unfinished<Record> => {
-  const [step, head, tail, channel, database, key, sum, trace, unseen, holdMs, more] = fields
+  const [step, head, tail, channel, database, key, sum, trace, unseen, holdMs, more, ttlMs] = fields
   if ((unseen == null) !== (holdMs == null)) throw badFrame('a key with one of its two times')
   const time = count.parse(before.time + count.parse(step))
   if (time <= before.time) throw badFrame('times that do not rise')
   const record: Unfinished<Record> = {
     database: name.parse(database ?? before.database),
-    channel: name.parse(channel ?? before.channel),
+    channel: channels.parse(channel ?? before.channel),
     head: head == null ? '' : content.parse(head),
     tail: content.parse(tail),
     seq,
@@ -80,6 +84,7 @@ const parseRecord = (fields: readonly unknown[], before: Before, seq: number): U
   if (unseen != null) record.seen = count.parse(time - count.parse(unseen))
   if (holdMs != null) record.holdMs = count.parse(holdMs)
   if (more != null) record.more = count.parse(more)
+  if (ttlMs != null) record.ttlMs = count.parse(ttlMs)
   if (trace != null) record.traceparent = traceparent.parse(trace)
   return record
 }

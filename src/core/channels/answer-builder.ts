@@ -1,4 +1,4 @@
-import { type Cursor, idOf, parseCursor } from '../log/cursor.js'
+import { type Cursor, idOf, parseCursor, withTold } from '../log/cursor.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -7,9 +7,11 @@ import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { Results } from '../results.js'
-import type { Channel, Ring, Subscription } from './channel.js'
-import type { Channels } from './channels.js'
+import { type Channel, SharedChannels, type Subscription } from './channel.js'
+import type { Channels, PinnedListener } from './channels.js'
+import { isPresenceName, Selection } from './names.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
+import { listed, newest, type Page, recent, unread } from './unread.js'
 import type { Usage } from './usage.js'
 
 export interface MessageStoreOptions {
@@ -17,6 +19,7 @@ export interface MessageStoreOptions {
   readonly unknownOrigins: UnknownOrigins
   readonly results: Results
   readonly usage: Usage
+  readonly rooms?: PinnedListener
   /** Milliseconds since a node accepted this message, by the clocks of both machines. */
   ageMs(entry: Entry): number
 }
@@ -53,7 +56,10 @@ export class AnswerBuilder {
     }
     const start = from === 'now' ? this.tip : new ReadPosition(this.context.orderedLog)
     start.isFresh = true
-    if (typeof from === 'object') start.recentMs = 'recentMs' in from ? from.recentMs : lenientMs
+    start.isEarliest = from === 'earliest'
+    if (typeof from === 'string') return start
+    if ('last' in from) start.last = from.last
+    else start.recentMs = 'recentMs' in from ? from.recentMs : lenientMs
     return start
   }
 
@@ -98,19 +104,32 @@ export class AnswerBuilder {
     return this.make([], this.tip, [], undefined)
   }
 
-  find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] {
-    const { options, results } = this.context
-    const bytesMax = bytes ?? options.answerBytes
-    return start.recentMs === undefined
-      ? unread(channels, start, limit, bytesMax)
-      : recent(channels, results.nowMs - start.recentMs, start, limit, bytesMax)
+  #page(limit: number, bytes = this.context.options.answerBytes, scans = Number.POSITIVE_INFINITY): Page {
+    return { limit, bytes, scans, nowMs: this.context.results.nowMs }
+  }
+
+  /** Returns the first messages of a poll. Undefined if `last` would have to read too many channels. */
+  find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
+    const { options } = this.context
+    const page = this.#page(limit, bytes, options.scannedMax)
+    if (start.recentMs !== undefined) return recent(channels, page.nowMs - start.recentMs, start, page)
+    if (start.last === undefined) return unread(channels, start, page)
+    const all = this.context.channels.expand(channels)
+    return all.length > options.lastChannelsMax ? undefined : newest(all, start.last, start, page)
+  }
+
+  /** Returns the current lists of the presence channels among these, for a subscriber that starts at this cursor. */
+  lists(channels: readonly Channel[], cursor: string): readonly DeliveredMessage[] {
+    return channels.flatMap(({ name, ring }) => {
+      const list = isPresenceName(name) ? ring.at(0) : undefined
+      return list ? toDelivered(list, cursor, false) : []
+    })
   }
 
   /** What this poll gets now, if anything. All that it has not read yet is in the channels that have changed. */
   offer(poll: Subscription, channels: readonly Channel[], before: Position): Answer | undefined {
-    const { options } = this.context
     const reading = this.ofSubscription(poll, before)
-    const found = unread(channels, reading, poll.limit, options.answerBytes)
+    const found = unread(channels, reading, this.#page(poll.limit))
     const gap = poll.gap ?? gapOf(channels, reading)
     if (found.length === 0 && (gap === undefined || gap === poll.gap)) return undefined
     return this.make(channels, reading, found, gap)
@@ -118,10 +137,10 @@ export class AnswerBuilder {
 
   /** Returns all messages since `before`. Streams stay open, so long answers are split. */
   *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
-    const { options } = this.context
+    const page = this.#page(this.context.options.streamBatchMax)
     const at = this.#at(before)
     for (let isFirst = true; ; isFirst = false) {
-      const found = unread(channels, at, options.streamBatchMax, options.answerBytes)
+      const found = unread(channels, at, page)
       const gap = gapOf(channels, at)
       if (found.length === 0 && !(isFirst && gap)) return
       yield this.make(channels, at, found, gap)
@@ -143,191 +162,60 @@ export class AnswerBuilder {
     // `map` creates another kind of array than a loop, and V8 would then compile all code that reads it twice.
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
+    let selection: Selection | undefined
     for (const entry of entries) {
       const late = entry.time < reading.time
       last = reading.take(entry)
-      messages[i++] = toDelivered(entry, last, late)
+      const message = toDelivered(entry, last, late)
+      if (entry.channelRef instanceof SharedChannels) {
+        selection ??= new Selection(channels)
+        messages[i++] = onChannels(message, selection.among(entry.channel))
+      } else messages[i++] = message
     }
+    // The cursor moves only now, or it could pass a floor before the gap is reported.
+    if (reading.scanned) last = reading.take(reading.scanned)
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
-    const first = gap && oldest(channels)
-    return results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
+    const first = gap && (oldest(listed(channels)) ?? entries[0])
+    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
+    if (!reading.hasMore) return answer
+    // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
+    if (gap || reading.told || reading.last !== undefined) reading.told = lossesAhead(channels, reading)
+    return { ...answer, cursor: reading.told ? withTold(answer.cursor, reading.told) : answer.cursor, more: true }
   }
 }
 
-/** How far to look for an origin's next record before a whole ring is read instead. */
-const lookahead = 32
-/** Rings up to this size are read from the start. It is small, because records lie in many places in memory. */
-const smallRing = 4
-
-/** Each id repeats the unknown origins of the subscriber's cursor. One answer may name this many of them. */
-const namedOriginsMax = 16_000
-
-const nothing: readonly Entry[] = []
-
-/** True if the subscriber has all messages of this node. */
-const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
-  for (let slot = 0; slot < committed.length; slot++) if ((seqs[slot] ?? 0) < (committed[slot] ?? 0)) return false
-  return true
-}
-
-/** True if the subscriber misses nothing older than its time, so a ring can be read from that time on. */
-const settled = ({ orderedLog, seqs, time }: ReadPosition): boolean => {
-  for (const origin of orderedLog.origins) {
-    const seq = seqs[origin.slot] ?? 0
-    if (seq < origin.committed && (origin.next(seq, lookahead)?.time ?? -1) < time) return false
-  }
-  return true
-}
-
-const isLarge = ({ ring }: Channel): boolean => ring.length > smallRing
-
-const startIn = (channel: Channel, { time }: ReadPosition, enter: boolean): number =>
-  enter && isLarge(channel) ? channel.ring.since(time) : 0
-
-/**
- * Returns the first unread messages of the channels in their order: up to `wanted`, and as many as fit into the bytes,
- * but at least one. `reading.hasMore` is then true if others may be left.
- */
-const unread = (
-  channels: readonly Channel[],
-  reading: ReadPosition,
-  wanted: number,
-  bytes: number,
-): readonly Entry[] => {
-  reading.hasMore = false
-  if (atTip(reading)) return nothing
-  const { length } = reading.unknownOrigins
-  const limit = length === 0 ? wanted : Math.min(wanted, Math.ceil(namedOriginsMax / length))
-  const enter = channels.some(isLarge) && settled(reading)
-  const [only] = channels
-  if (only && channels.length === 1) return uncovered(only, startIn(only, reading, enter), reading, limit, bytes)
-  const heads = channels.flatMap((channel) => headOf(channel.ring, startIn(channel, reading, enter), reading) ?? [])
-  return first(merged(heads, reading), reading, limit, bytes)
-}
-
-/** The same for one channel, from this index on. */
-const uncovered = (
-  { ring }: Channel,
-  from: number,
-  reading: ReadPosition,
-  limit: number,
-  bytes: number,
-): readonly Entry[] => {
-  // Usually there is only one message.
-  let found: Entry[] | undefined
-  let left = bytes
-  for (let i = from; i < ring.length && !reading.hasMore; i++) {
-    const entry = ring.at(i)
-    if (!entry || reading.covers(entry)) continue
-    left -= entry.contentBytes
-    if (!found) found = [entry]
-    else if (left >= 0) found.push(entry)
-    else reading.hasMore = true
-    if (found.length >= limit) reading.hasMore = true
-  }
-  return found ?? nothing
-}
-
-/** The same for any messages. */
-const first = (entries: Iterable<Entry>, reading: ReadPosition, limit: number, bytes: number): readonly Entry[] => {
-  const found: Entry[] = []
-  let left = bytes
-  for (const entry of entries) {
-    left -= entry.contentBytes
-    reading.hasMore = left < 0 && found.length > 0
-    if (reading.hasMore) break
-    found.push(entry)
-    reading.hasMore = found.length >= limit
-    if (reading.hasMore) break
-  }
-  return found
-}
-
-/** Returns the messages that were accepted since then. */
-const recent = (
-  channels: readonly Channel[],
-  sinceMs: number,
-  reading: ReadPosition,
-  limit: number,
-  bytes: number,
-): readonly Entry[] => {
-  const found: Entry[] = []
-  for (const { ring } of channels) {
-    let from = ring.length
-    while (from > 0 && (ring.at(from - 1)?.bornMs ?? 0) >= sinceMs) from--
-    for (let i = from; i < ring.length && i < from + limit; i++) {
-      const entry = ring.at(i)
-      if (entry) found.push(entry)
-    }
-  }
-  return first(found.sort(byOrder), reading, limit, bytes)
-}
-
-/** The next unread message of one channel. */
-interface Head {
-  readonly ring: Ring
-  at: number
-  entry: Entry
-}
-
-/** Returns the first unread message from this index on. */
-const headOf = (ring: Ring, from: number, reading: ReadPosition): Head | undefined => {
-  for (let at = from; at < ring.length; at++) {
-    const entry = ring.at(at)
-    if (entry && !reading.covers(entry)) return { ring, at, entry }
-  }
-  return undefined
-}
-
-/** Restores the order of a binary heap below this index. The oldest message is at index 0. */
-const siftDown = (heap: Head[], from: number): void => {
-  const moved = heap[from]
-  if (!moved) return
-  let at = from
-  for (;;) {
-    let child = 2 * at + 1
-    const [left, right] = [heap[child], heap[child + 1]]
-    if (!left) break
-    if (right && byOrder(right.entry, left.entry) < 0) child++
-    const least = heap[child] as Head
-    if (byOrder(moved.entry, least.entry) <= 0) break
-    heap[at] = least
-    at = child
-  }
-  heap[at] = moved
-}
-
-/**
- * Yields the unread messages of several channels in their order. A subscriber may have a thousand channels with a
- * thousand messages each, and takes only the first ones.
- */
-function* merged(heads: Head[], reading: ReadPosition): Generator<Entry> {
-  for (let at = heads.length >> 1; at >= 0; at--) siftDown(heads, at)
-  for (let first = heads[0]; first; first = heads[0]) {
-    yield first.entry
-    const next = headOf(first.ring, first.at + 1, reading)
-    const last = next ?? heads.pop()
-    if (last && heads.length > 0) heads[0] = last
-    siftDown(heads, 0)
-  }
+/** Returns a message as a subscriber of these of its channels gets it. */
+export const onChannels = (message: DeliveredMessage, channels: readonly string[]): DeliveredMessage => {
+  const [channel = ''] = channels
+  return channels.length > 1 ? { ...message, channel, channels } : { ...message, channel }
 }
 
 /** Returns why the subscriber has missed messages on these channels, if it has. */
 export const gapOf = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
-  if (reading.isFresh) return undefined
+  if (reading.isFresh)
+    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : undefined
   if (reading.hasNewGap) return 'unknown_origin'
   if (reading.missed) return reading.missed
-  if (reading.time < orderedLog.horizon) return 'evicted'
-  for (let slot = 0; slot < orderedLog.origins.length; slot++)
-    if ((reading.seqs[slot] ?? 0) < (orderedLog.origins[slot]?.evictedUpTo ?? 0)) return 'evicted'
-  for (const { floors } of channels) {
+  if (Math.max(reading.time, reading.told?.time ?? 0) < orderedLog.horizon) return 'evicted'
+  for (const origin of orderedLog.origins) if (reading.lacks(origin, origin.evictedUpTo)) return 'evicted'
+  for (const { losses } of channels) {
     // Most channels have no floors, and asking for the size is faster than starting a loop.
-    if (floors.size === 0) continue
-    for (const [origin, floor] of floors) if ((reading.seqs[origin.slot] ?? 0) < floor.seq) return 'evicted'
+    if (losses.size === 0) continue
+    for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return 'evicted'
   }
   return undefined
+}
+
+/** Returns how far these channels have lost messages, unless the subscriber has passed all of that. */
+const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Position | undefined => {
+  const { origins, ids, horizon } = reading.orderedLog
+  const seqs = origins.map((origin) => {
+    const lost = channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), origin.evictedUpTo)
+    return lost > (reading.seqs[origin.slot] ?? 0) ? lost : 0
+  })
+  return reading.time < horizon || seqs.some((seq) => seq > 0) ? { time: horizon, origins: ids, seqs } : undefined
 }
 
 const oldest = (channels: readonly Channel[]): Entry | undefined =>

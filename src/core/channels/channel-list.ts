@@ -1,6 +1,7 @@
 import type { ChannelList, ListedChannel } from '../protocol.js'
 import type { Channel } from './channel.js'
 import type { Channels } from './channels.js'
+import { isLeaseDatabase, isPatternName } from './names.js'
 
 /** A node may have a million channels, and it serves nobody else while it searches them. */
 const searchedMax = 10_000
@@ -11,18 +12,18 @@ const rateMs = 10_000
 const leastSpanMs = 100
 
 /** Returns messages per second. It uses the times of the kept messages, so publishes need no counters. */
-const rateOf = ({ ring }: Channel, nowMs: number, retentionCount: number): number => {
+const rateOf = ({ ring, retention }: Channel, nowMs: number): number => {
   const since = nowMs - rateMs
   const oldestMs = ring.at(0)?.bornMs ?? since
   // A full ring may cover less than the usual time span.
-  const spanMs = ring.length >= retentionCount && oldestMs > since ? nowMs - oldestMs : rateMs
+  const spanMs = ring.length >= retention.count && oldestMs > since ? nowMs - oldestMs : rateMs
   const rate = (ring.length - ring.search((entry) => entry.bornMs < since)) / (Math.max(leastSpanMs, spanMs) / 1000)
   return Math.round(rate * 10) / 10
 }
 
-const describe = (channel: Channel, nowMs: number, retentionCount: number): ListedChannel => {
+const describe = (channel: Channel, nowMs: number): ListedChannel => {
   const { database, name, ring, subscribers } = channel
-  const rate = rateOf(channel, nowMs, retentionCount)
+  const rate = rateOf(channel, nowMs)
   const listed = { database, channel: name, depth: ring.length, rate, subscribers: subscribers.length }
   const last = ring.at(ring.length - 1)
   return last ? { ...listed, quietMs: Math.max(0, Math.round(nowMs - last.bornMs)) } : listed
@@ -37,9 +38,10 @@ export const listChannels = (stores: readonly Channels[], match: string, nowMs: 
   for (const store of stores)
     for (const channel of store.all()) {
       if (searched++ === searchedMax) return { total, truncated: true, channels }
+      if (isPatternName(channel.name) || isLeaseDatabase(channel.database)) continue
       if (!channel.name.toLowerCase().includes(text)) continue
       if (channels.length === listedMax) return { total, truncated: true, channels }
-      channels.push(describe(channel, nowMs, store.options.retentionCount))
+      channels.push(describe(channel, nowMs))
     }
   return { total, truncated: false, channels }
 }

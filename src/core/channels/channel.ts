@@ -4,6 +4,7 @@ import { precedes } from '../log/lamport-order.js'
 import type { Position } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../protocol.js'
+import type { Retention } from './retention.js'
 
 /** This many of the last records are checked one by one. */
 const nearby = 4
@@ -65,8 +66,9 @@ export class Ring {
   }
 }
 
-/** This channel has evicted all messages of an origin up to `seq`. */
+/** This channel has evicted all messages of an origin up to `seq`. This node knows of `first` and later ones. */
 interface LocalFloor {
+  first: number
   seq: number
   atMs: number
 }
@@ -95,8 +97,14 @@ export class Channel implements ChannelRef {
     readonly database: string,
     readonly name: string,
     slabs: RecordStore,
+    readonly retention: Retention,
   ) {
     this.ring = new Ring(slabs)
+  }
+
+  /** The floors that mean a gap. Replaced states have floors too, because other nodes may have other rules. */
+  get losses(): ReadonlyMap<OriginLog, LocalFloor> {
+    return this.retention.isState && this.ring.length > 0 ? noFloors : this.floors
   }
 
   /** True if it has had no messages for a while. */
@@ -131,13 +139,14 @@ export class Channel implements ChannelRef {
     this.#indexes[place] = index
   }
 
-  raise(origin: OriginLog, seq: number, nowMs: number): void {
+  raise(origin: OriginLog, seq: number, atMs: number, first = seq): void {
     if (this.floors.size === 0) this.floors = new Map()
     const floor = this.floors.get(origin)
     if (floor) {
       floor.seq = Math.max(floor.seq, seq)
-      floor.atMs = nowMs
-    } else this.floors.set(origin, { seq, atMs: nowMs })
+      floor.first = Math.min(floor.first, first)
+      floor.atMs = Math.max(floor.atMs, atMs)
+    } else this.floors.set(origin, { first, seq, atMs })
   }
 
   /** Moves old floors to the origin, where they count for all channels. That may add gaps, but hides none. */
@@ -155,6 +164,20 @@ export class Channel implements ChannelRef {
     if (this.floors.size === 0) this.floors = noFloors
   }
 }
+
+/** Where a message on several channels is. It is stored once, and kept while one of these rings holds it. */
+export class SharedChannels implements ChannelRef {
+  constructor(
+    readonly database: string,
+    /** See `joinNames`. */
+    readonly name: string,
+    public channels: readonly Channel[],
+  ) {}
+}
+
+/** Returns the channels whose rings hold a kept message. */
+export const channelsOf = ({ channelRef }: Entry): readonly Channel[] =>
+  channelRef instanceof SharedChannels ? channelRef.channels : [channelRef as Channel]
 
 /** A node in a list of polls with nearly the same timeout. A subscription is its own node, to save an object. */
 export class TimeoutNode {

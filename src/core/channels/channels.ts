@@ -2,76 +2,16 @@ import type { Limit } from '../errors.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { NewMessage } from '../log/record.js'
-import { detachString, type Entry, type OriginLog, type RecordStore } from '../log/record-store.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../protocol.js'
-import { Channel } from './channel.js'
+import { Channel, channelsOf, SharedChannels } from './channel.js'
+import { ChannelMap } from './channel-map.js'
 import { IdempotencyKeys } from './idempotency-keys.js'
+import { isJoined, namesIn } from './names.js'
+import { Pattern } from './patterns.js'
 import { costs, type SharedLimit, Usage } from './usage.js'
-
-interface Database {
-  /** A copy, because the name in a request would keep the whole request in memory. */
-  readonly name: string
-  readonly channels: Map<string, Channel>
-}
-
-/** Channels by database, then by name: no key has to be put together to look for one. */
-class ChannelMap {
-  readonly #databases = new Map<string, Database>()
-  /** The database that was used last. */
-  #recent: Database | undefined;
-
-  *all(): IterableIterator<Channel> {
-    for (const { channels } of this.#databases.values()) yield* channels.values()
-  }
-
-  find(database: string, name: string): Channel | undefined {
-    return this.#of(database)?.channels.get(name)
-  }
-
-  those({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
-    // Most requests name one channel. Waiting polls keep this list, and V8 reserves 17 places when it pushes to an
-    // empty one.
-    const [first = ''] = names
-    if (names.length === 1) {
-      const only = this.find(database, first)
-      return only ? [only] : []
-    }
-    const found: Channel[] = []
-    for (const name of names) {
-      const channel = this.find(database, name)
-      if (channel) found.push(channel)
-    }
-    return found
-  }
-
-  protected add(database: string, name: string, records: RecordStore): Channel {
-    const { name: own, channels } = this.#of(database) ?? this.#begin(detachString(database))
-    const channel = new Channel(own, detachString(name), records)
-    channels.set(channel.name, channel)
-    return channel
-  }
-
-  protected delete({ database, name }: Channel): void {
-    const channels = this.#of(database)?.channels
-    channels?.delete(name)
-    if (channels?.size !== 0) return
-    this.#databases.delete(database)
-    this.#recent = undefined
-  }
-
-  #of(name: string): Database | undefined {
-    if (this.#recent?.name !== name) this.#recent = this.#databases.get(name)
-    return this.#recent
-  }
-
-  #begin(name: string): Database {
-    const database = { name, channels: new Map<string, Channel>() }
-    this.#databases.set(name, database)
-    return database
-  }
-}
 
 /** Counting takes some milliseconds while a member is silent, so it is not done for each publish. */
 const recountMs = 100
@@ -111,7 +51,7 @@ class Reservations {
         const entry = origin.at(seq)
         if (!entry) continue
         const { database, channel, extra } = entry
-        if (!this.channels.find(database, channel)) this.#add(database, costs.channel)
+        for (const name of namesIn(channel)) if (!this.channels.find(database, name)) this.#add(database, costs.channel)
         if (extra.key !== undefined) this.#add(database, costs.key)
       }
   }
@@ -127,7 +67,18 @@ const floorLives = 3
 /** Number of channels that are checked in each sweep. */
 const sweepCount = 4000
 
-const heapOf = ({ extra }: Entry): number => costs.message + (extra.traceparent === undefined ? 0 : costs.trace)
+/** A pattern stays this long without subscribers. Otherwise each long poll would search for its channels again. */
+const patternIdleMs = 60_000
+
+const heapOf = ({ extra, channelRef }: Entry): number => {
+  const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
+  return costs.message + names + (extra.traceparent === undefined ? 0 : costs.trace)
+}
+
+/** Learns of each change of the channels of presence. */
+export interface PinnedListener {
+  changed(channel: Channel, isKept: boolean): void
+}
 
 /**
  * All channels with their messages. Each channel has a maximum number of messages. Age and total size are limited for
@@ -153,8 +104,9 @@ export class Channels extends ChannelMap {
     readonly options: CoreOptions,
     readonly usage = new Usage(options),
     readonly counters = { evicted: 0 },
+    private readonly pinned?: PinnedListener,
   ) {
-    super()
+    super(orderedLog.slabs, options)
     const released = (entry: Entry): void => {
       if (!entry.kept) entry.origin.drop(entry.seq)
     }
@@ -165,11 +117,12 @@ export class Channels extends ChannelMap {
   /** Reserves memory for the new channels and the new `keys` of a publish. Returns the limit if there is no room. */
   reserve(messages: readonly NewMessage[], keys: number, nowMs: number): Limit | undefined {
     let added: Set<string> | undefined
-    for (const { database, channel } of messages) {
-      if (this.find(database, channel)?.isCounted) continue
-      added ??= new Set()
-      added.add(channel)
-    }
+    for (const { database, channel } of messages)
+      for (const name of namesIn(channel)) {
+        if (this.find(database, name)?.isCounted) continue
+        added ??= new Set()
+        added.add(name)
+      }
     if (!added && keys === 0) return undefined
     const database = messages[0]?.database ?? ''
     const channels = added?.size ?? 0
@@ -191,7 +144,7 @@ export class Channels extends ChannelMap {
   open(database: string, name: string): Channel {
     const known = this.find(database, name)
     if (known) return known
-    const channel = this.add(database, name, this.orderedLog.slabs)
+    const channel = this.add(database, name)
     this.#addHeap(channel.database, costs.channel + name.length)
     return channel
   }
@@ -206,12 +159,14 @@ export class Channels extends ChannelMap {
   #count(channel: Channel): void {
     if (channel.isCounted) return
     channel.isCounted = true
+    this.index(channel)
     this.size++
     this.usage.channels.add(channel.database, 1)
   }
 
   /** Its last subscriber has left. A poll may have a thousand channels, so they are removed a few at a time. */
   release(channel: Channel): void {
+    if (channel instanceof Pattern) channel.usedMs = this.#nowMs
     if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
     channel.isReleased = true
     this.#released.push(channel)
@@ -229,9 +184,12 @@ export class Channels extends ChannelMap {
 
   /** Removes a channel without messages, and completely if it has no subscribers. */
   #settle(channel: Channel): void {
-    if (!channel.isEmpty || channel.gone) return
+    if (channel instanceof Pattern && channel.subscribers.length > 0) channel.usedMs = this.#nowMs
+    const isUsed = channel instanceof Pattern ? this.#nowMs - channel.usedMs < patternIdleMs : !channel.isEmpty
+    if (isUsed || channel.gone) return
     if (channel.isCounted) {
       channel.isCounted = false
+      this.unindex(channel)
       this.size--
       this.usage.channels.add(channel.database, -1)
     }
@@ -243,7 +201,10 @@ export class Channels extends ChannelMap {
 
   /** Another log replaces this one, which has one database only. */
   close(database: string): void {
-    for (const channel of this.all()) if (channel.isCounted) this.usage.channels.add(channel.database, -1)
+    for (const channel of this.all()) {
+      if (channel.isCounted) this.usage.channels.add(channel.database, -1)
+      if (channel.retention.pinnedMs !== undefined) this.pinned?.changed(channel, false)
+    }
     this.#addHeap(database, -this.#heapBytes)
     this.#addMessageHeap(-this.#messageHeap)
   }
@@ -261,6 +222,16 @@ export class Channels extends ChannelMap {
     if (channel.dirty || channel.subscribers.length === 0) return
     channel.dirty = true
     this.#dirty.push(channel)
+  }
+
+  /** The messages or floors of this channel have changed. Its patterns follow. */
+  #changed(channel: Channel, hasLost: boolean): void {
+    this.#touch(channel)
+    if (channel.retention.pinnedMs !== undefined) this.pinned?.changed(channel, channel.ring.length > 0)
+    for (const pattern of this.patternsOf(channel)) {
+      if (hasLost) pattern.cover(channel)
+      this.#touch(pattern)
+    }
   }
 
   /** Adds a committed message. If it repeats a key, returns the first message with that key instead. */
@@ -283,22 +254,39 @@ export class Channels extends ChannelMap {
   #insert(entry: Entry): void {
     const { channelRef } = entry
     // Usually the channel existed when the message arrived.
-    const channel =
-      channelRef instanceof Channel && !channelRef.gone ? channelRef : this.open(entry.database, entry.channel)
-    entry.channelRef = channel
-    this.#count(channel)
-    channel.ring.insert(entry)
+    if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
+    const channels = channelsOf(entry)
+    for (const channel of channels) {
+      this.#count(channel)
+      channel.ring.insert(entry)
+      this.#changed(channel, false)
+    }
     entry.kept = true
+    entry.isPinned = channels[0]?.retention.pinnedMs !== undefined
     entry.origin.keep(entry.seq)
-    this.bytes += entry.size
-    this.count++
-    this.#addMessageHeap(heapOf(entry))
-    this.#touch(channel)
+    this.#charge(entry, 1)
     // The message comes from a node that was away for long. Others may have had and evicted it.
     if (this.#nowMs - entry.bornMs > this.options.retentionMs) this.#evict(entry)
-    while (channel.ring.length > this.options.retentionCount) this.#evict(channel.ring.at(0) as Entry)
+    for (const channel of channels)
+      while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
     while (this.bytes > this.options.retentionBytes && this.evictOldest());
     while (this.#messageHeap > this.usage.messageHeapMax && this.evictOldest());
+  }
+
+  #openFor({ database, channel }: Entry): Channel | SharedChannels {
+    if (!isJoined(channel)) return this.open(database, channel)
+    const channels = namesIn(channel).map((name) => this.open(database, name))
+    return new SharedChannels(channels[0]?.database ?? '', channel, channels)
+  }
+
+  /** `count` is 1 for a message that is kept from now on, and -1 for one that goes. */
+  #charge(entry: Entry, count: 1 | -1): void {
+    if (entry.isPinned) this.#addHeap(entry.database, count * entry.size)
+    else {
+      this.bytes += count * entry.size
+      this.count += count
+      this.#addMessageHeap(count * heapOf(entry))
+    }
   }
 
   /** Returns false if no message is left. */
@@ -313,17 +301,23 @@ export class Channels extends ChannelMap {
     return true
   }
 
-  /** Removes a message from its ring, and remembers that it existed. */
   #evict(entry: Entry): void {
-    const channel = entry.channelRef as Channel
+    for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
+  }
+
+  /** Removes a message from one ring, and remembers that it existed. The loss of one with a time to live is no gap. */
+  #evictFrom(channel: Channel, entry: Entry): void {
     channel.ring.remove(entry)
+    if (entry.extra.ttlMs === undefined) channel.raise(entry.origin, entry.seq, this.#nowMs)
+    this.#changed(channel, true)
+    const { channelRef } = entry
+    if (channelRef instanceof SharedChannels) {
+      channelRef.channels = channelRef.channels.filter((other) => other !== channel)
+      if (channelRef.channels.length > 0) return
+    }
+    if (!entry.isPinned) this.counters.evicted++
+    this.#charge(entry, -1)
     entry.kept = false
-    channel.raise(entry.origin, entry.seq, this.#nowMs)
-    this.bytes -= entry.size
-    this.count--
-    this.counters.evicted++
-    this.#addMessageHeap(-heapOf(entry))
-    this.#touch(channel)
     this.#discard(entry)
   }
 
@@ -346,7 +340,7 @@ export class Channels extends ChannelMap {
     const channel = this.open(floor.database, floor.channel)
     channel.raise(origin, floor.seq, nowMs)
     this.#count(channel)
-    this.#touch(channel)
+    this.#changed(channel, true)
   }
 
   /** Marks all channels as changed, so all subscribers are checked. */
@@ -354,8 +348,9 @@ export class Channels extends ChannelMap {
     for (const channel of this.all()) this.#touch(channel)
   }
 
-  /** Checks some channels: moves old floors to their origins, and removes idle channels. */
+  /** Checks some channels: removes expired messages, moves old floors to their origins, and removes idle channels. */
   tidy(nowMs: number): void {
+    this.#nowMs = nowMs
     const atMs = nowMs - floorLives * this.options.retentionMs
     this.#removeReleased(sweepCount)
     this.#sweep ??= this.all()
@@ -366,16 +361,28 @@ export class Channels extends ChannelMap {
         return
       }
       const channel = next.value
+      this.#dropExpired(channel, nowMs)
       channel.fold(atMs)
       this.#settle(channel)
+    }
+  }
+
+  /** An expired lease stays for a while. After a split, it must replace the older lease of the other side. */
+  #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): void {
+    for (let entry = ring.at(0); entry; entry = ring.at(0)) {
+      if ((pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs) > nowMs) return
+      this.#evict(entry)
     }
   }
 
   /** Returns the floors of these origins for another node, in ascending order. */
   floorsOf(origins: ReadonlySet<OriginLog>): Map<OriginLog, Floor[]> {
     const floors = new Map<OriginLog, Floor[]>([...origins].map((origin) => [origin, []]))
-    for (const { database, name, floors: own } of this.all())
-      for (const [origin, { seq }] of own) floors.get(origin)?.push({ database, channel: name, seq })
+    for (const channel of this.all()) {
+      if (channel.floors.size === 0 || channel instanceof Pattern) continue
+      const { database, name } = channel
+      for (const [origin, { seq }] of channel.floors) floors.get(origin)?.push({ database, channel: name, seq })
+    }
     for (const list of floors.values()) list.sort((a, b) => a.seq - b.seq)
     return floors
   }
@@ -386,6 +393,10 @@ export class Channels extends ChannelMap {
     // Records that were not committed are in no ring.
     for (let unseen = origin.committed + 1; unseen <= Math.min(seq, origin.received); unseen++) origin.drop(unseen)
     this.keys.forget(origin, seq)
+    for (const channel of this.all()) {
+      const first = channel.ring.at(0)
+      if (first?.isPinned && first.origin === origin && first.seq <= seq) this.#evict(first)
+    }
     for (const channel of this.all()) if ((channel.floors.get(origin)?.seq ?? 0) <= seq) channel.forget(origin)
   }
 }

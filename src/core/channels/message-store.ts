@@ -19,10 +19,12 @@ export class MessageStore {
   readonly channels: Channels
   readonly subscribers: Subscribers
   listener: CommitListener | undefined
+  /** False if `ageMs` compares wall clocks, which may be far apart. */
+  hasClusterClock = false
 
   constructor(readonly context: MessageStoreOptions) {
     const { orderedLog } = this
-    this.channels = new Channels(orderedLog, context.options, context.usage, context.results.counters)
+    this.channels = new Channels(orderedLog, context.options, context.usage, context.results.counters, context.rooms)
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
   }
 
@@ -30,6 +32,9 @@ export class MessageStore {
     const { results, options, ageMs } = this.context
     const age = Math.max(0, ageMs(entry))
     if (age < options.retentionMs) results.deliveryTimes.add(age)
+    // The time to live counts from the publish, however long the message took to come here.
+    if (entry.extra.ttlMs !== undefined && this.hasClusterClock)
+      entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
     results.counters.committed++
     this.listener?.commit(entry, results.nowMs)
     const first = this.channels.keep(entry, results.nowMs)

@@ -2,8 +2,9 @@ import { type Cursor, formatCursor, idOf, type OriginMark } from '../log/cursor.
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import type { Entry } from '../log/record-store.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import type { GapReason, Now } from '../protocol.js'
+import { isPresenceName } from './names.js'
 
 interface UnknownOrigin {
   readonly id: NodeId
@@ -24,8 +25,16 @@ export class ReadPosition {
   missed: GapReason | undefined
   /** True if the subscriber has no cursor, so it cannot have missed anything. */
   isFresh = false
+  /** True if it has no cursor, and wants its channels from their beginning. */
+  isEarliest = false
   /** Only messages that are at most this old are read. */
   recentMs: number | undefined
+  /** Only this many of the newest messages of each channel are read. */
+  last: number | undefined
+  /** See `Cursor`. */
+  told: Position | undefined
+  /** The record at which a search of the log has stopped. */
+  scanned: Entry | undefined
   /** True if messages may be left after those that were found last. */
   hasMore = false
   originsMax = Number.POSITIVE_INFINITY
@@ -43,6 +52,7 @@ export class ReadPosition {
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
+    if ('told' in cursor) reading.told = cursor.told
     if (isOurs) return reading
     // Unknown origins beside known ones belong to the other side of a split, and nothing is missing.
     let isRelated = false
@@ -87,6 +97,18 @@ export class ReadPosition {
 
   covers(entry: Entry): boolean {
     return (this.seqs[entry.origin.slot] ?? 0) >= entry.seq
+  }
+
+  /** True if the subscriber must get this message. A list of members that comes late is out of date. */
+  wants(entry: Entry, nowMs: number): boolean {
+    if (this.covers(entry) || entry.expiresMs <= nowMs) return false
+    return entry.time >= this.time || !isPresenceName(entry.channel)
+  }
+
+  /** True if the subscriber has neither read this origin up to `seq`, nor heard that it is lost. */
+  lacks({ id, slot }: OriginLog, seq: number): boolean {
+    const { seqs, told } = this
+    return (seqs[slot] ?? 0) < seq && (told?.seqs[told.origins.indexOf(id)] ?? 0) < seq
   }
 
   /** True if the subscriber is ahead of this node in some way. */

@@ -1,10 +1,13 @@
-import { type Limit, overQuota } from '../errors.js'
+import { type Limit, overQuota, type Refusal } from '../errors.js'
 import { type Cursor, formatCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
+import type { Entry } from '../log/record-store.js'
 import type { Answer, GapReason, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import type { Results } from '../results.js'
 import { AnswerBuilder, gapOf, type StoreContext } from './answer-builder.js'
 import { type Audience, audiencesOf, type Channel, Subscription } from './channel.js'
+import { isPresenceName } from './names.js'
+import { PatternLimits } from './pattern-limits.js'
 import type { ReadPosition } from './read-position.js'
 import { PostponedSubscriptions, WaitingList } from './waiting-list.js'
 
@@ -32,6 +35,12 @@ const isSame = (a: Poll, b: Poll): boolean =>
 /** A subscriber that may be owed a gap waits no longer. By then, its node usually knows. */
 const gapDueMs = 1000
 
+const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is not one that this bus issues' }
+
+const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)
+
+const expires = ({ extra }: Entry): boolean => extra.ttlMs !== undefined
+
 /** Subscribers that get the same answer. */
 interface Group {
   readonly answer: Answer | undefined
@@ -44,6 +53,7 @@ interface Group {
  */
 export class Subscribers {
   readonly builder: AnswerBuilder
+  readonly patterns: PatternLimits
   readonly #results: Results
   readonly #waiting: WaitingList
   readonly #postponed = new PostponedSubscriptions()
@@ -52,6 +62,7 @@ export class Subscribers {
   constructor(readonly context: StoreContext) {
     this.#results = context.results
     this.builder = new AnswerBuilder(context)
+    this.patterns = new PatternLimits(context)
     this.#waiting = new WaitingList(context.channels)
   }
 
@@ -79,22 +90,46 @@ export class Subscribers {
       return
     }
     const start = this.builder.startOf(poll)
-    if (!start) {
-      this.cancel(poll.subscriber)
-      this.#results.refuse(poll, { code: 'bad_cursor', reason: 'the cursor is not one that this bus issues' })
-    } else if (poll.isStream) this.#follow(poll, start)
+    const refusal = start && this.patterns.open(poll, poll.channels)
+    if (!start || refusal) this.#reject(poll, refusal ?? badCursor)
+    else if (poll.isStream) this.#follow(poll, start)
     else this.#read(poll, start)
+  }
+
+  #reject(poll: Poll, refusal: Refusal): void {
+    this.cancel(poll.subscriber)
+    this.#results.refuse(poll, refusal)
+  }
+
+  /** Returns the first messages of a poll, or refuses it. */
+  #find(poll: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
+    const find = () => this.builder.find(poll, start, channels)
+    const found = start.last === undefined ? find() : this.patterns.search(poll, find)
+    if (found && !('code' in found)) return found
+    const max = this.context.options.lastChannelsMax
+    this.#reject(
+      poll,
+      found ?? { code: 'bad_request', reason: `last reads at most ${max} channels: use a narrower pattern` },
+    )
+    return undefined
   }
 
   #read(poll: Poll, start: ReadPosition): void {
     this.cancel(poll.subscriber)
     const channels = this.context.channels.those(poll)
-    const found = this.builder.find(poll, start, channels)
+    if (poll.from === 'now' && channels.some(hasList)) {
+      const { cursor } = this.builder.empty()
+      this.#results.answer([poll.subscriber], { messages: this.builder.lists(channels, cursor), cursor })
+      return
+    }
+    const found = this.#find(poll, start, channels)
+    if (!found) return
     const gap = gapOf(channels, start)
-    if (found.length > 0 || (gap && poll.lenientMs === undefined) || poll.waitMs <= 0) {
+    if (found.length > 0 || start.hasMore || (gap && poll.lenientMs === undefined) || poll.waitMs <= 0) {
       const answer = this.builder.make(channels, start, found, gap)
       // Gaps are counted for each poll, and the age of messages depends on the time, so such answers are not reused.
-      if (found.length > 0 && !gap && start.recentMs === undefined) this.#last = { poll, answer }
+      if (found.length > 0 && !gap && start.recentMs === undefined && !found.some(expires))
+        this.#last = { poll, answer }
       this.#results.answer([poll.subscriber], answer)
       return
     }
@@ -111,10 +146,11 @@ export class Subscribers {
     const stream = this.#streamOf(poll)
     if (!stream) return
     this.#postponed.resume(stream)
-    const found = this.builder.find(poll, start, stream.channels)
+    const found = this.#find(poll, start, stream.channels)
+    if (!found) return
     const gap = gapOf(stream.channels, start)
     const channels = stream.channels.map(({ name }) => name)
-    if (found.length > 0 || gap) {
+    if (found.length > 0 || start.hasMore || gap) {
       stream.isBehind = true
       this.#results.emit({ type: 'catching_up', subscriber, channels })
       this.#results.answer([subscriber], this.builder.make(stream.channels, start, found, gap), true)
@@ -122,11 +158,20 @@ export class Subscribers {
     }
     const ahead = this.#aheadOf(start, gap)
     stream.isBehind = false
-    this.#results.emit({ type: 'subscribed', subscriber, cursor: (ahead ?? this.builder.tip).text(), channels })
+    const cursor = (ahead ?? this.builder.tip).text()
+    this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
+    if (poll.from === 'now') this.#pushLists(subscriber, stream.channels, cursor)
     if (!ahead) return
     // The subscriber is ahead of this node, so it waits alone, for one answer.
     this.cancel(subscriber)
     this.#wait(poll, this.context.channels.openAll(poll), ahead.cursor())
+  }
+
+  /** A stream that starts without a cursor would otherwise see no members until the next change. */
+  #pushLists(subscriber: Subscriber, channels: readonly Channel[], cursor: string): void {
+    if (!channels.some(hasList)) return
+    for (const list of this.builder.lists(channels, cursor))
+      this.#results.push([subscriber], { messages: [list], cursor })
   }
 
   /** Returns the subscription of this stream, a new one if it has other channels now, or none if it is refused. */
@@ -156,6 +201,11 @@ export class Subscribers {
     const { subscriber } = change
     const stream = subscriber.subscription
     if (!(stream instanceof Subscription)) return
+    const refusal = this.patterns.open({ subscriber, database: stream.channels[0]?.database ?? '' }, change.add)
+    if (refusal) {
+      this.#results.emit({ type: 'refuse', subscriber, ...refusal })
+      return
+    }
     const added = this.#waiting.change(stream, change)
     this.#postponed.resubscribed(stream)
     if (typeof added === 'string') this.#refuse(subscriber, added)
@@ -164,6 +214,7 @@ export class Subscribers {
         ? formatCursor(stream.ahead)
         : this.builder.ofSubscription(stream, stream.since).text()
       this.#results.emit({ type: 'resubscribed', subscriber, cursor, added: added.map(({ name }) => name) })
+      if (stream.isCurrent) this.#pushLists(subscriber, added, cursor)
     }
   }
 

@@ -7,12 +7,13 @@ import type { Subscriber } from '../protocol.js'
 /**
  * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are
  * added. A subscriber includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates:
- * in a cluster, a message may need a position of its own.
+ * in a cluster, a message may need a position of its own. `nameCharacter` is for messages on several channels.
  */
 export const costs = {
   channel: 900,
   message: 200,
   trace: 200,
+  nameCharacter: 5,
   key: 850,
   subscriber: 3000,
   subscription: 45,

@@ -1,3 +1,4 @@
+import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
@@ -89,6 +90,11 @@ export class Database {
       else this.publishing.queue.addPoll(poll, results.nowMs)
       return
     }
+    const refusal = subscribers.patterns.open(poll, poll.channels)
+    if (refusal) {
+      results.refuse(poll, refusal)
+      return
+    }
     const start = this.order.before(poll, stream?.first ?? 1)
     if (this.order.takeNewer() && results.nowMs - checkedMs > freshMs) {
       this.follow.open()
@@ -161,7 +167,8 @@ export class Database {
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
     const committed = Math.max(0, next - 1)
     const seen = { committed, lag: Math.max(0, last - committed), fetches: this.history.fetches, restarts, holes }
-    return { database: this.name, stream: name, state, first, last, messages, bytes, replicas, ...seen }
+    const database = isLeaseDatabase(this.name) ? `${publicDatabaseOf(this.name)} (presence)` : this.name
+    return { database, stream: name, state, first, last, messages, bytes, replicas, ...seen }
   }
 }
 

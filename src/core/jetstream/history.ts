@@ -1,3 +1,5 @@
+import { onChannels } from '../channels/answer-builder.js'
+import { Selection } from '../channels/names.js'
 import type { ReadPosition } from '../channels/read-position.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
@@ -117,7 +119,8 @@ export class History {
     }
     this.#subscribers.delete(poll.subscriber)
     if (found.length > 0) {
-      results.answer([poll.subscriber], results.makeAnswer(found, cursor, gap, found[0]?.id), poll.isStream)
+      const answer = results.makeAnswer(found, cursor, gap, found[0]?.id)
+      results.answer([poll.subscriber], { ...answer, more: true }, poll.isStream)
       return
     }
     const waitMs = Math.max(0, reader.untilMs - results.nowMs)
@@ -164,7 +167,7 @@ class HistoryReader {
   #bytes = 0
   readonly untilMs: number
   readonly #bytesMax: number
-  readonly #channels: ReadonlySet<string>
+  readonly #channels: Selection
   /** For each key, the place of its last message. */
   readonly #keys = new Map<string, number>()
 
@@ -176,7 +179,7 @@ class HistoryReader {
   ) {
     this.untilMs = results.nowMs + poll.waitMs
     this.#bytesMax = poll.bytes ?? options.answerBytes
-    this.#channels = new Set(poll.channels)
+    this.#channels = new Selection(poll.channels.map((name) => ({ name })))
     this.place = order.reached(start)
     this.#isFresh = start.isFresh || start.missed !== undefined
     this.gap = start.missed
@@ -262,11 +265,19 @@ class HistoryReader {
       const place = placeOf(seq, i, messages.length)
       const repeats = this.#repeats(message, place, endOf(batch?.seen ?? 0))
       if (place <= this.place) continue
-      if (!repeats && this.#channels.has(message.channel) && !this.#give(message, place)) return
+      const channels = repeats || this.#hasExpired(message, place) ? [] : this.#channels.among(message.channel)
+      if (channels.length > 0 && !this.#give(message, channels, place)) return
       this.place = place
     }
     this.place = endOf(seq)
     this.#isFresh = false
+  }
+
+  /** A message with a time to live counts only while this node keeps it, and so knows its age. */
+  #hasExpired({ ttlMs }: OwnedMessage, place: number): boolean {
+    return (
+      ttlMs !== undefined && (this.order.origin.at(place)?.expiresMs ?? 0) <= this.order.store.context.results.nowMs
+    )
   }
 
   #repeats({ key }: OwnedMessage, place: number, seen: number): boolean {
@@ -278,14 +289,14 @@ class HistoryReader {
   }
 
   /** Returns false if the answer has no room for the message. */
-  #give({ channel, head, tail, traceparent }: OwnedMessage, place: number): boolean {
+  #give({ channel, head, tail, traceparent }: OwnedMessage, channels: readonly string[], place: number): boolean {
     const bytes = head.length + tail.length
     if (this.found.length > 0 && this.#bytes + bytes > this.#bytesMax) {
       this.done = true
       return false
     }
     this.#bytes += bytes
-    const message = { channel, head, tail, id: this.order.idAt(place), late: false }
+    const message = onChannels({ channel, head, tail, id: this.order.idAt(place), late: false }, channels)
     this.found.push(traceparent === undefined ? message : { ...message, traceparent })
     if (this.found.length < this.poll.limit) return true
     this.place = place

@@ -1,4 +1,5 @@
 import type { MessageStore } from '../channels/message-store.js'
+import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
 import {
@@ -12,7 +13,7 @@ import {
   type Subscriber,
 } from '../protocol.js'
 import { Database } from './database.js'
-import type { LogEvent, LogRequest, Presence } from './port.js'
+import type { Announcement, LogEvent, LogRequest } from './port.js'
 
 const tooManyDatabases = overloaded('databases', 'there are too many databases')
 
@@ -22,7 +23,7 @@ export class JetStreamLog implements ReplicatedLog {
   readonly #databases = new Map<string, Database>()
   /** The database that each subscriber asked last. */
   readonly #asked = new WeakMap<Subscriber, Database>()
-  readonly #presences = new Presences(this)
+  readonly #nodes = new KnownNodes(this)
   now: Now
   #leaving = false
   /** True once this node knows which streams exist. */
@@ -38,6 +39,15 @@ export class JetStreamLog implements ReplicatedLog {
 
   get stores(): readonly MessageStore[] {
     return [...this.#databases.values()].map(({ order }) => order.store)
+  }
+
+  storeOf(database: string): MessageStore | undefined {
+    return this.#databases.get(database)?.order.store
+  }
+
+  /** The oldest ready node announces. All nodes share one order, so no list has to be repeated. */
+  get announcerTerm(): string | undefined {
+    return this.#nodes.isOldest(this.now.ms) ? '' : undefined
   }
 
   get unready(): string | undefined {
@@ -67,7 +77,7 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   get nextMs(): number {
-    let nextMs = this.#presences.nextMs
+    let nextMs = this.#nodes.nextMs
     for (const database of this.#databases.values()) nextMs = Math.min(nextMs, database.nextMs)
     return nextMs
   }
@@ -118,6 +128,10 @@ export class JetStreamLog implements ReplicatedLog {
     const database = new Database(name, this, this.context)
     this.#databases.set(name, database)
     database.follow.open()
+    if (isLeaseDatabase(name)) {
+      this.#open(publicDatabaseOf(name))
+      this.#nodes.announce(this.now.ms)
+    }
     return database
   }
 
@@ -135,7 +149,7 @@ export class JetStreamLog implements ReplicatedLog {
     switch (event.is) {
       case 'connected':
         this.#awayReason = undefined
-        this.#presences.announce(this.now.ms)
+        this.#nodes.announce(this.now.ms)
         this.ask({ is: 'list' })
         for (const { follow } of this.#databases.values()) follow.open()
         break
@@ -148,7 +162,8 @@ export class JetStreamLog implements ReplicatedLog {
         for (const name of event.databases) this.#open(name)
         break
       case 'heard':
-        this.#presences.heard(event.presence, this.now.ms)
+        this.#nodes.heard(event.announcement, this.now.ms)
+        for (const name of event.announcement.leaseDatabases) this.#open(name)
         break
       default:
         this.#databases.get(event.database)?.heard(event)
@@ -170,7 +185,7 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   tick(): void {
-    this.#presences.tick(this.now.ms)
+    this.#nodes.tick(this.now.ms)
     for (const database of this.#databases.values()) database.tick()
   }
 
@@ -181,7 +196,7 @@ export class JetStreamLog implements ReplicatedLog {
   leave(): void {
     for (const { publishing } of this.#databases.values()) publishing.expire(Number.POSITIVE_INFINITY)
     this.#leaving = true
-    this.#presences.announce(this.now.ms)
+    this.#nodes.announce(this.now.ms)
   }
 
   /** Nodes confirm nothing to each other. */
@@ -194,16 +209,25 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   /** What this node tells the others. */
-  get presence(): Presence {
+  get announcement(): Announcement {
     const { self, options } = this.context
     const subscribers = this.#sum(({ waiting }) => waiting)
     const ready = this.unready === undefined
-    return { id: self, name: options.name, url: options.url, ready, leaving: this.#leaving, subscribers }
+    const leaseDatabases = [...this.#databases.keys()].filter(isLeaseDatabase)
+    return {
+      id: self,
+      name: options.name,
+      url: options.url,
+      ready,
+      leaving: this.#leaving,
+      subscribers,
+      leaseDatabases,
+    }
   }
 
   status(now: Now): LogState {
     const { unready } = this
-    const members = this.#presences.statuses(now.ms)
+    const members = this.#nodes.statuses(now.ms)
     const inView = members.filter((member) => member.inView).map(({ name }) => name)
     const streams = [...this.#databases.values()].map((database) => database.status())
     return {
@@ -244,12 +268,12 @@ const heartbeatsPerAnnouncement = 4
 const othersMax = 4096
 
 interface Other {
-  presence: Presence
+  announcement: Announcement
   heardMs: number
 }
 
-/** The other nodes on the same log. Only the status needs them, so that clients can spread over them. */
-class Presences {
+/** The other nodes on the same log. Clients spread over them, and the oldest one announces the members of presence channels. */
+class KnownNodes {
   readonly #others = new Map<string, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
 
@@ -261,7 +285,7 @@ class Presences {
 
   announce(nowMs: number): void {
     this.#announcedMs = nowMs
-    this.log.ask({ is: 'announce', presence: this.log.presence })
+    this.log.ask({ is: 'announce', announcement: this.log.announcement })
   }
 
   tick(nowMs: number): void {
@@ -271,20 +295,28 @@ class Presences {
     for (const [id, { heardMs }] of this.#others) if (nowMs - heardMs > retentionMs) this.#others.delete(id)
   }
 
-  heard(presence: Presence, nowMs: number): void {
-    if (presence.id === this.log.presence.id) return
+  heard(announcement: Announcement, nowMs: number): void {
+    if (announcement.id === this.log.announcement.id) return
     // A restarted node replaces its entry from before.
     for (const [id, other] of this.#others)
-      if (other.presence.name === presence.name && id < presence.id) this.#others.delete(id)
-    if (this.#others.size < othersMax || this.#others.has(presence.id))
-      this.#others.set(presence.id, { presence, heardMs: nowMs })
+      if (other.announcement.name === announcement.name && id < announcement.id) this.#others.delete(id)
+    if (this.#others.size < othersMax || this.#others.has(announcement.id))
+      this.#others.set(announcement.id, { announcement, heardMs: nowMs })
+  }
+
+  /** True if no older node is alive and ready. */
+  isOldest(nowMs: number): boolean {
+    const { self, options } = this.log.context
+    for (const [id, { announcement, heardMs }] of this.#others)
+      if (id < self && announcement.ready && nowMs - heardMs < options.suspectMs) return false
+    return true
   }
 
   statuses(nowMs: number): MemberStatus[] {
     const rest = { ...ownStatus, address: '' }
-    const { leaving: _, ...own } = this.log.presence
-    const others = [...this.#others.values()].map(({ presence, heardMs }): MemberStatus => {
-      const { leaving, ...announced } = presence
+    const { leaving: _, leaseDatabases: _own, ...own } = this.log.announcement
+    const others = [...this.#others.values()].map(({ announcement, heardMs }): MemberStatus => {
+      const { leaving, leaseDatabases: _, ...announced } = announcement
       const isAlive = !leaving && nowMs - heardMs < this.log.context.options.suspectMs
       const state = leaving ? 'down' : isAlive ? 'alive' : 'suspect'
       return { ...announced, ...rest, self: false, state, inView: isAlive, heardMs: Math.round(nowMs - heardMs) }

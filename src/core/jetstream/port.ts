@@ -42,13 +42,15 @@ export interface Stream {
 }
 
 /** What a node announces to the others on the same log. */
-export interface Presence {
+export interface Announcement {
   readonly id: NodeId
   readonly name: string
   readonly url: string
   readonly ready: boolean
   readonly leaving: boolean
   readonly subscribers: number
+  /** The databases in which it has opened leases. The announcer must read them, too. */
+  readonly leaseDatabases: readonly string[]
 }
 
 /** Requests of the core to JetStream. Each is answered by one event, named in its comment. `announce` has none. */
@@ -76,7 +78,7 @@ export type LogRequest =
     }
   /** Fetches one page, from this message on. `fetched`, `unfetched` */
   | { readonly is: 'fetch'; readonly database: string; readonly fetch: number; readonly from: number }
-  | { readonly is: 'announce'; readonly presence: Presence }
+  | { readonly is: 'announce'; readonly announcement: Announcement }
 
 /** Events from JetStream. */
 export type LogEvent =
@@ -84,7 +86,7 @@ export type LogEvent =
   | { readonly is: 'connected'; readonly bytesMax: number }
   | { readonly is: 'away'; readonly reason: string }
   | { readonly is: 'listed'; readonly databases: readonly string[] }
-  | { readonly is: 'heard'; readonly presence: Presence }
+  | { readonly is: 'heard'; readonly announcement: Announcement }
   | DatabaseEvent
 
 export type DatabaseEvent = { readonly database: string } & (

@@ -1,3 +1,4 @@
+import type { Channel } from '../channels/channel.js'
 import { MessageStore } from '../channels/message-store.js'
 import { type OriginStatus, type ReadPosition, UnknownOrigins } from '../channels/read-position.js'
 import type { LogContext } from '../engine.js'
@@ -60,7 +61,7 @@ class StreamOrigin extends OriginLog {
   override oldest(): Entry | undefined {
     for (; this.#oldest < this.#cells.length; this.#oldest++) {
       const entry = this.#entry(this.#oldest)
-      if (entry?.kept) return entry
+      if (entry?.kept && !entry.isPinned) return entry
     }
     return undefined
   }
@@ -189,10 +190,14 @@ export class StreamLog {
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
     const start = this.store.subscribers.builder.startOf(poll)
-    if (!start || start.recentMs !== undefined || poll.from === 'now') return undefined
+    if (!start || (start.isFresh && !start.isEarliest)) return undefined
     if (start.missed && poll.lenientMs !== undefined) return undefined
     const place = Math.max(this.reached(start), endOf(first - 1))
-    return place < this.keptFrom(poll) ? start : undefined
+    if (place >= this.keptFrom(poll)) return undefined
+    const isDeleted = ({ losses }: Channel): boolean =>
+      (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= place
+    if (start.isEarliest && this.store.channels.those(poll).some(isDeleted)) start.missed = 'evicted'
+    return start
   }
 
   reached({ seqs }: ReadPosition): number {
@@ -214,7 +219,7 @@ export class StreamLog {
   /** From this place on, this node keeps all messages of the poll's channels. */
   keptFrom(poll: Poll): number {
     let place = this.origin.evictedUpTo
-    for (const { floors } of this.store.channels.those(poll)) place = Math.max(place, floors.get(this.origin)?.seq ?? 0)
+    for (const { losses } of this.store.channels.those(poll)) place = Math.max(place, losses.get(this.origin)?.seq ?? 0)
     return place
   }
 }

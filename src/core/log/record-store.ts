@@ -22,7 +22,7 @@ export class Slab {
   /** The length of `head`, with which each text begins. */
   readonly headLengths = new Int32Array(slabCells)
   readonly ranks = new Int32Array(slabCells)
-  /** 1 while a ring holds the record. */
+  /** 1 while a ring holds the record; 2 if it is also pinned. */
   readonly kept = new Uint8Array(slabCells)
   readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
   readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
@@ -161,10 +161,11 @@ export interface ChannelRef {
 }
 
 /** Returns the fields that most records do not have. */
-const extraOf = ({ key, digest, traceparent, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
+const extraOf = ({ key, digest, traceparent, ttlMs, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
   key,
   digest,
   traceparent,
+  ttlMs,
   seen,
   holdMs,
   more,
@@ -221,17 +222,36 @@ export class Entry {
     return this.slab.bornMs[this.index] ?? 0
   }
 
+  set bornMs(ms: number) {
+    this.slab.bornMs[this.index] = Math.floor(ms)
+  }
+
+  /** From this time on, nobody receives it. */
+  get expiresMs(): number {
+    const { ttlMs } = this.extra
+    return ttlMs === undefined ? Number.POSITIVE_INFINITY : this.bornMs + ttlMs
+  }
+
   /** The memory that it needs, in bytes. It never changes. */
   get size(): number {
     return this.slab.sizes[this.index] ?? 0
   }
 
   get kept(): boolean {
-    return this.slab.kept[this.index] === 1
+    return this.slab.kept[this.index] !== 0
   }
 
   set kept(isKept: boolean) {
     this.slab.kept[this.index] = isKept ? 1 : 0
+  }
+
+  /** True for a kept record that the limits for all channels do not evict. See `Retention`. */
+  get isPinned(): boolean {
+    return this.slab.kept[this.index] === 2
+  }
+
+  set isPinned(isPinned: boolean) {
+    this.slab.kept[this.index] = isPinned ? 2 : 1
   }
 
   /** Its channel once it is committed. Before that, the channel may be gone by now. */
@@ -315,7 +335,7 @@ export class Entry {
 
   record(): Record {
     const { database, channel, head, tail, seq, time, extra } = this
-    const { key, digest = '', traceparent, seen, holdMs, more } = extra
+    const { key, digest = '', traceparent, ttlMs, seen, holdMs, more } = extra
     const record: Unfinished<Record> = { database, channel, head, tail, seq, time }
     if (extra === noExtra) return record
     if (key !== undefined) {
@@ -323,6 +343,7 @@ export class Entry {
       record.digest = digest
     }
     if (traceparent !== undefined) record.traceparent = traceparent
+    if (ttlMs !== undefined) record.ttlMs = ttlMs
     if (seen !== undefined) record.seen = seen
     if (holdMs !== undefined) record.holdMs = holdMs
     if (more !== undefined) record.more = more
@@ -357,9 +378,10 @@ export const entryOf = (
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(message)
   slab.channelRefs[index] = channelRef
-  const { key, head, tail, traceparent, more } = message
+  const { key, head, tail, traceparent, ttlMs, more } = message
   slab.headLengths[index] = head.length
-  if (key !== undefined || traceparent !== undefined || more !== undefined) setExtra(slab, index, extraOf(message))
+  if (key !== undefined || traceparent !== undefined || ttlMs !== undefined || more !== undefined)
+    setExtra(slab, index, extraOf(message))
   if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
   return entry
 }
@@ -461,12 +483,12 @@ export class OriginLog {
     if (seq < this.#oldest) this.#oldest = seq
   }
 
-  /** Returns the oldest record that is in a ring. */
+  /** Returns the oldest record that is in a ring and not pinned. */
   oldest(): Entry | undefined {
     if (this.#oldest < this.#base) this.#oldest = this.#base
     for (; this.#oldest <= this.committed; this.#oldest++) {
       const entry = this.at(this.#oldest)
-      if (entry?.kept) return entry
+      if (entry?.kept && !entry.isPinned) return entry
     }
     return undefined
   }

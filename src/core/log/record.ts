@@ -24,6 +24,7 @@ export interface Piece {
 /** A new message. The API has checked its names, and that its content is one JSON object. */
 export interface NewMessage {
   readonly database: string
+  /** One name, or several: see `joinNames`. */
   readonly channel: string
   /** As in `MessageBody`. */
   readonly head: string
@@ -34,6 +35,8 @@ export interface NewMessage {
   readonly digest?: string
   /** The trace that the publisher named. See `traceparentOf`. */
   readonly traceparent?: string
+  /** Nobody receives the message when it is older. Its loss is no gap. */
+  readonly ttlMs?: number
 }
 
 /** A message that is valid after the current step. */

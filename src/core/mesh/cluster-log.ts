@@ -41,7 +41,7 @@ export abstract class ClusterLog {
   readonly #unknownOrigins: UnknownOrigins
 
   /** `silenceMs`: how long a silent node may go unnoticed. */
-  constructor({ self, options, random, now, results, usage }: LogContext, silenceMs: number) {
+  constructor({ self, options, random, now, results, usage, rooms }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
     this.options = options
@@ -57,7 +57,8 @@ export abstract class ClusterLog {
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
     this.#unknownOrigins = unknownOrigins
-    this.store = new MessageStore({ options, results, usage, unknownOrigins, ageMs: this.ageMs.bind(this) })
+    this.store = new MessageStore({ options, results, usage, rooms, unknownOrigins, ageMs: this.ageMs.bind(this) })
+    this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
     this.tombstones = new Tombstones(this.orderedLog, options)
@@ -122,6 +123,10 @@ export abstract class ClusterLog {
 
   get serves(): boolean {
     return this.refusal === undefined
+  }
+
+  storeOf(): MessageStore {
+    return this.store
   }
 
   begin(now: Now): void {

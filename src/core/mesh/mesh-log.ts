@@ -124,6 +124,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return 2 * this.viewChange.view.members.length + 1
   }
 
+  /** The oldest member announces. */
+  get announcerTerm(): string | undefined {
+    const { view, frozen } = this.viewChange
+    return view.members[0] === this.self && !frozen ? viewText(view.id) : undefined
+  }
+
   pulse(): Pulse {
     return { member: this.self, counter: ++this.#pulses }
   }

@@ -80,7 +80,7 @@ export class Followers implements CommitListener {
   receive(from: NodeId, message: ObserverMessage): void {
     if (message.type === 'follow') this.#follow(from, message)
     else if (message.type === 'unfollow') this.#unfollow(from)
-    else if (message.type === 'presence') this.#announced.set(from, message.observers)
+    else if (message.type === 'observers') this.#announced.set(from, message.observers)
     else if (message.type === 'forward') this.#forward(from, message)
     else if (message.type === 'ping') this.#pong(from, message.sentMs)
   }

@@ -131,6 +131,7 @@ const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than
  * to it. It takes no part in views: it applies decisions and makes none.
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
+  readonly announcerTerm = undefined
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []
   /** Addresses that answer and refuse this node. */
@@ -138,7 +139,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly log: FollowedLog
   readonly source: Source
   readonly forwards: Forwards
-  /** When this node last sent its presence. */
+  /** When this node last sent its observers. */
   #presentMs = Number.NEGATIVE_INFINITY
   #pingedMs = Number.NEGATIVE_INFINITY
   /** When it last asked its source for what is missing. */
@@ -323,7 +324,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #present(): void {
     this.#presentMs = this.now.ms
-    this.send({ type: 'presence', observers: this.observers })
+    this.send({ type: 'observers', observers: this.observers })
     this.#ping([...this.source.candidates.keys()])
   }
 

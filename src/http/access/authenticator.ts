@@ -24,6 +24,10 @@ export interface AuthRequest {
 export interface Identity {
   /** Returns the channels that the client subscribes to when it requests these. */
   reads(channels: readonly string[]): readonly string[]
+  /** True if it may subscribe to patterns. `reads` then gets them among the channels: see `patternName`. */
+  readonly readsPatterns?: boolean
+  /** What lists of members show about it. */
+  readonly info?: unknown
   /** Throws BusError if the client may not publish to this channel. Undefined: it may publish to all channels. */
   checkPublish?(channel: string): void
   /** When its access ends, in the time of `performance.now()`. */
@@ -66,4 +70,4 @@ export interface Authenticator {
   counters(): { readonly [name: string]: number }
 }
 
-export const anonymous: Identity = { reads: (channels) => channels }
+export const anonymous: Identity = { reads: (channels) => channels, readsPatterns: true }

@@ -2,11 +2,12 @@ import type { Answer, From } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { PollCommand, Route } from '../../http/request.js'
 import { decoded } from '../../http/router.js'
+import { fromText } from '../../http/stream.js'
 import { checkChannel, Fields, refuse, secondsOf, wholeOf } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Body, RopeBuilder } from '../../runtime/rope.js'
-import { channelsOf, endText, headText, waitWithin } from '../subscribing.js'
-import { fromOf, fromText, PollOfMany, subscriptionsOf } from './subscriptions.js'
+import { authorize, channelsOf, endText, headText, type Interest, interestReaders, waitWithin } from '../subscribing.js'
+import { fromOf, PollOfMany, subscriptionsOf } from './subscriptions.js'
 
 export const pollFields = new Fields({
   channels: channelsOf,
@@ -14,6 +15,7 @@ export const pollFields = new Fields({
   subscriptions: subscriptionsOf,
   limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) => wholeOf(reader, 'limit', { min: 1, max: pollLimitMax }),
   timeout: (reader: JsonReader) => secondsOf(reader, 'timeout'),
+  ...interestReaders,
 })
 
 /** Returns the seconds in `Prefer: wait=…` (RFC 7240). An invalid value is ignored. */
@@ -23,7 +25,7 @@ const preferredWait = (prefer: string | string[] | undefined): number | undefine
   return digits === undefined ? undefined : Number(digits)
 }
 
-const pageBody = ({ messages, cursor, gap }: Answer): Body => {
+const pageBody = ({ messages, cursor, gap, more }: Answer): Body => {
   const body = new RopeBuilder()
   body.add('{"messages":[')
   let separator = '{'
@@ -36,30 +38,31 @@ const pageBody = ({ messages, cursor, gap }: Answer): Body => {
   body.add(`],"cursor":"${cursor}"`)
   if (gap) body.add(`,"gap":true,"reason":"${gap.reason}"`)
   if (gap?.oldest !== undefined) body.add(`,"oldest":"${gap.oldest}"`)
-  body.add('}')
+  body.add(more ? ',"more":true}' : '}')
   return body.end()
 }
 
 /** `POST /{database}/bus/poll` */
 export const poll: Route['handle'] = (request, body) => {
   const { context, database, headers, identity } = request
-  const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs } = context.options
-  const {
-    channels,
-    cursor,
-    subscriptions,
-    limit = Math.min(pollLimit, pollLimitMax),
-    timeout,
-  } = pollFields.readBody(body, context.options)
+  const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
+  const fields = pollFields.readBody(body, context.options)
+  const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout } = fields
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
-  const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), longPollTimeoutMs), identity)
+  // A member whose network is gone stays present while its poll waits.
+  const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
+  const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
+  const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)
   if (subscriptions) {
-    if (channels || cursor) refuse('either subscriptions, or channels and cursor')
+    if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
+      refuse('either subscriptions, or channels and cursor')
     return void new PollOfMany(request, limit).begin(subscriptions, waitMs)
   }
+  const { channels, memberships } = authorize(request, fields)
   const command: PollCommand = {
     database,
-    channels: request.authorizeChannels(channels ?? []),
+    channels,
+    memberships,
     from: cursor ?? 'now',
     limit,
     waitMs,
@@ -71,8 +74,7 @@ export const poll: Route['handle'] = (request, body) => {
 }
 
 /** What a stream asks for in its query. */
-interface StreamQuery {
-  readonly channels: readonly string[]
+export interface StreamQuery extends Interest {
   readonly from: From | undefined
 }
 
@@ -85,10 +87,14 @@ const textOf = (part: string): string => decoded(part.replaceAll('+', '%20'))
  */
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 
-/** `channel=a&channel=b&from=now|earliest|id`. The last event id has priority over `from`. Other parameters are ignored. */
+/**
+ * `channel=a&channel=b&pattern=c*&member=ann&info={}&from=now|earliest|last|id`. The last event id has priority over
+ * `from`. Other parameters are ignored.
+ */
 export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
   const channels = new Set<string>()
-  let from: From | undefined
+  const patterns: string[] = []
+  const once: { from?: string; member?: string; info?: string } = {}
   let lastEventId = ''
   for (const pair of query.split('&')) {
     const [name = '', ...rest] = pair.split('=')
@@ -96,13 +102,20 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
     if (name === 'channel') {
       channels.add(checkChannel(textOf(value), options))
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    } else if (name === 'from') {
-      if (from !== undefined) refuse('from is given twice')
-      from = fromText(textOf(value))
+    } else if (name === 'pattern') patterns.push(textOf(value))
+    else if (name === 'from' || name === 'member' || name === 'info') {
+      if (once[name] !== undefined) refuse(`${name} is given twice`)
+      once[name] = textOf(value)
     } else if (value !== '' && isLastEventId(name)) {
       // The last one counts, because clients append theirs to the URL.
       lastEventId = textOf(value)
     }
   }
-  return { channels: [...channels], from: lastEventId === '' ? from : fromText(lastEventId) }
+  const from = lastEventId || once.from
+  return {
+    ...once,
+    channels: [...channels],
+    ...(patterns.length > 0 && { patterns }),
+    from: from === undefined ? undefined : fromText(from),
+  }
 }

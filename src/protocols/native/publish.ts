@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
-import type { BusRequest, PublishFormat } from '../../http/request.js'
+import { type BusRequest, countOf, type PublishFormat } from '../../http/request.js'
 import { Fields, refuse, textOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import {
@@ -25,12 +25,16 @@ const toNewMessages = (reader: JsonReader, source: Source): readonly NewMessage[
   while (reader.nextItem()) {
     if (messages.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
     item.channel = undefined
+    item.channels = undefined
     item.message = undefined
     item.key = undefined
     item.traceparent = undefined
+    item.ttl = undefined
     itemFields.read(reader, 'each of messages', source, item)
     messages.push(toNewMessage(item, source))
   }
+  if (countOf(messages) > messagesPerRequest)
+    refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
   return messages.length > 0 ? messages : refuse('messages must hold at least one message')
 }
 
@@ -64,8 +68,9 @@ export const publish = (
   const header = headerKey(headers)
   if (ack === 'local' && minCopies > 1) refuse('ack "local" waits for one copy only: leave out ack or min_copies')
   if (messages) {
-    if (item.channel !== undefined || item.message || item.key !== undefined)
+    if (item.channel !== undefined || item.channels || item.message || item.key !== undefined)
       refuse('either messages, or channel and message')
+    if (item.ttl !== undefined) refuse('ttl stands for one message: give it to each of messages')
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key stands for one message: give each of messages its own key')
     }

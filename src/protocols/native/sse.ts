@@ -1,12 +1,13 @@
 import type { Answer } from '../../core/protocol.js'
 import type { Protocol } from '../../http/connections/connection.js'
-import type { ErrorResponse } from '../../http/errors.js'
+import { type ErrorResponse, errorResponseOf } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
 import {
   type End,
   type Format,
+  fromText,
   Stream,
   type Streams,
   type StreamTransport,
@@ -14,9 +15,9 @@ import {
 } from '../../http/stream.js'
 import { Fields, refuse } from '../../json/fields.js'
 import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
-import { endText, headText } from '../subscribing.js'
+import { authorize, endText, headText } from '../subscribing.js'
 import { readQuery } from './poll.js'
-import { Frames, fromText, Subscriptions, subscriptionsOf, type Wanted } from './subscriptions.js'
+import { Frames, Subscriptions, subscriptionsOf, type Wanted } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g
 
@@ -130,6 +131,7 @@ class EventStream implements StreamTransport, Protocol {
   readonly isBusy = false
   readonly isIdle = false
   readonly #stream: Stream
+  readonly #sinceMs = performance.now()
   #hasBegun = false
 
   constructor(
@@ -145,10 +147,12 @@ class EventStream implements StreamTransport, Protocol {
   followQuery(): void {
     const { request } = this
     const wanted = readQuery(request.query, request.context.options)
-    const channels = request.authorizeChannels(wanted.channels)
+    const { channels, memberships } = authorize(request, wanted)
     const lastId = request.headers['last-event-id']
+    const from = typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from
     this.#register()
-    this.#stream.follow(channels, typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from)
+    this.#stream.memberships = memberships
+    this.#stream.follow(channels, from)
   }
 
   /** Starts the subscriptions one at a time, because each may have messages to read. */
@@ -168,6 +172,18 @@ class EventStream implements StreamTransport, Protocol {
 
   started(cursor: string): void {
     this.#begin(this.format.wrap(positionEvent(cursor, reconnectMs(this.request.context.options))))
+  }
+
+  caughtUp(cursor: string): void {
+    this.#stream.write(this.format.wrap(event('caught_up', cursor, { cursor })))
+  }
+
+  /** An event stream has no ping. So a member must connect again now and then, to show that it is still there. */
+  checkClient(): void {
+    const { presenceTimeoutMs, heartbeatMs } = this.request.context.options
+    if (this.#stream.probedMs === undefined || performance.now() - this.#sinceMs + heartbeatMs < 2 * presenceTimeoutMs)
+      return
+    this.end(errorResponseOf('draining', 'the stream of a member ends now and then: connect again'))
   }
 
   #begin(first: Body): void {

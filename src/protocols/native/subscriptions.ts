@@ -4,19 +4,17 @@ import type { Answer, Effect, From } from '../../core/protocol.js'
 import type { Identity } from '../../http/access/authenticator.js'
 import { type ErrorResponse, errorResponseOf } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
-import type { HttpRequest } from '../../http/request.js'
+import { type Authorized, checkAccess, type HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
-import { cursorOf, type Format, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
-import { checkChannel, Fields, isNull, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
+import { cursorOf, type Format, fromText, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
+import { checkChannel, Fields, isNull, refuse, textOf, wholeOf } from '../../json/fields.js'
 import { bodyOf } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
-import { endText, headText } from '../subscribing.js'
+import { authorize, endText, headText, type Interest, interestReaders, listOf } from '../subscribing.js'
 
 // One connection may carry many subscriptions, each with channels and a cursor of its own. Their frames are the same
 // JSON objects on a WebSocket, in an event stream and in the response to a poll.
-
-export const fromText = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })
 
 export const fromOf = (reader: JsonReader): From => {
   if (isNull(reader)) return 'now'
@@ -28,30 +26,31 @@ export const fromOf = (reader: JsonReader): From => {
 export const subscriptionIdOf = (reader: JsonReader): number =>
   wholeOf(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
 
-export interface Wanted {
+export interface Wanted extends Interest {
   readonly subscription: number
   /** Not checked yet, so that an invalid name refuses only its own subscription. */
   readonly channels: readonly string[]
   readonly from: From
 }
 
-const listOf = <Item>(reader: JsonReader, name: string, readItem: () => Item): readonly Item[] => {
-  if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
-  const items: Item[] = []
-  for (reader.open(); reader.nextItem(); ) items.push(readItem())
-  return items
-}
-
 export const wantedFields = new Fields({
   subscription: subscriptionIdOf,
   channels: (reader: JsonReader) => listOf(reader, 'channels', () => textOf(reader, 'a channel')),
   from: fromOf,
+  ...interestReaders,
 })
 
-export const toWanted = ({ subscription, channels = [], from = 'now' }: Partial<Wanted>): Wanted =>
+export const toWanted = ({
+  subscription,
+  channels = [],
+  from = 'now',
+  patterns,
+  member,
+  info,
+}: Partial<Wanted>): Wanted =>
   subscription === undefined
     ? refuse('each of subscriptions needs its number, subscription')
-    : { subscription, channels, from }
+    : { subscription, channels, from, patterns, member, info }
 
 const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
   new BusError(
@@ -75,15 +74,18 @@ class Allowance {
   constructor(private readonly request: HttpRequest) {}
 
   /** Returns the channels that the client gets. Throws BusError if it may not have them, or has too many. */
-  take({ channels: names }: Wanted): readonly string[] {
+  take(wanted: Wanted): Authorized {
+    const { channels: names, patterns = [] } = wanted
     const { options } = this.request.context
     if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     const isFull = this.#subscriptions >= options.subscriptionsPerConnection
-    if (isFull || this.#channels + names.length > options.channelsPerConnection) throw tooMany(options)
-    const channels = this.request.authorizeChannels([...new Set(names.map((name) => checkChannel(name, options)))])
+    if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
+      throw tooMany(options)
+    const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
+    const authorized = authorize(this.request, { ...wanted, channels })
     this.#subscriptions++
-    this.#channels += channels.length
-    return channels
+    this.#channels += authorized.channels.length
+    return authorized
   }
 
   giveBack(channels: readonly string[]): void {
@@ -184,10 +186,11 @@ export class Subscriptions {
     if (parent.isClosed) return
     this.remove(subscription)
     try {
-      const channels = this.#allowance.take(wanted)
+      const { channels, memberships } = this.#allowance.take(wanted)
       const stream = new Stream(streams, parent.request, this.#transportOf(subscription), parent)
       this.#all.set(subscription, stream)
       streams.add(stream)
+      stream.memberships = memberships
       stream.follow(channels, wanted.from)
     } catch (error) {
       this.#refuse(subscription, parent.request.refusalOf(error))
@@ -209,7 +212,7 @@ export class Subscriptions {
       await new Promise<void>((resolve) => request.context.workQueue.later(resolve))
       if (stream.isClosed) continue
       try {
-        request.identity.reads(stream.channels)
+        checkAccess(request.identity, stream)
       } catch (error) {
         request.reportAccess('connected', stream.channels, error)
         this.#refuse(subscription, request.refusalOf(error))
@@ -223,6 +226,7 @@ export class Subscriptions {
       format: frames.formatOf(subscription),
       counts: parent.owner.counts,
       started: (cursor) => parent.write(frames.one('subscribed', subscription, textOfJson({ cursor }))),
+      caughtUp: (cursor) => parent.write(frames.one('caught_up', subscription, textOfJson({ cursor }))),
       end: (why) => (why === 'slow' ? parent.owner.end(why) : this.#refuse(subscription, why)),
     }
   }
@@ -247,7 +251,7 @@ class Part implements ResultHandler {
   constructor(
     private readonly poll: PollOfMany,
     readonly wanted: Wanted,
-    readonly channels: readonly string[],
+    readonly authorized: Authorized,
     readonly headBytes: number,
   ) {
     this.identity = poll.request.identity
@@ -300,13 +304,14 @@ export class PollOfMany implements Framing {
     for (const part of this.#open) {
       if (part.isSettled) continue
       if (this.#size >= responseBytes || (waitMs > 0 && this.#isEnding)) break
-      const { channels, wanted } = part
+      const { authorized, wanted } = part
       const { limit } = this
       bus.step({
         type: 'poll',
         subscriber: part,
         database,
-        channels,
+        channels: authorized.channels,
+        memberships: authorized.memberships,
         from: wanted.from,
         limit,
         bytes: options.pageBytes,
@@ -321,7 +326,8 @@ export class PollOfMany implements Framing {
     else if (effect.type === 'answer' && this.#size < responseBytes) {
       const { subscription, from } = wanted
       addAnswer(this, this.#body, subscription, effect.answer, cursorOf(from))
-      addFrame(this, this.#body, frameStart('heartbeat', subscription), textOfJson({ cursor: effect.answer.cursor }))
+      const { cursor, more } = effect.answer
+      addFrame(this, this.#body, frameStart('heartbeat', subscription), textOfJson({ cursor, more }))
     }
     this.#respondIfDue()
     if (this.#isEnding) return

@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
+import { isPatternName, plainName } from '../../core/channels/names.js'
 import { BusError, type Code } from '../../core/errors.js'
-import type { From } from '../../core/protocol.js'
 import { isSameOrigin } from '../../http/access/cors.js'
 import { type ErrorResponse, errorResponseFor } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
@@ -10,8 +10,8 @@ import { type End, Stream, type Streams, type StreamTransport, type TransportCou
 import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
 import { bodyOf } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
-import { channelsOf } from '../subscribing.js'
-import { readQuery } from './poll.js'
+import { authorize, channelsOf, interestReaders, namesOf } from '../subscribing.js'
+import { readQuery, type StreamQuery } from './poll.js'
 import { publish } from './publish.js'
 import { fromOf, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
 import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
@@ -73,12 +73,20 @@ export const requestFields = new Fields({ id: idOf, type: typeOf, subscription: 
 export const tokenFields = new Fields({ token: (reader: JsonReader) => textOf(reader, 'token') })
 
 /** The other fields of `subscribe` and `unsubscribe`. */
-export const channelFields = new Fields({ channels: channelsOf, from: fromOf })
+export const channelFields = new Fields({ channels: channelsOf, from: fromOf, ...interestReaders })
 
-/** Throws BusError if a socket would have too many channels. Duplicates matter near the limit only. */
-const checkCount = (current: readonly string[], more: readonly string[], max: number): void => {
+/** Throws BusError if a socket would have too many of these. Duplicates matter near the limit only. */
+const checkCount = (what: string, current: readonly string[], more: readonly string[], max: number): void => {
   if (current.length + more.length <= max || new Set([...current, ...more]).size <= max) return
-  throw new BusError('bad_request', `at most ${max} channels on a socket`)
+  throw new BusError('bad_request', `at most ${max} ${what} on a socket`)
+}
+
+/** Returns the names of the core as the members `channels` and `patterns` of a frame. */
+const membersFor = (names: readonly string[]): object => {
+  const patterns = names.filter(isPatternName).map(plainName)
+  return patterns.length === 0
+    ? { channels: names }
+    : { channels: names.filter((name) => !isPatternName(name)), patterns }
 }
 
 /** Returns a frame with these members before those of the body. */
@@ -162,10 +170,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   /** Starts with the channels in the query, if there are any. */
-  begin(channels: readonly string[], from: From | undefined): void {
+  begin(query: StreamQuery): void {
     try {
       this.streams.add(this.#stream)
-      if (channels.length > 0) this.#stream.follow(this.request.authorizeChannels(channels), from)
+      if (query.channels?.length || query.patterns || query.member !== undefined) this.#follow(query, undefined)
     } catch (error) {
       this.end(errorResponseFor(error))
     }
@@ -175,7 +183,11 @@ class WebSocketSession implements StreamTransport, FrameListener {
     const id = this.#subscribing
     const named = id === undefined ? {} : { id }
     this.#subscribing = undefined
-    this.#stream.write(jsonFrame({ type: 'subscribed', ...named, channels, cursor }))
+    this.#stream.write(jsonFrame({ type: 'subscribed', ...named, ...membersFor(channels), cursor }))
+  }
+
+  caughtUp(cursor: string): void {
+    this.#stream.write(jsonFrame({ type: 'caught_up', cursor }))
   }
 
   end(why: End): void {
@@ -247,7 +259,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       else if (id === undefined) return
       else if (type === 'publish') this.#publish(id, data)
       else if (type === 'authenticate') void this.#authenticate(id, data)
-      else if (type === 'subscribe') this.#subscribe(id, data)
+      else if (type === 'subscribe') this.#follow(channelFields.readBody(this.#read(data), this.#options), id)
       else this.#unsubscribe(id, data)
     } catch (error) {
       if (id === undefined) this.#endWith(this.request.refusalOf(error))
@@ -271,7 +283,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
     request.connection.pause()
     try {
       const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
-      await request.replaceToken('connect', token, this.#stream.channels)
+      await request.replaceToken('connect', token, this.#stream)
       this.#stream.write(jsonFrame({ type: 'authenticated', id }))
       await this.#subscriptions?.authorize()
     } catch (error) {
@@ -285,23 +297,33 @@ class WebSocketSession implements StreamTransport, FrameListener {
     return new JsonReader(data, this.#options)
   }
 
-  #subscribe(id: RequestId, data: Buffer): void {
-    const { channels = [], from } = channelFields.readBody(this.#read(data), this.#options)
-    const current = this.#stream.channels
-    if (from !== undefined && current.length > 0) {
+  /** Adds channels to those that have no subscription number. */
+  #follow(wanted: Partial<StreamQuery>, id: RequestId | undefined): void {
+    const stream = this.#stream
+    const { channelsPerRequest, patternsPerRequest, membershipsPerRequest } = this.#options
+    const current = stream.channels
+    if (wanted.from !== undefined && current.length > 0) {
       throw new BusError('bad_request', 'a socket has one position: from can be given with the first channels only')
     }
-    const wanted = this.request.authorizeChannels(channels)
-    checkCount(current, wanted, this.#options.channelsPerRequest)
+    const { channels, memberships } = authorize(this.request, wanted)
+    checkCount('channels', current, channels, channelsPerRequest)
+    if (wanted.patterns)
+      checkCount('patterns', current.filter(isPatternName), channels.filter(isPatternName), patternsPerRequest)
+    if (memberships) {
+      const others = (stream.memberships ?? []).filter(({ channel }) => !channels.includes(channel))
+      if (others.length + memberships.length > membershipsPerRequest)
+        refuse(`a socket is a member of at most ${membershipsPerRequest} channels`)
+      stream.memberships = [...others, ...memberships]
+    }
     this.#subscribing = id
-    if (current.length > 0) this.#stream.add(wanted)
-    else this.#stream.follow(wanted, from)
+    if (current.length > 0) stream.add(channels)
+    else stream.follow(channels, wanted.from)
   }
 
   #unsubscribe(id: RequestId, data: Buffer): void {
-    const { channels = [] } = channelFields.readBody(this.#read(data), this.#options)
-    if (channels.length === 0) refuse('channels must name at least one channel')
-    this.#stream.write(jsonFrame({ type: 'unsubscribed', id, channels: this.#stream.remove(channels) }))
+    const names = namesOf(channelFields.readBody(this.#read(data), this.#options), this.#options)
+    if (names.length === 0) refuse('channels must name at least one channel')
+    this.#stream.write(jsonFrame({ type: 'unsubscribed', id, ...membersFor(this.#stream.remove(names)) }))
   }
 
   #publish(id: RequestId, data: Buffer): void {
@@ -385,14 +407,14 @@ export const socketRoute = (streams: Streams): Route => {
     if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path speaks WebSocket only')
     checkOrigin(request)
     streams.checkRoom(request)
-    const { channels, from } = readQuery(request.query, streams.options)
+    const query = readQuery(request.query, streams.options)
     // The library does not accept a list of protocols, although RFC 6455, section 4.2.1, allows one.
     request.headers.upgrade = 'websocket'
     const link = new WebSocketLink(request)
     server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
       const session = new WebSocketSession(request, ws, streams, counts)
       request.connection.protocol = new FrameReader(request, link, ws, session)
-      session.begin(channels, from)
+      session.begin(query)
       request.connection.proceed()
     })
   }

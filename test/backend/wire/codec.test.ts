@@ -151,7 +151,7 @@ test('fields are held to their types and ranges', (t) => {
     ['a holder missing', [6, view, [a], [[a, 1]], [], 1, true, []]],
     ['a flag as number', [5, view, [], 1, 1, []]],
     ['too many members', [3, view, Array.from({ length: 4097 }, () => a)]],
-    ['a name too long', [2, view, [1], 1, [[5, null, Buffer.from('{}'), 'x'.repeat(257), 'main']]]],
+    ['a name too long', [2, view, [1], 1, [[5, null, Buffer.from('{}'), 'a', 'x'.repeat(258)]]]],
     ['a name too long in UTF-8', [2, view, [1], 1, [[5, null, Buffer.from('{}'), 'é'.repeat(129), 'main']]]],
     ['an empty name', [2, view, [1], 1, [[5, null, Buffer.from('{}'), '', 'main']]]],
     ['a first record without names', [2, view, [1], 1, [[5, null, Buffer.from('{}')]]]],

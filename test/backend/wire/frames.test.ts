@@ -111,7 +111,7 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     ...forwardId,
     outcome: { ok: false, code: 'overloaded', reason: 'full', unknown: true, limit: 'memory' },
   },
-  presence: { observers: [{ id: b, name: 'two', url: 'http://two', ready: true, subscribers: 2 }] },
+  observers: { observers: [{ id: b, name: 'two', url: 'http://two', ready: true, subscribers: 2 }] },
 }
 
 const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as Message)

@@ -45,7 +45,7 @@ export const observerMessages = ({ id, count, text, ends, message, records }: Pa
       rank: count,
     }),
     fc.record({
-      type: fc.constant('presence' as const),
+      type: fc.constant('observers' as const),
       observers: fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), subscribers: count }), {
         maxLength: 3,
       }),

@@ -25,21 +25,20 @@ class Twin {
     return kept
   }
 
-  read(from: number, channels: readonly string[], limit: number): { texts: number[]; next: number; gap: boolean } {
+  read(from: number, channels: readonly string[], limit: number) {
     const kept = this.kept()
     const texts: number[] = []
-    let gap = false
+    const lost: number[] = []
+    let more = false
     let next = this.all.length
     for (let i = from; i < this.all.length; i++) {
       const each = this.all[i]
       if (!each || !channels.includes(each.channel)) continue
-      if (!kept.has(i)) gap = true
-      else if (texts.push(each.text) === limit) {
-        next = i + 1
-        break
-      }
+      if (!kept.has(i)) lost.push(i)
+      else if (texts.length === limit) more = true
+      else if (texts.push(each.text) === limit) next = i + 1
     }
-    return { texts, next, gap }
+    return { texts, next: more ? next : this.all.length, more, lost }
   }
 }
 
@@ -68,7 +67,7 @@ test('subscribers get each message once and in order, or a gap, like the model',
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
       const lone = new SingleNode({ retentionCount: perChannel })
       const twin = new Twin(perChannel)
-      const subscribers = Array.from({ length: 4 }, () => ({ cursor: '', at: 0 }))
+      const subscribers = Array.from({ length: 4 }, () => ({ cursor: '', at: 0, told: -1 }))
       for (const subscriber of subscribers) subscriber.cursor = lone.poll('earliest', ['a'], { waitMs: 0 }).cursor
       let text = 0
       for (const move of list) {
@@ -84,10 +83,11 @@ test('subscribers get each message once and in order, or a gap, like the model',
         const asked = lone.poll({ cursor: subscriber.cursor }, channels, { limit, waitMs: 0 })
         const expected = twin.read(subscriber.at, channels, limit)
         if (JSON.stringify(asked.texts) !== JSON.stringify(expected.texts)) return false
-        // A gap is told as soon as anything is missing, also of what comes later in the order.
-        if (asked.answer?.gap === undefined && expected.gap) return false
-        if (asked.answer?.gap !== undefined && !twin.read(subscriber.at, channels, Number.POSITIVE_INFINITY).gap)
-          return false
+        if ((asked.answer?.more ?? false) !== expected.more) return false
+        // A gap is told as soon as anything is missing, also of what comes later in the order. It is told once.
+        const isNew = expected.lost.some((i) => i > subscriber.told)
+        if ((asked.answer?.gap !== undefined) !== isNew) return false
+        subscriber.told = expected.more ? Math.max(-1, ...expected.lost) : -1
         subscriber.cursor = asked.cursor
         subscriber.at = expected.next
       }

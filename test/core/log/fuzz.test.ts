@@ -145,7 +145,8 @@ const chain = (lone: SingleNode, from: From, prng: Prng): readonly Answer[] => {
       return []
     }
     answers.push(answer)
-    must(answer.cursor.length <= lengthMax && twin(answer.cursor) !== undefined, 'no cursor', answer.cursor)
+    const isPosition = (text: string): boolean => text.length <= lengthMax && twin(text) !== undefined
+    must(answer.cursor.split('..').every(isPosition), 'no cursor', answer.cursor)
     if (answer.messages.length === 0 && !answer.gap) return answers
     must(answers.length < 40, 'it never ends', at)
     at = { cursor: answer.cursor }

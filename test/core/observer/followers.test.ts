@@ -16,7 +16,7 @@ test('observers that follow each other in a ring are known once each', (t) => {
   const net = new SimulatedNetwork()
   const a = net.add('a')
   const announce = (from: NodeId, observers: readonly ObserverState[]): void =>
-    net.step(a, { type: 'received', from, message: { type: 'presence', observers } })
+    net.step(a, { type: 'received', from, message: { type: 'observers', observers } })
   announce(b.id, [b, { ...stateOf('itself'), id: a.id }, c, b])
   announce(c.id, [c])
   t.same(a.status.observers, [b, c])

@@ -3,6 +3,7 @@ import { connect } from '@nats-io/transport-node'
 import tap, { type Test } from 'tap'
 import type { Node } from '../../../src/node/node.js'
 import { delivers } from '../../protocols/delivery/contract.js'
+import { hasFeatures } from '../../protocols/delivery/features.js'
 import { freePort } from '../../support/free-port.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -44,4 +45,6 @@ const alone = async (t: Test, options: TestOptions): Promise<Node> => (await sta
 const forget = async (node: Node, keep: number): Promise<void> => {
   await manager.streams.purge(`${prefixes.get(node)}_main`, { keep })
 }
-delivers({ alone, startNodes, splits: false, forget })
+const ground = { alone, startNodes, splits: false, forget }
+hasFeatures(ground)
+delivers(ground)

@@ -1,4 +1,7 @@
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { delivers } from './contract.js'
+import { hasFeatures } from './features.js'
 
-delivers({ alone: startNode, startNodes, splits: true, forget: () => Promise.resolve() })
+const ground = { alone: startNode, startNodes, splits: true, forget: () => Promise.resolve() }
+delivers(ground)
+hasFeatures(ground)

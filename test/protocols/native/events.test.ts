@@ -33,10 +33,10 @@ test('the id ends its event: clients that remember it at once come back for an e
   let text = ''
   for await (const bytes of response.body ?? []) {
     text += Buffer.from(bytes).toString()
-    if (text.includes(`\nid: ${last}\n`)) break
+    if (text.includes('caught_up') && text.endsWith(`\nid: ${last}\n\n`)) break
   }
   const events = text.trim().split('\n\n')
-  t.equal(events.length, 3)
+  t.equal(events.length, 4)
   for (const event of events) t.match(event, /\ndata: .*\nid: .*$|^data: .*\nid: .*$/)
 })
 

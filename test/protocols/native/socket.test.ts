@@ -46,10 +46,11 @@ test('a socket has one position', async (t) => {
   await client.send({ type: 'subscribe', id: 1, channels: ['a'], from: 'earliest' })
   t.same(await client.frames.nth(0), { type: 'subscribed', id: 1, channels: ['a'], cursor: 'earliest' })
   t.match(await client.frames.nth(1), { type: 'message', message: { message_id: first } })
+  t.same(await client.frames.nth(2), { type: 'caught_up', cursor: first })
   await client.send({ type: 'subscribe', id: 2, channels: ['b'], from: 'now' })
-  t.match(await client.frames.nth(2), { type: 'error', id: 2, error: { code: 'bad_request' } })
+  t.match(await client.frames.nth(3), { type: 'error', id: 2, error: { code: 'bad_request' } })
   await client.send({ type: 'subscribe', id: 3, channels: ['b'] })
-  t.match(await client.frames.nth(3), { type: 'subscribed', id: 3, channels: ['b'] })
+  t.match(await client.frames.nth(4), { type: 'subscribed', id: 3, channels: ['b'] })
 })
 
 test('the channels may stand in the target', async (t) => {

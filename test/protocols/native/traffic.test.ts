@@ -54,7 +54,7 @@ const responseErrors = (path: string, method: string, status: number, body: stri
 
 /** The schema of the event type `gap` is `GapEvent`. */
 const streamErrors = (kind: 'Event' | 'Frame', type: string, value: unknown): unknown =>
-  schemaErrors(`#/components/schemas/${type.charAt(0).toUpperCase()}${type.slice(1)}${kind}`, value)
+  schemaErrors(`#/components/schemas/${type.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase())}${kind}`, value)
 
 const { router } = new ClientPort({ bus: new FakeBus(), options: httpDefaults }).server.context
 
@@ -192,6 +192,7 @@ test('events and frames match the OpenAPI document', async (t) => {
   const types = (items: readonly { readonly type: string }[]): string[] =>
     [...new Set(items.map(({ type }) => type))].sort()
   t.same(types(client.frames.items), [
+    'caught_up',
     'error',
     'gap',
     'heartbeat',
@@ -200,5 +201,5 @@ test('events and frames match the OpenAPI document', async (t) => {
     'subscribed',
     'unsubscribed',
   ])
-  t.same(types(reader.events.items), ['end', 'gap', 'heartbeat', 'message', 'position'])
+  t.same(types(reader.events.items), ['caught_up', 'end', 'gap', 'heartbeat', 'message', 'position'])
 })

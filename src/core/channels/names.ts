@@ -1,0 +1,61 @@
+import { Glob } from './glob.js'
+
+// Clients cannot put control characters into names, so the node uses them for its own purposes.
+
+const patternMark = '\u0003'
+
+/** Returns the name under which a pattern appears among the channels of a subscriber. */
+export const patternName = (pattern: string): string => patternMark + pattern
+
+export const isPatternName = (name: string): boolean => name.startsWith(patternMark)
+
+/** Returns a pattern as its client wrote it. Other names stay unchanged. */
+export const plainName = (name: string): string => (isPatternName(name) ? name.slice(1) : name)
+
+const separator = '\n'
+
+/** Returns the `channel` of a message that is on several channels. Their order and repetitions make no difference. */
+export const joinNames = (names: readonly string[]): string => [...new Set(names)].sort().join(separator)
+
+export const isJoined = (channel: string): boolean => channel.includes(separator)
+
+/** Returns the channels of a message, in alphabetical order. */
+export const namesIn = (channel: string): readonly string[] =>
+  isJoined(channel) ? channel.split(separator) : [channel]
+
+/** A channel with this prefix carries lists of members. Only nodes publish there. */
+export const presencePrefix = 'presence:'
+
+export const isPresenceName = (name: string): boolean => name.startsWith(presencePrefix)
+
+/** Leases have a database of their own, which no client can name. */
+export const leaseDatabaseOf = (database: string): string => `${database}\u0001`
+
+export const isLeaseDatabase = (database: string): boolean => database.endsWith('\u0001')
+
+/** Returns the database of clients to which this one belongs. */
+export const publicDatabaseOf = (database: string): string =>
+  isLeaseDatabase(database) ? database.slice(0, -1) : database
+
+export const leaseName = (presence: string, member: string): string => `${presence}\0${member}`
+
+/** The channels that a subscriber follows, by name or by pattern. */
+export class Selection {
+  readonly #names = new Set<string>()
+  readonly globs: Glob[] = []
+
+  constructor(channels: readonly { readonly name: string; readonly glob?: Glob }[]) {
+    for (const { name, glob } of channels)
+      if (isPatternName(name)) this.globs.push(glob ?? new Glob(plainName(name)))
+      else this.#names.add(name)
+  }
+
+  has(name: string): boolean {
+    return this.#names.has(name) || this.globs.some((glob) => glob.matches(name))
+  }
+
+  /** Returns the channels of a message that the subscriber follows. It never learns of the others. */
+  among(channel: string): readonly string[] {
+    return namesIn(channel).filter((name) => this.has(name))
+  }
+}

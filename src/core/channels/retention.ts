@@ -1,0 +1,32 @@
+import type { CoreOptions } from '../options.js'
+import { Glob } from './glob.js'
+import { isLeaseDatabase, isPresenceName } from './names.js'
+
+/** What a channel keeps. */
+export interface Retention {
+  readonly count: number
+  /** The newest message replaces all earlier ones, so their loss is no gap. */
+  readonly isState: boolean
+  /** Set for the channels of presence. Other messages never push theirs out; they stay this long. */
+  readonly pinnedMs?: number
+}
+
+/** Reads `PATTERN=COUNT` or `PATTERN=newest`. Returns undefined for any other text. */
+export const parseRetentionRule = (text: string): (Retention & { readonly glob: Glob }) | undefined => {
+  const [, pattern, count] = /^(.+)=(newest|[1-9]\d{0,6})$/.exec(text) ?? []
+  if (pattern === undefined) return undefined
+  const isState = count === 'newest'
+  return { glob: new Glob(pattern), count: isState ? 1 : Number(count), isState }
+}
+
+/** Returns a function that finds the retention of a channel. The first rule that matches counts. */
+export const retentionsOf = (options: CoreOptions): ((database: string, name: string) => Retention) => {
+  const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
+  const usual = { count: options.retentionCount, isState: false }
+  const lease = { count: 1, isState: true, pinnedMs: options.presenceTimeoutMs }
+  const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
+  return (database, name) => {
+    if (isLeaseDatabase(database)) return lease
+    return isPresenceName(name) ? list : (rules.find(({ glob }) => glob.matches(name)) ?? usual)
+  }
+}

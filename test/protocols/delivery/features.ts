@@ -1,0 +1,141 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { test } from 'tap'
+import type { Node } from '../../../src/node/node.js'
+import { ask } from '../../support/request.js'
+import { until } from '../../support/until.js'
+import type { Ground } from './contract.js'
+
+interface Page {
+  readonly messages: readonly { channel: string; channels?: string[]; message: { [member: string]: unknown } }[]
+  readonly cursor: string
+  readonly gap?: true
+  readonly more?: true
+}
+
+const post = async (node: Node, action: string, body: object) => {
+  const { status, text } = await ask(node.url, 'POST', `/main/bus/${action}`, body, 30_000)
+  if (status !== 200) throw new Error(`${action}: ${text}`)
+  return JSON.parse(text)
+}
+
+const poll = (node: Node, body: object): Promise<Page> => post(node, 'poll', { timeout: 0, ...body })
+
+/** Publishes the numbers from `first` on, one to each channel. */
+const send = (node: Node, channels: readonly string[], first = 0): Promise<unknown> =>
+  post(node, 'publish', { messages: channels.map((channel, i) => ({ channel, message: { n: first + i } })) })
+
+const times = (count: number, channel: string): string[] => Array.from({ length: count }, () => channel)
+
+/** Reads page after page up to the present. */
+const readAll = async (node: Node, body: object): Promise<{ numbers: unknown[]; gaps: number[]; cursor: string }> => {
+  const pages = [await poll(node, body)]
+  for (let last = pages[0]; last?.more; last = pages.at(-1))
+    pages.push(await poll(node, { ...body, cursor: last.cursor }))
+  return {
+    numbers: pages.flatMap(({ messages }) => messages.map(({ message }) => message['n'])),
+    gaps: pages.flatMap(({ gap }, i) => (gap ? i : [])),
+    cursor: pages.at(-1)?.cursor ?? '',
+  }
+}
+
+/** Checks patterns, `last`, `ttl`, messages on several channels and presence on this log. */
+export const hasFeatures = (ground: Ground): void => {
+  test('a pattern gives history and then new channels, at any node', async (t) => {
+    const [one, two] = (await ground.startNodes(t, 2, {})) as [Node, Node]
+    await send(one, ['orders.1', 'other', 'orders.2', 'orders.1'])
+    const history = await readAll(one, { patterns: ['orders.*'], channels: ['orders.1'], cursor: 'earliest', limit: 2 })
+    t.match(history, { numbers: [0, 2, 3], gaps: { length: 0 } })
+    const waiting = poll(two, { patterns: ['*.3'], cursor: history.cursor, timeout: 20 })
+    await send(one, ['other', 'orders.3'], 4)
+    t.match((await waiting).messages, { length: 1, 0: { channel: 'orders.3', message: { n: 5 } } })
+  })
+
+  test('a pattern has the messages and the gaps of its channels, also beyond the rings', async (t) => {
+    const node = await ground.alone(t, { retentionCount: 3 })
+    const { cursor } = await poll(node, { channels: ['a'] })
+    await send(node, ['a.quiet', 'a.quiet', 'a.quiet'])
+    for (let n = 3; n < 12; n++) await send(node, ['a.busy'], n)
+    for (const from of [cursor, 'earliest']) {
+      const byName = await readAll(node, { channels: ['a.quiet', 'a.busy'], cursor: from, limit: 1 })
+      t.same(await readAll(node, { patterns: ['a.*'], cursor: from, limit: 1 }), byName)
+      t.same(byName.gaps, byName.numbers.length === 12 ? [] : [0], 'a loss is told on the first page, and only there')
+    }
+  })
+
+  test('earliest says when the beginning is gone', async (t) => {
+    const node = await ground.alone(t, { retentionCount: 2 })
+    for (let n = 0; n < 5; n++) await send(node, ['answer'], n)
+    await ground.forget(node, 2)
+    const read = () => readAll(node, { channels: ['answer'], cursor: 'earliest', limit: 1 })
+    await until('the log has dropped them', async () => (await read()).gaps.length > 0, 30_000)
+    t.match(await read(), { numbers: [3, 4], gaps: { length: 1, 0: 0 } })
+    await send(node, ['new'])
+    t.same((await readAll(node, { channels: ['new'], cursor: 'earliest' })).gaps, [], 'other channels are whole')
+  })
+
+  test('last, and retention by pattern', async (t) => {
+    const node = await ground.alone(t, { retentionCount: 3, channelRetention: ['state:*=newest', 'long=100'] })
+    const { cursor } = await poll(node, { channels: ['a'] })
+    await send(node, ['a', 'b', 'a', 'a', 'state:x', 'state:y', 'state:x'])
+    t.same((await readAll(node, { channels: ['a', 'b'], cursor: 'last' })).numbers, [1, 3])
+    t.same((await readAll(node, { channels: ['a', 'b'], cursor: 'last:2' })).numbers, [1, 2, 3])
+    for (const from of [cursor, 'earliest', 'last:5'])
+      t.match(await readAll(node, { patterns: ['state:*'], cursor: from }), { numbers: [5, 6], gaps: { length: 0 } })
+    await send(node, times(50, 'long'))
+    t.equal((await readAll(node, { channels: ['long'], cursor: 'last:99' })).numbers.length, 50)
+  })
+
+  test('a message on several channels comes once, with the channels that the subscriber follows', async (t) => {
+    const [one, two] = (await ground.startNodes(t, 2, { retentionCount: 1 })) as [Node, Node]
+    const { cursor } = await poll(two, { channels: ['a'] })
+    const first = await post(one, 'publish', { channels: ['c', 'a', 'b'], message: {}, key: 'k' })
+    const again = await post(one, 'publish', { channels: ['a', 'b', 'c', 'a'], message: {}, key: 'k' })
+    t.match(again, { message_id: first.message_id, duplicate: true })
+    await t.rejects(post(one, 'publish', { channels: ['a', 'b'], message: {}, key: 'k' }), /key_conflict/)
+    const message = { message_id: first.message_id }
+    const read = async (body: object) => (await poll(two, { cursor, timeout: 20, ...body })).messages
+    t.strictSame(await read({ channels: ['c', 'b', 'x'] }), [{ channel: 'b', channels: ['b', 'c'], message }])
+    t.strictSame(await read({ patterns: ['c*'], channels: ['c'] }), [{ channel: 'c', message }])
+    await send(two, ['a'])
+    t.strictSame(
+      await read({ channels: ['b'] }),
+      [{ channel: 'b', message }],
+      'a busy channel evicts its own copy only',
+    )
+  })
+
+  test('nobody gets a message after its time to live, and that is no gap', async (t) => {
+    const node = await ground.alone(t, { retentionCount: 2 })
+    const { cursor } = await poll(node, { channels: ['typing'] })
+    await post(node, 'publish', { channel: 'typing', message: { n: 0 }, ttl: 0.05 })
+    await post(node, 'publish', { channel: 'typing', message: { n: 1 }, ttl: 600 })
+    await post(node, 'publish', { channel: 'typing', message: { n: 2 }, ttl: 0.05 })
+    await sleep(60)
+    for (const from of [cursor, 'earliest', 'last'])
+      t.match(await readAll(node, { channels: ['typing'], cursor: from }), {
+        numbers: { length: 1, 0: 1 },
+        gaps: { length: 0 },
+      })
+  })
+
+  test('members of different nodes are in one list, and leave when they stop polling', async (t) => {
+    const nodes = (await ground.startNodes(t, 3, { presenceTimeout: 3, presenceGrace: 1 })) as [Node, Node, Node]
+    const channels = ['presence:room']
+    const present = [{ member: 'ann', info: { mood: 'fröhlich' } }, { member: 'bø' }]
+    const listed = async (count: number) => {
+      await Promise.all(present.map((who, i) => poll(nodes[i + 1] as Node, { channels, ...who })))
+      const { messages } = await poll(nodes[0], { channels })
+      return messages[0]?.message['count'] === count ? messages[0].message : undefined
+    }
+    const both = await until('both are listed', () => listed(2), 30_000)
+    t.same(both['members'], [{ id: 'ann', info: { mood: 'fröhlich' } }, { id: 'bø' }])
+    present.pop()
+    t.match(await until('one has left', () => listed(1), 30_000), { members: [{ id: 'ann' }], left: ['bø'] })
+    const all = await poll(nodes[1], { patterns: ['*'], cursor: 'earliest' })
+    t.same(
+      all.messages.map(({ channel }) => channel),
+      channels,
+      'no pattern sees a lease',
+    )
+  })
+}
