@@ -1,7 +1,7 @@
 import { type AnyChannels, Client } from './client.js'
 import { messageOf } from './core/failure.js'
 import type { ConnectOptions } from './core/options.js'
-import type { Platform, Socket } from './io.js'
+import { overNetwork, type Platform, type Socket } from './io.js'
 
 export * from './public.js'
 
@@ -18,4 +18,4 @@ const platform: Platform = {
  * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, platform)
+  new Client(options, overNetwork(platform))

@@ -6,7 +6,7 @@ import { type Input, Machine } from './core/machine.js'
 import type { Effect } from './core/network.js'
 import { type ConnectOptions, checkTime, withDefaults } from './core/options.js'
 import { checkJson, jsonOf, type Publish, type Published, type PublishOptions } from './core/outbox.js'
-import { connectSocket, type Io, type Platform, request } from './io.js'
+import type { Io, Open } from './io.js'
 import { Presence, type PresenceOptions } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
@@ -84,7 +84,7 @@ const timerMaxMs = 2 ** 31 - 1
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
   readonly #machine: Machine
   readonly #options: ConnectOptions
-  readonly #platform: Platform
+  readonly #openIo: Open
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
@@ -97,12 +97,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #abort = (): void => void this.close()
 
   /** Use `connect` to create a client. Throws TypeError for invalid options. */
-  constructor(given: ConnectOptions, platform: Platform) {
+  constructor(given: ConnectOptions, open: Open) {
     const options = withDefaults(given)
     const servers = options.servers.map(absolute)
     this.#machine = new Machine({ ...options, servers }, Math.random, given.onPublishTrouble)
     this.#options = given
-    this.#platform = platform
+    this.#openIo = open
     this.#owner = {
       step: (input) => this.#step(input),
       report: (error, onError, isTold) => this.#report(error, onError, isTold),
@@ -303,8 +303,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   #carryOut(effect: Effect): void {
     const tell = (input: Input): void => this.#step(input)
-    if (effect.type === 'fetch') this.#open.set(effect.io, request(effect, this.#platform, tell))
-    else if (effect.type === 'connect') this.#open.set(effect.io, connectSocket(effect, this.#platform, tell))
+    if (effect.type === 'fetch' || effect.type === 'connect') this.#open.set(effect.io, this.#openIo(effect, tell))
     else if (effect.type === 'send') this.#open.get(effect.io)?.send?.(effect.text)
     else if (effect.type === 'abort') {
       this.#open.get(effect.io)?.abort()
@@ -330,3 +329,6 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     else if (!isTold) log(error)
   }
 }
+
+/** What a client and a node inside the program have in common. Code that takes a `Bus` works with both. */
+export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>

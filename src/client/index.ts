@@ -1,6 +1,6 @@
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
-import type { Platform, Socket } from './io.js'
+import { overNetwork, type Platform, type Socket } from './io.js'
 import { failureOfError } from './node-errors.js'
 
 export * from './public.js'
@@ -30,4 +30,4 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
  * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, { openSocket, failureOf: failureOfError })
+  new Client(options, overNetwork({ openSocket, failureOf: failureOfError }))

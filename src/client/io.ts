@@ -25,8 +25,12 @@ export interface Io {
   abort(): void
 }
 
-type Tell = (input: NetworkInput) => void
-type Fetch = Extract<Effect, { type: 'fetch' }>
+export type Tell = (input: NetworkInput) => void
+export type Fetch = Extract<Effect, { type: 'fetch' }>
+export type Connect = Extract<Effect, { type: 'connect' }>
+
+/** Opens a request or a socket. It calls `tell` only after it has returned. */
+export type Open = (effect: Fetch | Connect, tell: Tell) => Io
 
 export const subprotocol = 'carillon.v1'
 
@@ -36,11 +40,7 @@ const protocolsFor = (token: string): string[] => {
   return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
 }
 
-export const connectSocket = (
-  { io, url, token }: Extract<Effect, { type: 'connect' }>,
-  platform: Platform,
-  tell: Tell,
-): Io => {
+const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Tell): Io => {
   let socket: Socket | undefined
   let isAborted = false
   const failed = (error: unknown): void => tell({ type: 'failed', io, failure: platform.failureOf(url, error) })
@@ -106,7 +106,7 @@ const readEvents = async (body: ReadableStream<Uint8Array>, received: (texts: st
 }
 
 /** Sends a request. Unlike an EventSource, `fetch` can send a token and a body with a request for events. */
-export const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
+const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
   const { io, url, isStream } = effect
   const controller = new AbortController()
   let isDone = false
@@ -124,3 +124,9 @@ export const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
   run().catch((error) => tell({ type: 'failed', io, failure: platform.failureOf(url, error) }))
   return { abort: () => isDone || controller.abort() }
 }
+
+/** Reaches nodes over the network. */
+export const overNetwork =
+  (platform: Platform): Open =>
+  (effect, tell) =>
+    effect.type === 'fetch' ? request(effect, platform, tell) : connectSocket(effect, platform, tell)

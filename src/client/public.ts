@@ -1,4 +1,12 @@
-export { type AnyChannels, Client, type EventOf, type History, type HistoryOptions, type Selection } from './client.js'
+export {
+  type AnyChannels,
+  type Bus,
+  Client,
+  type EventOf,
+  type History,
+  type HistoryOptions,
+  type Selection,
+} from './client.js'
 export * from './core/errors.js'
 export type { Content, Event, Gap, Message } from './core/event.js'
 export type { Status } from './core/feed.js'

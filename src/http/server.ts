@@ -91,7 +91,7 @@ export class HttpServer {
     if (tls)
       this.#handshakes = new Handshakes(tls, options.headerTimeoutMs, (address) => counters.cutOff('tls', address))
     else if (!options.standardSockets) this.#socketOf = (handle) => createBufferedSocket(handle, options.keepAliveMs)
-    this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket))
+    this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket, this.#handshakes))
     // Without free descriptors a new connection fails. The others continue.
     this.#server.on('error', (error) => this.#server.listening && counters.internalError(error))
     authenticator?.watch?.(() => this.#confirmClients(authenticator))
@@ -119,8 +119,13 @@ export class HttpServer {
     for (const server of [this.#server, ...this.#otherServers]) server.close()
   }
 
+  /** Serves a connection that another server has accepted. That server has dealt with TLS. */
+  adopt(socket: Socket): void {
+    this.#accept(socket, undefined)
+  }
+
   /** A connection counts from here on: one that never ends its TLS handshake takes as much memory as any other. */
-  #accept(socket: Socket): void {
+  #accept(socket: Socket, handshakes: Handshakes | undefined): void {
     const { connections, context } = this
     const { remoteAddress } = socket
     // Without an address, the client has closed the connection already.
@@ -128,11 +133,11 @@ export class HttpServer {
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
-    if (limit) this.#refuse(socket, address, tooMany(limit))
-    else if (!this.#handshakes) this.#open(socket, address)
+    if (limit) this.#refuse(socket, address, tooMany(limit), handshakes)
+    else if (!handshakes) this.#open(socket, address)
     else {
       const secured = (secure: Socket): void => this.#open(secure, address)
-      this.#handshakes.add({ socket, address, secured, abandoned: () => connections.release(address) })
+      handshakes.add({ socket, address, secured, abandoned: () => connections.release(address) })
     }
   }
 
@@ -140,18 +145,18 @@ export class HttpServer {
     this.connections.open(socket, address, (connection) => new HttpSession(this.#sessions, connection))
   }
 
-  #refuse(socket: Socket, address: string, refusal: ErrorResponse): void {
+  #refuse(socket: Socket, address: string, refusal: ErrorResponse, handshakes: Handshakes | undefined): void {
     const { counters, responses, options } = this.context
     const { status, headers, body } = refusal
     const tell = (readable: Socket): void =>
       this.connections.linger(readable, responses.of({ status, headers: [...json, ...headers], body, isLast: true }))
     counters.refuse(refusal, address)
-    if (!this.#handshakes) tell(socket)
+    if (!handshakes) tell(socket)
     else if (this.#refusedHandshakes >= options.lingerMax) socket.destroy()
     else {
       this.#refusedHandshakes++
       socket.once('close', () => this.#refusedHandshakes--)
-      this.#handshakes.add({ socket, address, secured: tell, abandoned: () => {} })
+      handshakes.add({ socket, address, secured: tell, abandoned: () => {} })
     }
   }
 

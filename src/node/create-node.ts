@@ -4,17 +4,17 @@ import { Mesh, type MeshOptions } from '../backend/mesh/mesh.js'
 import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
-import { addressOf, resolveOptions } from '../config/validate.js'
-import { BusError } from '../core/errors.js'
+import { resolveOptions } from '../config/validate.js'
 import { loadPg } from '../protocols/tryton/pg-listener.js'
-import type { ProcessRole } from './node.js'
+import { parseAddress } from '../runtime/address.js'
+import type { NodeParts, ProcessRole } from './node.js'
 import { Node } from './node.js'
 
 export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
   cluster,
   join,
   observe,
-  listen: addressOf(peerListen),
+  listen: parseAddress(peerListen),
   limits: limits.peer,
 })
 
@@ -35,24 +35,25 @@ const workerBackend =
     return new Mesh({ ...mesh, listen: undefined, join: [], observe: [member] }, { ...parts, tls })
   }
 
+/** Starts a node with checked options. An empty address stands for no port. */
+export const startWith = async (
+  options: Options,
+  parts: Pick<NodeParts, 'role' | 'logger' | 'authenticate'>,
+  overrides?: LimitOverrides,
+  secrets?: Secrets,
+): Promise<Node> => {
+  if (options.trytonListen.length > 0) await loadPg()
+  const limits = limitsFor(options, overrides)
+  const createBackend = await backendFor(options, limits, parts.role)
+  const node = new Node({ ...parts, options, limits, secrets: secrets ?? (await readSecrets(options)), createBackend })
+  await node.start()
+  return node
+}
+
 /** Starts a node, or one process of a node. Only a worker passes `secrets`: it reads no files. */
 export const startNode = async (
   given: Partial<Options>,
   role?: ProcessRole,
   overrides?: LimitOverrides,
   secrets?: Secrets,
-): Promise<Node> => {
-  const options = resolveOptions(given)
-  if (options.trytonListen.length > 0) await loadPg()
-  const limits = limitsFor(options, overrides)
-  const createBackend = await backendFor(options, limits, role)
-  const node = new Node({ options, limits, secrets: secrets ?? (await readSecrets(options)), createBackend, role })
-  await node.start()
-  return node
-}
-
-/** Starts a node and returns it once it listens. It becomes ready later: after joining a cluster or founding one. */
-export const createNode = async (given: Partial<Options> = {}): Promise<Node> => {
-  if (given.workers) throw new BusError('bad_option', 'workers are processes: start them with carillon start')
-  return await startNode(given)
-}
+): Promise<Node> => await startWith(resolveOptions(given), { role }, overrides, secrets)

@@ -22,6 +22,7 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['peer_too_slow', 'warn'],
   ['trytond_unavailable', 'warn'],
   ['proxy_not_trusted', 'warn'],
+  ['authenticate_failed', 'error'],
   ['keys_unavailable', 'warn'],
   ['keys_not_refreshed', 'warn'],
   ['reload_failed', 'error'],
@@ -116,13 +117,28 @@ class LogOutput {
 /** A client may put its token where a name belongs, and names are logged. A JSON Web Token begins with `{"` in base64. */
 const withoutTokens = (line: string): string => line.replace(/\beyJ[\w-]{10,500}\.[\w.-]+/g, '[token]')
 
+/** A logger such as pino, or `console`. It gets the fields of an event, and then its name. */
+export type ProgramLogger = {
+  readonly [level in 'debug' | 'info' | 'warn' | 'error']: (fields: object, event: string) => unknown
+}
+
 type LogOptions = Pick<Options, 'logLevel' | 'logFormat'>
 
-export const createLogger = ({ logLevel, logFormat }: LogOptions): Logger => {
+/** Passes a JSON line of pino to the logger of the program. */
+const passOn = (line: string, logger: ProgramLogger): void => {
+  const { level, time: _, msg, ...fields } = JSON.parse(line)
+  logger[pino.levels.labels[level] as keyof ProgramLogger](fields, msg)
+}
+
+/** With the logger of a program, nothing is written to standard error. That logger never runs inside a step. */
+export const createLogger = ({ logLevel, logFormat }: LogOptions, own?: ProgramLogger): Logger => {
   const output = new LogOutput()
   const text = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
-  const stream = { write: (line: string) => output.write(withoutTokens(text ? asText(line) : line)) }
-  return pino({ level: logLevel, base: null, redact: [...redaction] }, stream)
+  const write = (line: string): void => {
+    if (own) queueMicrotask(() => passOn(withoutTokens(line), own))
+    else output.write(withoutTokens(text ? asText(line) : line))
+  }
+  return pino({ level: logLevel, base: null, redact: [...redaction] }, { write })
 }
 
 /** Logs an event. Replaces node ids by the names that `nameOf` returns. */

@@ -3,6 +3,7 @@ import type { Logger } from 'pino'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
 import { fingerprintOf, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
+import { type Authenticate, SessionAuthenticator } from '../auth/sessions.js'
 import { TokenAuthenticator } from '../auth/token-authenticator.js'
 import type { Backend, CreateBackend, Self } from '../backend/backend.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
@@ -23,7 +24,7 @@ import { clock, random, WakeTimer } from '../runtime/clock.js'
 import { addressesOf, reservePort } from '../runtime/listening.js'
 import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
 import { ClientPort } from './client-port.js'
-import { createLogger, logReport } from './logger.js'
+import { createLogger, logReport, type ProgramLogger } from './logger.js'
 import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
 
 /**
@@ -52,10 +53,11 @@ const waitUntil = async (condition: () => boolean, limitMs: number): Promise<voi
  */
 const advertisedAddressOf = (
   options: Options,
-  client: Address,
+  client: Address | undefined,
   peer: Address | undefined,
 ): { readonly name: string; readonly address: string; readonly url: string } => {
   const address = options.advertise || (peer ? formatAddress(peer) : '')
+  if (!client) return { name: options.name || address, address, url: options.url }
   const host = isWildcard(client.host) && address ? addressOf(address).host : client.host
   const scheme = options.tlsCert === '' ? 'http' : 'https'
   const url = options.url || `${scheme}://${formatAddress({ host, port: client.port })}`
@@ -124,6 +126,9 @@ export interface NodeParts {
   readonly secrets: Secrets
   readonly createBackend: CreateBackend
   readonly role?: ProcessRole | undefined
+  readonly logger?: ProgramLogger | undefined
+  /** Takes the place of `--auth`. */
+  readonly authenticate?: Authenticate | undefined
 }
 
 /**
@@ -168,13 +173,15 @@ export class Node implements InnerBus {
     this.#reportFailure = resolve
   })
 
-  constructor({ options, limits, secrets, createBackend, role }: NodeParts) {
+  constructor({ options, limits, secrets, createBackend, role, logger, authenticate }: NodeParts) {
     this.#options = options
     this.#role = role
     this.#take(secrets)
-    this.#log = createLogger(options)
+    this.#log = createLogger(options, logger)
     const report = (report: Report): void => this.report(report)
-    this.#authenticator = createAuthenticator({ ...options, ...limits.auth }, secrets, report)
+    this.#authenticator = authenticate
+      ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, options, report))
+      : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
     this.#budget = fitToMemory(limits, processMemory(role?.processes))
     const { http } = this.#budget.limits
     this.http = new ClientPort({
@@ -278,11 +285,12 @@ export class Node implements InnerBus {
    */
   async start(): Promise<void> {
     try {
-      const client = addressOf(this.#options.listen)
-      const addresses = await addressesOf(client.host)
-      const wanted = this.#role?.part === 'member' ? await reservePort(client.port, addresses[0]) : client.port
+      const client = parseAddress(this.#options.listen)
+      const addresses = client ? await addressesOf(client.host) : []
+      const given = client?.port ?? 0
+      const wanted = this.#role?.part === 'member' ? await reservePort(given, addresses[0]) : given
       const { port } = await this.http.listen(this.#role ? [] : addresses, wanted)
-      this.#setIdentity({ ...client, port }, await this.#backend.listen())
+      this.#setIdentity(client && { ...client, port }, await this.#backend.listen())
       this.#startEngine()
     } catch (error) {
       await Promise.all([this.http.close(0), this.#backend.close()])
@@ -356,7 +364,7 @@ export class Node implements InnerBus {
     return this.#closing
   }
 
-  #setIdentity(client: Address, peer: Address | undefined): void {
+  #setIdentity(client: Address | undefined, peer: Address | undefined): void {
     const { name, address, url } = advertisedAddressOf(this.#options, client, peer)
     Object.assign(this.#self, { name, address })
     this.#url = url

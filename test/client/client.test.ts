@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import {
+  type Bus,
   type CarillonError,
   type Client,
   type ConnectOptions,
@@ -9,7 +10,8 @@ import {
   type Status,
   type Subscription,
 } from '../../src/client/index.js'
-import { signToken } from '../../src/index.js'
+import { type Options, signToken } from '../../src/index.js'
+import { embed, serve } from '../support/embedded.js'
 import { Inbox } from '../support/stream-clients.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -25,7 +27,23 @@ const open = (t: Test, options: ConnectOptions): Client => {
   return bus
 }
 
-const publishAll = (bus: Client, channel: string, all: readonly number[]) =>
+/** A client on each transport, the same through a program's own server, and a node inside the program. */
+const ways = ['ws', 'sse', 'poll', 'attached ws', 'attached sse', 'attached poll', 'embedded'] as const
+
+const busOn = async (
+  t: Test,
+  way: (typeof ways)[number],
+  { onError, ...options }: Partial<Options> & Pick<ConnectOptions, 'onError'> = {},
+): Promise<Bus> => {
+  if (way === 'embedded') return embed(t, { ...options, onError })
+  const transport = way.replace('attached ', '') as ConnectOptions['transport']
+  if (way === transport) return open(t, { servers: [(await startNode(t, options)).url], transport, onError })
+  const { server, host } = await serve(t)
+  ;(await embed(t, { ...options, insecure: true })).attach(server)
+  return open(t, { servers: [`http://${host}/push`], transport, onError })
+}
+
+const publishAll = (bus: Bus, channel: string, all: readonly number[]) =>
   Promise.all(all.map((n) => bus.publish(channel, { n })))
 
 for (const transport of ['ws', 'sse', 'poll'] as const) {
@@ -56,10 +74,37 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
     for (const got of all) t.same(got, numbers(count))
     t.same(statuses, Array(all.length).fill({ type: 'connected', server: node.url, transport }))
   })
+}
 
-  test(`${transport}: gaps, exact text, and a backlog that is smaller than the history`, async (t) => {
-    const node = await startNode(t, { retentionCount: 600 })
-    const bus = open(t, { servers: [node.url], transport })
+for (const way of ways) {
+  test(`${way}: subscriptions come and go, and each gets all messages once and in order`, async (t) => {
+    const bus = await busOn(t, way)
+    const all = numbers(20).map((): number[] => [])
+    for (const [n, got] of all.entries()) {
+      bus.subscribe('a', ({ message }) => got.push(message?.['n']), { from: 'earliest' })
+      const brief = bus.subscribe(['a', 'ab'], () => {})
+      await bus.publish('a', { n })
+      await brief.close()
+    }
+    await until('all messages', () => all.every((got) => got.length >= all.length))
+    for (const got of all) t.same(got, numbers(all.length))
+  })
+
+  test(`${way}: keys, refusals and large messages`, async (t) => {
+    const bus = await busOn(t, way, { onError: () => {} })
+    const text = 'é'.repeat(400_000)
+    const { message_id } = await bus.publish('a', { text }, { key: 'k' })
+    t.match(await bus.publish('a', { text }, { key: 'k' }), { message_id, duplicate: true })
+    await t.rejects(bus.publish('a', {}, { key: 'k' }), { name: 'RefusedError', code: 'key_conflict', status: 409 })
+    await t.rejects(bus.publish('a', { text: text + text }), { name: 'RefusedError', code: 'too_large' })
+    await t.rejects(bus.publish('', {}), { name: 'RefusedError', status: 400 })
+    await t.rejects(bus.subscribe('a', { from: 'nowhere' }).ready, { name: 'RefusedError', code: 'bad_cursor' })
+    const first = await bus.subscribe('a', { from: 'earliest' })[Symbol.asyncIterator]().next()
+    t.ok(first.value?.message?.['text'] === text)
+  })
+
+  test(`${way}: gaps, exact text, and a backlog that is smaller than the history`, async (t) => {
+    const bus = await busOn(t, way, { retentionCount: 600 })
     const first = await bus.publish('a', { n: -1 })
     await publishAll(bus, 'a', numbers(700))
     await bus.publishText('a', '{"n":12345678901234567890,\n"é":1}')
@@ -74,23 +119,36 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
   })
 }
 
-test('errors of handlers are reported, and the subscription goes on', async (t) => {
-  const node = await startNode(t)
-  const errors = new Inbox<CarillonError>()
-  const bus = open(t, { servers: [node.url], onError: (error) => errors.put(error) })
-  const got = new Inbox<number>()
-  const fail = (): never => {
-    throw new Error('typo')
-  }
-  const handler = ({ message }: Event) => {
-    got.put(message?.['n'] ?? -1)
-    return message?.['n'] === 0 ? fail() : Promise.resolve().then(fail)
-  }
-  await bus.subscribe('a', handler, { onStatus: fail }).ready
-  await publishAll(bus, 'a', numbers(3))
-  t.same(await got.first(3), [0, 1, 2])
-  t.match(await errors.first(4), Array(4).fill({ code: 'handler_failed', cause: { message: 'typo' } }))
-})
+for (const way of ['ws', 'embedded'] as const) {
+  test(`${way}: errors of handlers are reported, and the subscription goes on`, async (t) => {
+    const errors = new Inbox<CarillonError>()
+    const bus = await busOn(t, way, { onError: (error) => errors.put(error) })
+    const got = new Inbox<number>()
+    const fail = (): never => {
+      throw new Error('typo')
+    }
+    const handler = ({ message }: Event) => {
+      got.put(message?.['n'] ?? -1)
+      return message?.['n'] === 0 ? fail() : Promise.resolve().then(fail)
+    }
+    await bus.subscribe('a', handler, { onStatus: fail }).ready
+    await publishAll(bus, 'a', numbers(3))
+    t.same(await got.first(3), [0, 1, 2])
+    t.match(await errors.first(4), Array(4).fill({ code: 'handler_failed', cause: { message: 'typo' } }))
+  })
+
+  test(`${way}: a store that cannot load ends the subscription; one that cannot save is reported`, async (t) => {
+    const errors = new Inbox<CarillonError>()
+    const bus = await busOn(t, way, { onError: (error) => errors.put(error) })
+    const broken = () => Promise.reject(new Error('disk full'))
+    await t.rejects(bus.subscribe('a', { store: { load: broken, save: broken } }).done, { code: 'store_failed' })
+    const got = new Inbox<unknown>()
+    await bus.subscribe('a', (event) => got.put(event), { store: { load: () => null, save: broken } }).ready
+    await bus.publish('a', {})
+    await got.nth(0)
+    t.match(await errors.nth(1), { code: 'store_failed', message: /saved: disk full/ })
+  })
+}
 
 test('the end of a subscription is told to onStatus, onError, its loop, or else the console', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret })
@@ -142,19 +200,6 @@ test('a handler is not called after close, even if its event was on the way', as
   await bus.publish('a', {})
   await second.done
   t.same([got, second.cursor], [[], cursor])
-})
-
-test('a store that cannot load ends the subscription; one that cannot save is reported', async (t) => {
-  const node = await startNode(t)
-  const errors = new Inbox<CarillonError>()
-  const bus = open(t, { servers: [node.url], onError: (error) => errors.put(error) })
-  const broken = () => Promise.reject(new Error('disk full'))
-  await t.rejects(bus.subscribe('a', { store: { load: broken, save: broken } }).done, { code: 'store_failed' })
-  const got = new Inbox<unknown>()
-  await bus.subscribe('a', (event) => got.put(event), { store: { load: () => null, save: broken } }).ready
-  await bus.publish('a', {})
-  await got.nth(0)
-  t.match(await errors.nth(1), { code: 'store_failed', message: /saved: disk full/ })
 })
 
 test('signals and `await using` close what they belong to', async (t) => {

@@ -1,0 +1,80 @@
+import type { IncomingHttpHeaders } from 'node:http'
+import { BusError } from '../core/errors.js'
+import type { Report } from '../core/protocol.js'
+import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
+import { messageOf } from '../runtime/error-message.js'
+import { foreignCookie, invalidToken, tokenNeeded, withOwnCookies } from './bearer.js'
+import { Permissions } from './permissions.js'
+import type { TokenClaims } from './sign-token.js'
+
+/** What the program knows of a client when it looks up its session. */
+export interface SessionRequest {
+  /** Without `cookie` if a page of another origin made the request. */
+  readonly headers: IncomingHttpHeaders
+  /** Address of the client, as reported by the proxies in `trustProxy`. */
+  readonly address: string
+}
+
+/** Returns the subject and the rights of a client, or nothing to refuse it. If it fails, the client tries again later. */
+export type Authenticate = (
+  request: SessionRequest,
+) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
+
+class Session extends Permissions {
+  readonly text: string
+
+  constructor(claims: TokenClaims) {
+    super(claims)
+    this.text = JSON.stringify(claims)
+  }
+}
+
+/** Asks the program about each request, and about each open stream after `authCache` seconds. */
+export class SessionAuthenticator implements Authenticator {
+  readonly validMs: number
+  readonly #isTls: boolean
+
+  constructor(
+    private readonly authenticate: Authenticate,
+    { authCache, tlsCert }: { readonly authCache: number; readonly tlsCert: string },
+    private readonly report: (report: Report) => void,
+  ) {
+    this.validMs = authCache * 1000
+    this.#isTls = tlsCert !== ''
+  }
+
+  admit(caller: AuthRequest): Identity | Promise<Identity> {
+    const { known, right } = caller
+    if (!(known instanceof Session) || right !== 'publish') return this.#lookUp(caller)
+    // Publishes on a WebSocket would lose their order if each waited for the program.
+    known.checkRequest(caller)
+    return known
+  }
+
+  async #lookUp(caller: AuthRequest): Promise<Identity> {
+    const headers = withOwnCookies(caller, this.#isTls)
+    const claims = await this.#ask({ headers, address: caller.clientAddress })
+    if (!claims) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
+    const session = new Session(claims)
+    // The client connects again, and then gets the channels that it may still have.
+    if (caller.known instanceof Session && caller.known.text !== session.text)
+      throw invalidToken('the rights of the session have changed')
+    session.checkRequest(caller)
+    return session
+  }
+
+  async #ask(request: SessionRequest): Promise<TokenClaims | undefined | null> {
+    try {
+      return await this.authenticate(request)
+    } catch (error) {
+      this.report({ event: 'authenticate_failed', detail: { reason: messageOf(error) } })
+      throw new BusError('auth_unavailable', 'the session could not be checked')
+    }
+  }
+
+  close(): void {}
+
+  counters(): { readonly [name: string]: number } {
+    return {}
+  }
+}

@@ -1,0 +1,203 @@
+import { randomBytes } from 'node:crypto'
+import { EventEmitter } from 'node:events'
+import type { Server } from 'node:http'
+import { hostname } from 'node:os'
+import type { Authenticate } from '../auth/sessions.js'
+import { type AnyChannels, type Bus, Client } from '../client/client.js'
+import { CarillonError, ClosedError } from '../client/core/errors.js'
+import type { ConnectOptions } from '../client/core/options.js'
+import type { Options } from '../config/options.js'
+import { resolveOptions } from '../config/validate.js'
+import { BusError } from '../core/errors.js'
+import { attach } from '../http/attach.js'
+import { checkDatabase } from '../json/fields.js'
+import { inProcess, inProcessUrl } from '../protocols/native/in-process.js'
+import { startWith } from './create-node.js'
+import type { ProgramLogger } from './logger.js'
+import type { Node as InnerNode } from './node.js'
+
+type GivenOptions = { readonly [Name in Exclude<keyof Options, 'workers'>]?: Options[Name] | undefined }
+
+/**
+ * The options of `carillon start` in camel case, and those of a client that apply without a network. Times are in
+ * seconds unless the name ends with `Ms`, and sizes are in bytes. The node opens a port only for a given address:
+ * `listen` for clients, `peerListen` for other nodes.
+ */
+export interface NodeOptions extends GivenOptions, Pick<ConnectOptions, 'database' | 'publishMs' | 'onError'> {
+  /** Decides about clients in place of `auth`. The program itself may do everything. */
+  readonly authenticate?: Authenticate | undefined
+  /** Gets the log from `logLevel` on. Without it, warnings and errors go to standard error. */
+  readonly logger?: ProgramLogger | undefined
+}
+
+/** The events of a node, with the arguments of their listeners. */
+export interface NodeEvents {
+  ready: []
+  unready: []
+  memberJoined: [name: string]
+  memberLeft: [name: string]
+}
+
+/** A node inside the program. It publishes and subscribes like a client, without a connection or a token. */
+export interface Node<Channels extends object = AnyChannels> extends Bus<Channels> {
+  readonly name: string
+  /** Base URL for clients. Empty without `listen` and `url`. */
+  readonly url: string
+  /** What other nodes put into `join` or `observe`. Empty without `peerListen`. */
+  readonly address: string
+  /** True while the node is part of a cluster, even of its own. Until then, publishes and subscriptions wait. */
+  readonly ready: boolean
+  /** Names of the members of the cluster, without those that are known to be down. */
+  readonly members: readonly string[]
+  /** Resolves when the node is ready. Rejects with `ClosedError` if it closes first. */
+  whenReady(): Promise<void>
+  on<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this
+  off<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this
+  /**
+   * Serves clients on a server of `node:http` or `node:https`, below `path`. Default: `/push`. Throws BusError
+   * `bad_option` unless the node has `authenticate`, `auth` or `insecure`.
+   */
+  attach(server: Server, options?: { readonly path?: string | undefined }): void
+  /** Closes the subscriptions of the program, ends those of clients, and leaves the cluster. Await publishes first. */
+  close(): Promise<void>
+}
+
+/** How often the members are compared with the known ones. */
+const watchMs = 200
+
+/** The node is in the same process, so a retry costs little. */
+const inProcessOptions = { servers: [inProcessUrl], discover: false, backoff: { firstMs: 10, maxMs: 200 } }
+
+class EmbeddedNode<Channels extends object> extends Client<Channels> implements Node<Channels> {
+  readonly #inner: InnerNode
+  readonly #events = new EventEmitter().setMaxListeners(0)
+  readonly #timer = setInterval(() => this.#watch(), watchMs).unref()
+  readonly #detachers: (() => void)[] = []
+  /** Names by id. A node that restarts keeps its name and gets a new id. */
+  #members = new Map<string, string>()
+  #isReady = false
+  #closing: Promise<void> | undefined
+
+  constructor(inner: InnerNode, options: ConnectOptions) {
+    super(options, inProcess(inner.http.server))
+    this.#inner = inner
+    inner.onChange = () => queueMicrotask(() => this.#watch())
+    void inner.failed.then((why) => {
+      options.onError?.(new CarillonError('node_failed', why))
+      return this.close()
+    })
+    this.#watch()
+  }
+
+  get name(): string {
+    return this.#inner.name
+  }
+
+  get url(): string {
+    return this.#inner.url
+  }
+
+  get address(): string {
+    return this.#inner.address
+  }
+
+  get ready(): boolean {
+    return this.#isReady
+  }
+
+  get members(): readonly string[] {
+    return [...this.#members.values()]
+  }
+
+  async whenReady(): Promise<void> {
+    while (!this.#isReady) {
+      if (this.#closing) throw new ClosedError('the node is closed')
+      await new Promise((resolve) => this.#events.once('checked', resolve))
+    }
+  }
+
+  on<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this {
+    this.#events.on(event, listener as () => void)
+    return this
+  }
+
+  off<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this {
+    this.#events.off(event, listener as () => void)
+    return this
+  }
+
+  attach(server: Server, { path = '/push' }: { readonly path?: string | undefined } = {}): void {
+    const { http, configuration } = this.#inner
+    if (this.#closing) throw new ClosedError('the node is closed')
+    if (typeof server?.closeAllConnections !== 'function')
+      throw new TypeError('attach needs the HTTP server: the result of app.listen(), or fastify.server')
+    if (!/^(\/[\w.~-]+)+\/?$/.test(path)) refuse('path must be a path such as /push')
+    if (!http.server.context.authenticator && !configuration.options.insecure)
+      refuse('everyone who reaches the server could publish and read: give the node authenticate, auth or insecure')
+    this.#detachers.push(attach(http.server, server, path.replace(/\/$/, '')))
+  }
+
+  override close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    clearInterval(this.#timer)
+    await super.close()
+    await this.#inner.close()
+    for (const detach of this.#detachers) detach()
+  }
+
+  /** Emits the changes since the last call. */
+  #watch(): void {
+    const [before, wasReady] = [this.#members, this.#isReady]
+    const inView = this.#inner.status().members.filter(({ inView, state }) => inView && state !== 'down')
+    const now = new Map(inView.map(({ id, name }) => [id as string, name]))
+    this.#members = now
+    this.#isReady = this.#inner.ready && !this.#closing
+    this.#events.emit('checked')
+    for (const [id, name] of before) if (!now.has(id)) this.#events.emit('memberLeft', name)
+    for (const [id, name] of now) if (!before.has(id)) this.#events.emit('memberJoined', name)
+    if (this.#isReady !== wasReady) this.#events.emit(wasReady ? 'unready' : 'ready')
+  }
+}
+
+const refuse = (message: string): never => {
+  throw new BusError('bad_option', message)
+}
+
+/** Fills in the defaults of a node inside a program, and checks the options. */
+const optionsOf = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own: NodeOptions): Options => {
+  const { listen, peerListen, join = [], auth = 'none' } = given
+  if (given.workers) refuse('workers are processes: start them with carillon start')
+  if (own.authenticate && auth !== 'none') refuse('authenticate and auth exclude each other')
+  if (join.length > 0 && !peerListen) refuse('join needs peerListen: the other nodes must reach this one')
+  const options = resolveOptions({
+    ...(given as Partial<Options>),
+    logLevel: given.logLevel ?? (own.logger ? 'info' : 'warn'),
+    // With `authenticate`, a port on any address is safe.
+    ...(own.authenticate && { insecure: true }),
+  })
+  const name = options.name || (peerListen ? '' : `${hostname()}-${randomBytes(3).toString('hex')}`)
+  return { ...options, name, listen: listen ?? '', peerListen: peerListen ?? '' }
+}
+
+/**
+ * Starts a node inside the program. It becomes ready later: after joining a cluster or founding one.
+ * `createNode<{ orders: Order }>(…)` sets the type of the messages of each channel.
+ * Rejects with BusError `bad_option`, or with the error of a port or a file.
+ */
+export const createNode = async <Channels extends object = AnyChannels>(
+  options: NodeOptions = {},
+): Promise<Node<Channels>> => {
+  const { authenticate, logger, database, publishMs, onError, ...given } = options
+  const inner = await startWith(optionsOf(given, options), { authenticate, logger })
+  try {
+    checkDatabase(database ?? 'main', inner.http.server.context.options)
+    return new EmbeddedNode<Channels>(inner, { ...inProcessOptions, database, publishMs, onError })
+  } catch (error) {
+    await inner.close()
+    throw error
+  }
+}

@@ -1,0 +1,134 @@
+import type { Socket } from 'node:net'
+import { Writable } from 'node:stream'
+import type { Connect, Fetch, Io, Open, Tell } from '../../client/io.js'
+import { Connection, type Protocol } from '../../http/connections/connection.js'
+import type { ErrorResponse } from '../../http/errors.js'
+import { HttpRequest, type RequestContext } from '../../http/request.js'
+import type { HttpServer } from '../../http/server.js'
+import { Stream, type StreamTransport } from '../../http/stream.js'
+import { JsonReader } from '../../json/reader.js'
+import type { Body } from '../../runtime/rope.js'
+import { Frames, Subscriptions, toWanted, wantedFields } from './subscriptions.js'
+
+// The client library reaches a node in its own process through the handlers of the client port, without HTTP or sockets.
+// Requests wait for the next turn of the event loop, so that a loop of publishes does not block timers and sockets.
+// Results wait for a microtask, so that the client never runs inside a step of the core.
+
+/** The host of this URL is never resolved. It appears in the statuses and errors of the client. */
+export const inProcessUrl = 'http://in-process'
+
+/** JSON text never contains it. */
+const separator = '\0'
+
+const frames = new Frames({
+  add(builder, before, middle, after) {
+    builder.add(before)
+    builder.add(middle)
+    builder.add(after + separator)
+  },
+  wrap: (body) => body,
+})
+
+const noInput: Protocol = {
+  isBusy: false,
+  isIdle: true,
+  read: (_bytes, _at, size) => size,
+  inputEnded() {},
+  closed() {},
+}
+
+/** Returns a connection whose socket passes on all bytes at once. The client itself pauses slow subscriptions. */
+const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => void): Connection => {
+  const socket = new Writable({
+    highWaterMark: Number.MAX_SAFE_INTEGER,
+    write(bytes, _encoding, done) {
+      received(bytes)
+      done()
+    },
+  })
+  return new Connection(socket as Socket, '127.0.0.1', connections, () => noInput)
+}
+
+/** A request whose response goes to the client as it is. */
+class InProcessRequest extends HttpRequest {
+  readonly #body: Buffer
+
+  constructor(
+    context: RequestContext,
+    connection: Connection,
+    private readonly effect: Pick<Fetch, 'io' | 'url'> & Partial<Pick<Fetch, 'method' | 'headers' | 'body'>>,
+    private readonly tell: Tell,
+  ) {
+    const { url, method = 'GET', headers = {} } = effect
+    const body = Buffer.from(effect.body ?? '')
+    const head = { method, url, headers, isHttp10: false, isLast: false, length: body.length, size: 0 }
+    super(context, { connection, finished() {} }, head)
+    this.#body = body
+  }
+
+  run(): void {
+    if (this.answered) return
+    this.begin()
+    this.receive(this.#body, 0, this.#body.length)
+  }
+
+  override respond(status: number, _headers: readonly string[], body: Body): void {
+    if (this.answered) return
+    this.abandon()
+    const reply = { status, text: Buffer.from(body.toString(), 'latin1').toString() }
+    queueMicrotask(() => this.tell({ type: 'response', io: this.effect.io, reply }))
+  }
+
+  protected override succeed(body: string): void {
+    this.respond(200, [], body)
+  }
+
+  override refuse({ status, body }: ErrorResponse): void {
+    this.respond(status, [], body)
+  }
+}
+
+/** Takes the place of a WebSocket. The client sends only frames that add and remove subscriptions. */
+const openSocket = (server: HttpServer, context: RequestContext, effect: Connect, tell: Tell): Io => {
+  const { io, url } = effect
+  const connection = connectionTo(server, (bytes) =>
+    queueMicrotask(() => tell({ type: 'frames', io, texts: bytes.toString().split(separator).slice(0, -1) })),
+  )
+  const request = new InProcessRequest(context, connection, effect, tell)
+  request.database = context.router.find(new URL(url).pathname)?.database ?? ''
+  const transport: StreamTransport = {
+    format: frames.formatOf(undefined),
+    counts: { open: 0, delivered: 0 },
+    started() {},
+    caughtUp() {},
+    end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { why: 'the stream ended' } })),
+  }
+  const stream = new Stream(server.streams, request, transport)
+  const subscriptions = new Subscriptions(server.streams, stream, frames)
+  const take = (text: string): void => {
+    const { type, subscription } = JSON.parse(text)
+    const reader = new JsonReader(Buffer.from(text), context.options)
+    try {
+      if (type === 'subscribe') subscriptions.add(toWanted(wantedFields.readBody(reader, undefined)))
+      else subscriptions.remove(subscription)
+    } catch (error) {
+      stream.write(frames.one('error', subscription, request.refusalOf(error).body))
+    }
+  }
+  setImmediate(tell, { type: 'opened', io })
+  return { send: (text) => void setImmediate(take, text), abort: () => stream.close() }
+}
+
+/** The program is trusted: it needs no token, and has no limit for its rate or the number of its subscriptions. */
+export const inProcess = (server: HttpServer): Open => {
+  const unlimited = Number.POSITIVE_INFINITY
+  const limits = { publishRate: 0, subscriptionsPerConnection: unlimited, channelsPerConnection: unlimited }
+  const context = { ...server.context, options: { ...server.context.options, ...limits }, authenticator: undefined }
+  const connection = connectionTo(server, () => {})
+  return (effect, tell) => {
+    if (effect.type === 'connect') return openSocket(server, context, effect, tell)
+    const request = new InProcessRequest(context, connection, effect, tell)
+    setImmediate(() => request.run())
+    return { abort: () => request.abandon() }
+  }
+}

@@ -1,0 +1,26 @@
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import tap, { test } from 'tap'
+import { run } from '../support/cli.js'
+import { fromRoot } from '../support/paths.js'
+
+tap.setTimeout(120_000)
+
+const program = `
+import { createServer } from 'node:http'
+import { createNode } from '${pathToFileURL(fromRoot('dist/src/index.js'))}'
+const before = process.eventNames()
+const node = await createNode({ insecure: true })
+node.attach(createServer())
+await node.subscribe('a', () => {}).ready
+await node.publish('a', {})
+const ports = process.getActiveResourcesInfo().filter((name) => /TCP/.test(name))
+console.log(JSON.stringify({ ports, listeners: process.eventNames().filter((name) => !before.includes(name)) }))
+await node.close()
+`
+
+test('a lone node opens no port, handles no signal, logs nothing, and lets the process end', async (t) => {
+  const file = join(t.testdir({ 'main.mjs': program }), 'main.mjs')
+  const { code, stdout, stderr } = await run([file], '', {}, process.execPath)
+  t.same([code, JSON.parse(stdout), stderr], [0, { ports: [], listeners: [] }, ''])
+})
