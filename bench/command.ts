@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { type Command, Option } from 'commander'
@@ -19,6 +20,7 @@ import { pageOf } from './html.js'
 import { type BenchOptions, planFor, transports, type Workload, workloads } from './plan.js'
 import { about, costBySecond, doubts, machine, medians, progress, table, titleOf } from './report.js'
 import { type Moment, type Result, run, type Target } from './run.js'
+import { tokenFor } from './subscriber.js'
 
 interface BenchFlags extends Omit<BenchOptions, 'workload'> {
   /** Cluster sizes to measure, one after the other. */
@@ -28,6 +30,7 @@ interface BenchFlags extends Omit<BenchOptions, 'workload'> {
   /** Running servers to measure instead of new nodes. */
   readonly server?: readonly string[]
   readonly database: string
+  readonly tokens: boolean
   readonly workers?: number
   readonly repeat: number
   readonly json: boolean
@@ -45,6 +48,19 @@ const wanted = (given: readonly string[]): readonly Workload[] => {
     if (known) return known
     throw new Failure(2, `there is no workload "${name}"; there are ${workloads.join(', ')}, and all`)
   })
+}
+
+/** Returns the secret that signs the tokens of subscribers. */
+const secretOf = ({ tokens }: BenchFlags): string | undefined => {
+  const secret = process.env['CARILLON_JWT_SECRET']?.trim()
+  if (tokens && !secret)
+    throw new Failure(2, '--tokens signs tokens for --server: put its secret into CARILLON_JWT_SECRET')
+  return tokens ? secret : undefined
+}
+
+/** Creates a secret and an API key. New nodes and the load inherit them with the environment. */
+const createCredentials = (): void => {
+  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN']) process.env[name] = randomBytes(32).toString('hex')
 }
 
 /** Stops everything on SIGINT and SIGTERM. */
@@ -73,7 +89,7 @@ const runAll = async (
   for (let i = 0; i < names.length * repeat; i++) {
     const workload = names[i % names.length] ?? 'fan-out'
     const plan = planFor(
-      { ...flags, workload },
+      { ...flags, workload, secret: secretOf(flags) },
       { urls, observers, workers, database, prefix: `bench-${process.pid}-${i}-` },
     )
     const title = titleOf(workload, urls.length)
@@ -105,12 +121,13 @@ const show = async (results: readonly Result[], flags: BenchFlags): Promise<void
 }
 
 /** The load repeats every failed request, so a refusal must show before it begins. */
-const checkAccess = async (servers: readonly string[], database: string): Promise<void> => {
+const checkAccess = async (servers: readonly string[], database: string, secret?: string): Promise<void> => {
   const path = `/${encodeURIComponent(database)}/bus`
   const channel = `bench-${process.pid}-check`
   const requests = { publish: { channel, message: {} }, poll: { channels: [channel], timeout: 0 } }
   for (const [action, body] of Object.entries(requests)) {
-    const question = { path: `${path}/${action}`, body: JSON.stringify(body), token: tokenOfUser(), timeoutMs: 5000 }
+    const token = secret && action === 'poll' ? tokenFor([channel], secret) : tokenOfUser()
+    const question = { path: `${path}/${action}`, body: JSON.stringify(body), token, timeoutMs: 5000 }
     await askAnyNode(servers, question).catch((error) => Promise.reject(failureFor(error)))
   }
 }
@@ -124,12 +141,13 @@ const bench = async (given: readonly string[], flags: BenchFlags): Promise<void>
   let nodes: LocalCluster | undefined
   const { signal } = aborting(() => nodes)
   const results: Result[] = []
+  if (flags.tokens && !flags.server) createCredentials()
   if (flags.server) {
-    await checkAccess(flags.server, flags.database)
+    await checkAccess(flags.server, flags.database, secretOf(flags))
     results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
   } else
     for (const count of flags.nodes) {
-      nodes = await startCluster({ nodes: count, observers: flags.observers })
+      nodes = await startCluster({ nodes: count, observers: flags.observers }, flags.tokens ? { auth: 'jwt' } : {})
       try {
         results.push(...(await runAll(names, flags, nodes, signal)))
       } finally {
@@ -145,6 +163,7 @@ export const command = (): Command =>
   commandOf('bench', [
     'carillon bench',
     'carillon bench all --nodes 3 --html report.html',
+    'carillon bench channels connect --tokens --keys --transport ws',
     'carillon bench publish --nodes 1,3,5,7 --through 1 --rate 5000',
     'carillon bench publish --rate 5000 --size 200 --duration 30 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
   ])
@@ -169,6 +188,8 @@ export const command = (): Command =>
       'URLs of running nodes to measure instead; CARILLON_TOKEN holds their token',
       parseServers,
     )
+    .option('--tokens', 'give each subscriber a token; with --server, CARILLON_JWT_SECRET holds the secret', false)
+    .option('--keys', 'give each message an idempotency key', false)
     .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
     .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
     .option('--publishers <number>', 'number of publishers', numberFrom(0, 10_000, true))

@@ -1,5 +1,5 @@
 import { connect, type Socket } from 'node:net'
-import { connect as connectTls } from 'node:tls'
+import { connect as connectTls, TLSSocket } from 'node:tls'
 
 /** Receives the status and body of a response. The status is 0 if the connection failed. */
 type Done = (status: number, body: string) => void
@@ -11,10 +11,18 @@ export const dial = ({ hostname, port, protocol }: URL, localAddress?: string): 
   return tls ? connectTls({ ...where, servername: hostname }) : connect({ ...where, noDelay: true })
 }
 
-/** Load processes inherit the token with the environment. */
-const token = process.env['CARILLON_TOKEN']
-export const credentials = token ? { Authorization: `Bearer ${token}` } : {}
-export const credentialsLine = token ? `Authorization: Bearer ${token}\r\n` : ''
+/** Resets the connection if possible. Otherwise its port would stay in use for a minute. */
+export const hangUp = (socket: Socket): void =>
+  void (socket instanceof TLSSocket ? socket.destroy() : socket.resetAndDestroy())
+
+/** Load processes inherit CARILLON_TOKEN with the environment. */
+export const credentialsOf = (token = process.env['CARILLON_TOKEN']) =>
+  token ? { Authorization: `Bearer ${token}` } : {}
+
+export const credentialsLineOf = (token?: string): string => {
+  const { Authorization } = credentialsOf(token)
+  return Authorization ? `Authorization: ${Authorization}\r\n` : ''
+}
 
 const blank = '\r\n\r\n'
 
@@ -25,12 +33,14 @@ const blank = '\r\n\r\n'
 export class HttpClient {
   readonly #url: URL
   readonly #localAddress: string | undefined
+  readonly #credentialsLine: string
   #socket: Socket | undefined
   #received: Buffer = Buffer.alloc(0)
   #done: Done | undefined
   #closed = false
 
-  constructor(url: string, localAddress?: string) {
+  constructor(url: string, localAddress?: string, token?: string) {
+    this.#credentialsLine = credentialsLineOf(token)
     this.#url = new URL(url)
     this.#localAddress = localAddress
   }
@@ -38,12 +48,12 @@ export class HttpClient {
   post(path: string, body: string, done: Done): void {
     this.#done = done
     const head = `POST ${path} HTTP/1.1\r\nHost: ${this.#url.host}\r\nContent-Type: application/json\r\n`
-    this.#open().write(`${head}${credentialsLine}Content-Length: ${Buffer.byteLength(body)}${blank}${body}`)
+    this.#open().write(`${head}${this.#credentialsLine}Content-Length: ${Buffer.byteLength(body)}${blank}${body}`)
   }
 
   close(): void {
     this.#closed = true
-    this.#socket?.destroy()
+    if (this.#socket) hangUp(this.#socket)
   }
 
   #open(): Socket {

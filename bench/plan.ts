@@ -1,5 +1,5 @@
 /** The available workloads. */
-export const workloads = ['fan-out', 'channels', 'publish', 'catch-up', 'mixed'] as const
+export const workloads = ['fan-out', 'channels', 'publish', 'catch-up', 'mixed', 'connect'] as const
 export type Workload = (typeof workloads)[number]
 
 export const transports = ['poll', 'bus', 'sse', 'ws'] as const
@@ -24,6 +24,10 @@ export interface BenchOptions {
   readonly transport: Transport
   /** Number of nodes to publish through. Default: all. */
   readonly through?: number | undefined
+  /** True if each message has an idempotency key. */
+  readonly keys?: boolean | undefined
+  /** Signs a token for each subscriber. */
+  readonly secret?: string | undefined
 }
 
 export interface Subscription {
@@ -42,7 +46,7 @@ export interface Publication {
 }
 
 /** The task of one worker process. */
-export interface Job {
+export interface Job extends Pick<BenchOptions, 'keys' | 'secret'> {
   readonly database: string
   /** Prefix of channel names, which separates runs. */
   readonly prefix: string
@@ -52,6 +56,8 @@ export interface Job {
   readonly publications: readonly Publication[]
   /** Messages to publish in each channel before the start. They are read repeatedly. */
   readonly retained: number
+  /** True if each subscriber leaves once it has subscribed, and a new one takes its place. */
+  readonly reconnects?: boolean
 }
 
 /** How much a run does. */
@@ -78,6 +84,7 @@ const usual: { readonly [name in Workload]: { subscribers: number; channels: num
   publish: { subscribers: 0, channels: 100, publishers: 32 },
   'catch-up': { subscribers: 8, channels: 10, publishers: 0 },
   mixed: { subscribers: 500, channels: 100, publishers: 16 },
+  connect: { subscribers: 100, channels: 100, publishers: 0 },
 }
 
 /** Messages per second of one publisher. At this rate, a latency of 50 ms does not delay the next message. */
@@ -130,14 +137,14 @@ const amountsOf = (options: BenchOptions): Amounts => {
     rate,
     subscribers,
     channels: options.channels ?? channels,
-    // New messages would evict those that `catch-up` reads.
-    publishers: workload === 'catch-up' ? 0 : (options.publishers ?? publishersFor(workload, rate)),
+    // New messages would evict those that `catch-up` reads, and `connect` waits for none.
+    publishers: usual[workload].publishers === 0 ? 0 : (options.publishers ?? publishersFor(workload, rate)),
   }
 }
 
 /** Distributes the work over nodes and workers. If possible, a channel's subscribers and publisher share a worker. */
 export const planFor = (options: BenchOptions, { urls, observers = 0, workers, database, prefix }: Places): Plan => {
-  const { transport, through, duration, warmup } = options
+  const { transport, through, duration, warmup, keys, secret } = options
   const amounts = amountsOf(options)
   const { workload, subscribers, channels, publishers, size, rate } = amounts
   const members = urls.slice(0, urls.length - observers)
@@ -163,6 +170,9 @@ export const planFor = (options: BenchOptions, { urls, observers = 0, workers, d
     subscriptions: subscriptions.filter((each, i) => isHere(each.channels.at(-1) ?? 0, i, worker)),
     publications: publications.filter(({ id, channels: own }) => isHere(own[0] ?? 0, id, worker)),
     retained: workload === 'catch-up' ? retainedPerChannel : 0,
+    reconnects: workload === 'connect',
+    keys,
+    secret,
   }))
   return { amounts, duration, warmup, jobs }
 }

@@ -104,7 +104,8 @@ export class Publisher {
     this.#busy = true
     this.#awaited = this.#everyMs === 0 ? listeners(channel) : 0
     const message = write({ publisher: id, channel, n, at }, job.size)
-    this.#send(`{"channel":"${job.prefix}${channel}","message":${message}}`, at)
+    const key = job.keys ? `"key":"${job.prefix}${id}-${this.#turn}",` : ''
+    this.#send(`{"channel":"${job.prefix}${channel}",${key}"message":${message}}`, at)
   }
 
   #send(body: string, at: number): void {
@@ -112,7 +113,7 @@ export class Publisher {
     this.#client.post(`/${job.database}/bus/publish`, body, (status) => {
       if (status !== 200) onError()
       if (status !== 200 && this.#running) {
-        // The failed request may have succeeded. The message then arrives twice and is counted as repeated.
+        // The failed request may have succeeded. Without a key, the message then arrives twice.
         setTimeout(() => this.#send(body, at), retryMs)
         return
       }

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Status } from '../src/core/protocol.js'
 import { histogram, type Times, timesOf, unpack } from './histogram.js'
-import { credentials } from './http-client.js'
+import { credentialsOf } from './http-client.js'
 import type { Faults } from './message.js'
 import type { Amounts, Plan } from './plan.js'
 import { type Counts, reportMs, Workers } from './workers.js'
@@ -50,7 +50,7 @@ const usageOfProcess = (pid: number): ProcessUsage | undefined => {
 }
 
 const statusOf = async (url: string): Promise<Status> =>
-  (await (await fetch(`${url}/cluster`, { headers: credentials })).json()) as Status
+  (await (await fetch(`${url}/cluster`, { headers: credentialsOf() })).json()) as Status
 
 const trafficOf = async (urls: readonly string[]): Promise<Omit<Usage, 'processes'>> => {
   try {
@@ -93,7 +93,7 @@ export interface Moment {
 
 export interface Result extends Amounts, Omit<Moment, 'times'> {
   readonly nodes: number
-  /** Time from the planned sending until delivery. For `catch-up`, the duration of one request. */
+  /** Time from the planned sending until delivery. For `catch-up` and `connect`, the duration of one request. */
   readonly delivery: Times | undefined
   /** Time from the planned sending until the acknowledgement. */
   readonly publish: Times | undefined

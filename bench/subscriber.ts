@@ -1,15 +1,35 @@
+import { randomUUID } from 'node:crypto'
+import type { Socket } from 'node:net'
 import { WebSocket } from 'ws'
-import { credentials, credentialsLine, dial, HttpClient } from './http-client.js'
+import { sign } from '../src/auth/jwt.js'
+import { credentialsLineOf, credentialsOf, dial, HttpClient, hangUp } from './http-client.js'
 import { type Mark, read, SequenceCheck } from './message.js'
 import type { Job, Subscription } from './plan.js'
 
 const retryMs = 100
 const waitSeconds = 20
 
+/** Longer than the longest run. */
+const tokenSeconds = 2 * 86_400
+
+/** Returns the token of a new user. It has the issuer and the audience that the environment names for nodes. */
+export const tokenFor = (channels: readonly string[], secret: string): string => {
+  const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
+  const iat = Math.floor(Date.now() / 1000)
+  return sign(
+    { sub: randomUUID(), subscribe: channels, iss, aud, iat, exp: iat + tokenSeconds },
+    Buffer.from(secret),
+    {},
+  )
+}
+
 /** Reads its channels from one node. After an error it continues at its last cursor. */
 export abstract class Subscriber {
   readonly check = new SequenceCheck()
   readonly channels: readonly number[]
+  protected readonly names: readonly string[]
+  /** Undefined: it sends CARILLON_TOKEN. */
+  protected readonly token: string | undefined
   protected cursor = 'now'
   protected isClosed = false
   readonly #onMessage: (mark: Mark) => void
@@ -20,6 +40,8 @@ export abstract class Subscriber {
     onMessage: (mark: Mark) => void,
   ) {
     this.channels = channels
+    this.names = channels.map((channel) => `${job.prefix}${channel}`)
+    this.token = job.secret && tokenFor(this.names, job.secret)
     this.#onMessage = onMessage
   }
 
@@ -65,8 +87,8 @@ class PollSubscriber extends Subscriber {
     onPage: (ms: number) => void = () => {},
   ) {
     super(job, subscription, onMessage)
-    this.#client = new HttpClient(subscription.url)
-    this.#names = JSON.stringify(this.channels.map((channel) => `${job.prefix}${channel}`))
+    this.#client = new HttpClient(subscription.url, undefined, this.token)
+    this.#names = JSON.stringify(this.names)
     this.#onPage = onPage
   }
 
@@ -147,21 +169,20 @@ interface StreamEvent {
   readonly message?: { readonly message_id: string }
 }
 
-/** Opens a stream and returns a function that closes it. */
-type Open = (
-  url: string,
-  path: string,
-  query: string,
-  onEvent: (event: StreamEvent) => void,
-  closed: () => void,
-) => () => void
+interface StreamRequest {
+  readonly server: URL
+  readonly path: string
+  readonly query: string
+  readonly token: string | undefined
+}
+
+/** Opens a stream on this socket. */
+type Open = (socket: Socket, request: StreamRequest, onEvent: (event: StreamEvent) => void) => void
 
 const dataField = 'data: '
 
 /** Parses only the event streams of Carillon, in which each event is one line. */
-const openEvents: Open = (url, path, query, onEvent, closed) => {
-  const server = new URL(url)
-  const socket = dial(server)
+const openEvents: Open = (socket, { server, path, query, token }, onEvent) => {
   let rest = ''
   socket.setEncoding('utf8')
   socket.on('data', (text: string) => {
@@ -169,25 +190,25 @@ const openEvents: Open = (url, path, query, onEvent, closed) => {
     rest = lines.pop() ?? ''
     for (const line of lines) if (line.startsWith(dataField)) onEvent(JSON.parse(line.slice(dataField.length)))
   })
-  socket.on('error', () => {})
-  socket.on('close', closed)
-  socket.write(`GET ${path}/events?${query} HTTP/1.1\r\nHost: ${server.host}\r\n${credentialsLine}\r\n`)
-  return () => socket.destroy()
+  socket.write(`GET ${path}/events?${query} HTTP/1.1\r\nHost: ${server.host}\r\n${credentialsLineOf(token)}\r\n`)
 }
 
-const openSocket: Open = (url, path, query, onEvent, closed) => {
-  const options = { perMessageDeflate: false, skipUTF8Validation: true, headers: credentials }
-  const socket = new WebSocket(`${url.replace(/^http/, 'ws')}${path}/socket?${query}`, 'carillon.v1', options)
-  socket.on('message', (data) => onEvent(JSON.parse(String(data))))
-  socket.on('error', () => {})
-  socket.on('close', closed)
-  return () => socket.terminate()
+const openSocket: Open = (socket, { server, path, query, token }, onEvent) => {
+  const options = {
+    perMessageDeflate: false,
+    skipUTF8Validation: true,
+    headers: credentialsOf(token),
+    createConnection: () => socket,
+  }
+  new WebSocket(`${server.origin.replace(/^http/, 'ws')}${path}/socket?${query}`, 'carillon.v1', options)
+    .on('message', (data) => onEvent(JSON.parse(String(data))))
+    .on('error', () => {})
 }
 
 /** Reads from one stream. */
 class StreamSubscriber extends Subscriber {
   readonly #url: string
-  #close = (): void => {}
+  #socket: Socket | undefined
   #onPlaced = (): void => {}
 
   constructor(job: Job, subscription: Subscription, onMessage: (mark: Mark) => void) {
@@ -207,20 +228,24 @@ class StreamSubscriber extends Subscriber {
 
   override close(): void {
     super.close()
-    this.#close()
+    if (this.#socket) hangUp(this.#socket)
   }
 
   #open(): void {
-    const { database, prefix, transport } = this.job
+    const { database, transport } = this.job
     const open = transport === 'ws' ? openSocket : openEvents
-    const names = this.channels.map((channel) => `channel=${encodeURIComponent(`${prefix}${channel}`)}`)
+    const names = this.names.map((name) => `channel=${encodeURIComponent(name)}`)
     const query = [...names, `from=${this.cursor}`].join('&')
     const closed = (): void => {
       if (this.isClosed) return
       this.check.faults.errors++
       setTimeout(() => this.#open(), retryMs)
     }
-    this.#close = open(this.#url, `/${database}/bus`, query, (event) => this.#received(event), closed)
+    const server = new URL(this.#url)
+    this.#socket = dial(server)
+      .on('error', () => {})
+      .on('close', closed)
+    open(this.#socket, { server, path: `/${database}/bus`, query, token: this.token }, (event) => this.#received(event))
   }
 
   #received({ type, cursor, gap, message }: StreamEvent): void {

@@ -3,7 +3,7 @@
 import { histogram, pack, record } from './histogram.js'
 import { HttpClient } from './http-client.js'
 import { addFaults, clock, type Mark, noFaults, write } from './message.js'
-import type { Job } from './plan.js'
+import type { Job, Subscription } from './plan.js'
 import { Publisher } from './publisher.js'
 import { createSubscriber, type Subscriber } from './subscriber.js'
 import { type Instruction, type Reply, reportMs } from './workers.js'
@@ -45,12 +45,13 @@ const noCounts = () => ({ published: 0, delivered: 0, delivery: histogram(), pub
 
 /** Publishes and subscribes. */
 class Worker {
-  readonly #subscribers: readonly Subscriber[]
+  readonly #subscribers: Subscriber[]
   readonly #publishers: readonly Publisher[]
   readonly #byId: ReadonlyMap<number, Publisher>
   readonly #listeners = new Map<number, number>()
   readonly #faults = noFaults()
   #counts = noCounts()
+  #isStopped = false
   #usage = performance.eventLoopUtilization()
 
   constructor(readonly job: Job) {
@@ -78,12 +79,29 @@ class Worker {
   }
 
   run(): void {
-    for (const subscriber of this.#subscribers) subscriber.run()
+    if (this.job.reconnects) for (const [i, each] of this.job.subscriptions.entries()) void this.#reconnect(i, each)
+    else for (const subscriber of this.#subscribers) subscriber.run()
     for (const publisher of this.#publishers) publisher.run()
     setInterval(() => this.#report(), reportMs)
   }
 
+  /** Replaces a subscriber again and again. Each new subscription counts as a delivery. */
+  async #reconnect(i: number, subscription: Subscription): Promise<void> {
+    while (!this.#isStopped) {
+      const old = this.#subscribers[i] as Subscriber
+      old.close()
+      addFaults(this.#faults, old.check.faults)
+      const next = createSubscriber(this.job, subscription, () => {})
+      this.#subscribers[i] = next
+      const start = clock()
+      await next.place()
+      this.#counts.delivered++
+      record(this.#counts.delivery, clock() - start)
+    }
+  }
+
   async stop(): Promise<readonly (readonly [string, number])[]> {
+    this.#isStopped = true
     await Promise.all(this.#publishers.map((publisher) => publisher.stop()))
     return this.#publishers.flatMap(({ counts }) => counts)
   }

@@ -100,4 +100,21 @@ test('a node that asks for tokens gets CARILLON_TOKEN, and a refusal ends the co
   const { code, stdout } = await run(args, '', env)
   const { results }: Output = JSON.parse(stdout)
   t.ok(code === 0 && results.every(({ delivered }) => delivered > 0))
+  const withTokens = [...args, '--tokens']
+  t.match(await run(withTokens, '', env), { code: 2, stderr: /CARILLON_JWT_SECRET/ })
+  t.match(await run(withTokens, '', { ...env, CARILLON_JWT_SECRET: 'x'.repeat(32) }), { code: 1, stderr: /signature/ })
+  const publisher = await signToken({ publish: 'bench-*' }, jwtSecret)
+  t.match(await run(withTokens, '', { CARILLON_TOKEN: publisher, CARILLON_JWT_SECRET: jwtSecret }), { code: 0 })
+})
+
+test('with a token for each subscriber and a key for each message, also for clients that connect', async (t) => {
+  const args = ['bench', 'channels', 'connect', '--tokens', '--keys', '--transport', 'ws', ...brief, '--json']
+  const { code, stdout, stderr } = await run(args)
+  t.equal(code, 0, stderr)
+  const { results }: Output = JSON.parse(stdout)
+  t.equal(results.length, 2)
+  for (const { workload, delivered, faults } of results) {
+    t.same(faults, { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 }, workload)
+    t.ok(delivered > 0, workload)
+  }
 })
