@@ -1,4 +1,7 @@
-"""The client of Carillon: publish, subscribe and sign tokens. All times are in seconds. See docs/python.md."""
+"""The client of Carillon: publish, subscribe, follow presence and sign tokens.
+
+All times are in seconds. See docs/python.md.
+"""
 from __future__ import annotations
 
 import base64
@@ -19,10 +22,11 @@ import threading
 import time
 import uuid
 from dataclasses import dataclass
-from typing import Any, Callable, Iterable, Mapping, Sequence, cast
+from typing import Any, Callable, Iterable, Mapping, Sequence, TypeVar, cast
 from urllib.parse import SplitResult, quote, urlsplit
 
 logger = logging.getLogger(__name__)
+_Self = TypeVar('_Self')
 
 # Error codes that every node would repeat, and codes with which one node says that it has stored nothing.
 _REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
@@ -60,17 +64,36 @@ class Published:
 
 @dataclass(frozen=True)
 class Message:
-    """`id` is also the cursor after this message. A `late` message comes from the other side of a network split."""
+    """`id` is also the cursor after this message. A `late` message comes from the other side of a network split.
+
+    `channels` is empty unless the subscription includes several channels of this message. `channel` is the first.
+    """
     channel: str
     message: dict[str, Any]
     id: str
     late: bool
+    channels: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
 class Gap:
     """Messages are missing here. `reason` is `evicted`, `unknown_origin` or `other_log`."""
     reason: str
+
+
+@dataclass(frozen=True)
+class History:
+    """A subscription from `cursor` gets exactly the later messages. With a `gap`, some before that are missing."""
+    messages: list[Message]
+    cursor: str
+    gap: Gap | None
+
+
+@dataclass(frozen=True)
+class Change:
+    """The ids of the members that have joined and left since the previous change."""
+    joined: list[str]
+    left: list[str]
 
 
 def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
@@ -104,6 +127,17 @@ def _expiry(token: str) -> float:
         return float(_load(base64.urlsafe_b64decode(token.split('.')[1] + '=='))['exp'])
     except (LookupError, TypeError, ValueError):
         return math.inf
+
+
+def _interest(channels: str | Iterable[str], patterns: str | Iterable[str] = ()) -> dict[str, Any]:
+    """Return the members of a poll that say what it reads."""
+    lists = [[each] if isinstance(each, str) else list(each) for each in (channels, patterns)]
+    return {'channels': lists[0], 'patterns': lists[1]} if lists[1] else {'channels': lists[0]}
+
+
+def _messages(page: dict[str, Any]) -> list[Message]:
+    return [Message(each['channel'], each['message'], each['message']['message_id'], each.get('late', False),
+                    tuple(each.get('channels', ()))) for each in page['messages']]
 
 
 @dataclass
@@ -174,23 +208,27 @@ class Client:
         # One lock for each process: after a fork, nobody would release a lock that another thread held.
         self._token_locks: dict[int, threading.Lock] = {}
 
-    def publish(self, channel: str, message: dict[str, Any], key: str | None = None, timeout: float = 30,
-                min_copies: int = 1) -> Published:
+    def publish(self, channel: str | Iterable[str], message: dict[str, Any], key: str | None = None,
+                timeout: float = 30, min_copies: int = 1, *, ttl: float | None = None) -> Published:
         """Publish a message once for each `key`, which is random by default, to at least `min_copies` nodes.
 
+        A message on several channels reaches each subscription once. Nobody receives it after `ttl`.
         Raises RefusedError, UnreachableError or UnknownOutcomeError, or TypeError or ValueError if it is not JSON.
         """
-        return self.publish_batch([(channel, message, key)], timeout, min_copies)[0]
+        return self.publish_batch([(channel, message, key)], timeout, min_copies, ttl=ttl)[0]
 
-    def publish_batch(self, messages: Iterable[tuple[str, dict[str, Any]] | tuple[str, dict[str, Any], str | None]],
-                      timeout: float = 30, min_copies: int = 1) -> list[Published]:
+    def publish_batch(self, messages: Iterable[tuple[str | Iterable[str], dict[str, Any]]
+                                               | tuple[str | Iterable[str], dict[str, Any], str | None]],
+                      timeout: float = 30, min_copies: int = 1, *, ttl: float | None = None) -> list[Published]:
         """Publish up to 1,000 `(channel, message)` or `(channel, message, key)`, all or none. Raises like publish()."""
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
         items = []
         for channel, message, key in given:
             if not isinstance(message, dict):
                 raise TypeError(f'a message must be a dict (a JSON object), not {type(message).__name__}')
-            items.append({'channel': channel, 'message': message, 'key': uuid.uuid4().hex if key is None else key})
+            item: dict[str, Any] = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
+            item.update(message=message, key=uuid.uuid4().hex if key is None else key)
+            items.append(item if ttl is None else {**item, 'ttl': ttl})
         if not items:
             return []
         body = self.request('/publish', {'messages': items, 'min_copies': min_copies}, ['message_ids', 'copies'],
@@ -199,12 +237,38 @@ class Client:
         duplicates = {i for i in body.get('duplicates', ()) if given[i][2] is not None}
         return [Published(each, body['copies'], i in duplicates) for i, each in enumerate(body['message_ids'])]
 
-    def subscribe(self, channels: str | Iterable[str], start: str = 'now', timeout: float = 30) -> Subscription:
-        """Subscribe from `now`, `earliest` or a cursor. Returns when a node has confirmed the position.
+    def subscribe(self, channels: str | Iterable[str] = (), start: str = 'now', timeout: float = 30, *,
+                  patterns: str | Iterable[str] = (), on_caught_up: Callable[[], object] | None = None) -> Subscription:
+        """Subscribe from `now`, `earliest`, `last`, `last:N` or a cursor. Returns when a node has confirmed that.
 
+        In `patterns`, `*` matches any characters. The loop calls `on_caught_up` once, after the events from the past.
         Raises RefusedError, or UnreachableError after `timeout`. Later polls have no time limit.
         """
-        return Subscription(self, [channels] if isinstance(channels, str) else list(channels), start, timeout)
+        return Subscription(self, _interest(channels, patterns), start, timeout, on_caught_up)
+
+    def history(self, channels: str | Iterable[str] = (), start: str = 'earliest', timeout: float = 30, *,
+                patterns: str | Iterable[str] = ()) -> History:
+        """Return the kept messages up to now. Raises like subscribe(), and `timeout` applies to each page."""
+        interest, gap = _interest(channels, patterns), None
+        messages: list[Message] = []
+        while True:
+            page = self._poll(interest, start, timeout)
+            gap = gap or (Gap(page['reason']) if page.get('gap') else None)
+            messages += _messages(page)
+            start = page['cursor']
+            if not page.get('more'):
+                return History(messages, start, gap)
+
+    def presence(self, room: str, member: str | None = None, info: dict[str, Any] | None = None,
+                 timeout: float = 30) -> Presence:
+        """Watch who is in a room, and be there as `member`. Returns with the first list. Raises like subscribe()."""
+        given = {'channels': [f'presence:{room}'], 'member': member, 'info': info}
+        return Presence(self, {name: value for name, value in given.items() if value is not None}, timeout)
+
+    def _poll(self, interest: dict[str, Any], cursor: str, timeout: float, wait: float = 0,
+              closed: Callable[[], bool] = lambda: False) -> dict[str, Any]:
+        return self.request('/poll', {**interest, 'cursor': cursor, 'timeout': wait}, ['messages', 'cursor'], timeout,
+                            wait=wait, closed=closed)
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0,
                 keys: Sequence[str] = (), closed: Callable[[], bool] = lambda: False) -> dict[str, Any]:
@@ -308,15 +372,35 @@ class Client:
         return self._tls.wrap_socket(sock, server_hostname=url.hostname) if url.scheme == 'https' else sock
 
 
-class Subscription:
+class _Closable:
+    """An iterator that ends when it is closed, also by a `with` block."""
+
+    _closed = False
+
+    def close(self) -> None:
+        """End the iteration. Any thread or signal handler may call this."""
+        self._closed = True
+
+    def __iter__(self: _Self) -> _Self:
+        return self
+
+    def __enter__(self: _Self) -> _Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+
+class Subscription(_Closable):
     """An iterator of Message and Gap for one thread. Only close() ends it. It raises RefusedError if access ends.
 
     `cursor` is the position after the last processed event. An event is processed when you ask for the next one.
     """
 
-    def __init__(self, client: Client, channels: list[str], start: str, timeout: float) -> None:
+    def __init__(self, client: Client, interest: dict[str, Any], start: str, timeout: float,
+                 on_caught_up: Callable[[], object] | None) -> None:
         self.cursor = start
-        self._client, self._channels, self._closed = client, channels, False
+        self._client, self._interest, self._on_caught_up = client, interest, on_caught_up
         # Events that were received, and between them the cursors that they lead to.
         self._queue: collections.deque[Message | Gap | str] = collections.deque()
         self._poll(timeout, 0)
@@ -325,13 +409,12 @@ class Subscription:
             self._queue.clear()
 
     def _poll(self, timeout: float, wait: float) -> None:
-        page = self._client.request('/poll', {'channels': self._channels, 'cursor': self.cursor, 'timeout': wait},
-                                    ['messages', 'cursor'], timeout, wait=wait, closed=lambda: self._closed)
+        page = self._client._poll(self._interest, self.cursor, timeout, wait, lambda: self._closed)
         entries: list[Message | Gap | str] = [Gap(page['reason'])] if page.get('gap') else []
-        for each in page['messages']:
-            message = Message(each['channel'], each['message'], each['message']['message_id'], each.get('late', False))
+        for message in _messages(page):
             entries += [message, message.id]
         self._queue.extend([*entries, page['cursor']])
+        self._is_behind = page.get('more', False)
 
     def __next__(self) -> Message | Gap:
         while True:
@@ -343,18 +426,55 @@ class Subscription:
                 raise StopIteration
             if self._queue:
                 return cast('Message | Gap', self._queue.popleft())
+            if self._on_caught_up and not self._is_behind:
+                on_caught_up, self._on_caught_up = self._on_caught_up, None
+                on_caught_up()
+                continue
             with contextlib.suppress(UnreachableError):  # Without a time limit, only close() causes it.
-                self._poll(math.inf, self._client._poll_wait)
+                self._poll(math.inf, 0 if self._is_behind else self._client._poll_wait)
 
-    def close(self) -> None:
-        """End the iteration. Any thread or signal handler may call this."""
-        self._closed = True
 
-    def __iter__(self) -> Subscription:
-        return self
+class Presence(_Closable):
+    """An iterator of Change for one thread, from the first list on. It ends and raises like a Subscription.
 
-    def __enter__(self) -> Subscription:
-        return self
+    `members` maps the id of each member to its info or None. It is empty if `count` is above `--presence-members`.
+    A member is present while the loop runs, and leaves if one change takes longer than 40 seconds to process.
+    """
 
-    def __exit__(self, *error: object) -> None:
-        self.close()
+    def __init__(self, client: Client, interest: dict[str, Any], timeout: float) -> None:
+        self.count = 0
+        self.members: dict[str, dict[str, Any] | None] = {}
+        self._client, self._interest, self._cursor = client, interest, 'last'
+        self._known = self.members  # The members of the last list that named them.
+        self._change: Change | None = self._poll(timeout) or Change([], [])
+
+    def _poll(self, timeout: float) -> Change | None:
+        is_fresh = self._cursor == 'last'
+        page = self._client._poll(self._interest, self._cursor, timeout, 0 if is_fresh else self._client._poll_wait,
+                                  lambda: self._closed)
+        if page.get('gap') and not is_fresh:  # The missing list may have been the last one of a room that is empty now.
+            self._cursor = 'last'
+            return None
+        self._cursor = page['cursor']
+        if page['messages']:
+            return self._compare(page['messages'][-1]['message'])
+        return self._compare({'count': 0, 'members': []}) if is_fresh else None
+
+    def _compare(self, room: dict[str, Any]) -> Change | None:
+        members = {each['id']: each.get('info') for each in room.get('members', ())}
+        if (room['count'], members) == (self.count, self.members):
+            return None
+        self.count, self.members, before = room['count'], members, self._known
+        if 'members' in room:
+            self._known = members
+        return Change([each for each in self._known if each not in before],
+                      [each for each in before if each not in self._known])
+
+    def __next__(self) -> Change:
+        while not self._closed:
+            change, self._change = self._change, None
+            if change:
+                return change
+            with contextlib.suppress(UnreachableError):  # Without a time limit, only close() causes it.
+                self._change = self._poll(math.inf)
+        raise StopIteration

@@ -3,7 +3,7 @@ import { Authority } from '../../support/certificates.js'
 import { runCases, startSite } from './python.js'
 
 test('the Python client with real nodes', async (t) => {
-  const { cluster, env } = await startSite(t, ['--retention-count', '5'])
+  const { cluster, env } = await startSite(t, ['--retention-count', '5', '--presence-grace', '1'])
   await runCases(t, 'with_nodes.py', { ...env, PIDS: cluster.nodes.map(({ pid }) => pid).join(',') })
 })
 

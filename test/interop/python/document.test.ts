@@ -15,6 +15,8 @@ const files = [
   'publish.py',
   'again.py',
   'subscribe.py',
+  'history.py',
+  'presence.py',
   'signed.py',
   'views.py',
   'publishing.py',
@@ -30,7 +32,7 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     const withPorts = code.replace(/http:\/\/127\.0\.0\.1:740(\d)/g, (all, digit) => cluster.urls[digit] ?? all)
     writeFileSync(join(folder, files[i] ?? ''), withPorts)
   }
-  const rights = ['--publish', '*', '--subscribe', '*']
+  const rights = ['--publish', '*', '--subscribe', '*', '--patterns']
   const { stdout: token } = await runCommand(['token', '--secret-file', join(folder, 'jwt-secret'), ...rights])
   const installed = join(folder, 'installed')
   const options = { cwd: folder, env: { PATH: '/usr/bin', HOME: folder, PYTHONPATH: installed, CARILLON_TOKEN: token } }
@@ -51,7 +53,7 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
   })
 
   await t.test('the module and a program that uses it pass mypy --strict', async (t) => {
-    const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'signed.py']
+    const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'history.py', 'presence.py', 'signed.py']
     const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
     t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })
@@ -79,6 +81,8 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     t.match(await subscribe(19), /^(orders 18\n)?orders 19\n$/)
   })
 
+  t.equal((await python('history.py')).stdout, 'sensor:1 21\n')
+  t.equal((await python('presence.py')).stdout, '0 {}\n')
   await t.resolves(python('signed.py'), 'a backend signs its own token')
   t.match((await python('with_asyncio.py')).stdout, /^Message\(channel='chat', .*'text': 'hi'.*\n$/, 'asyncio')
 

@@ -188,5 +188,17 @@ class Subscriptions(unittest.TestCase):
         self.assertEqual(len(logs.output), 2)
         self.assertEqual([request['cursor'] for request in node.requests], ['now', 'c', 'c', 'c'])
 
+    def test_presence_compares_lists_and_starts_again_after_a_gap(self):
+        def page(count, *ids):
+            room = {'count': count, **({'members': [{'id': each} for each in ids]} if ids else {})}
+            return 200, json.dumps({'messages': [{'channel': 'presence:a', 'message': room}], 'cursor': 'c'})
+
+        gap = 200, '{"messages":[],"cursor":"c","gap":true,"reason":"evicted"}'
+        node = Server(page(1, 'ann'), page(1, 'ann'), page(500), page(1, 'bo'), gap, EMPTY)
+        room = connect(node).presence('a')
+        changes = [(change.joined, change.left, room.count) for _, change in zip(range(4), room)]
+        self.assertEqual(changes, [(['ann'], [], 1), ([], [], 500), (['bo'], ['ann'], 1), ([], ['bo'], 0)])
+        self.assertEqual([request['cursor'] for request in node.requests], ['last', 'c', 'c', 'c', 'c', 'last'])
+
 
 unittest.main()

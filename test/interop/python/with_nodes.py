@@ -6,6 +6,7 @@ import os
 import pickle
 import signal
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
@@ -17,8 +18,8 @@ PIDS = [int(pid) for pid in os.environ['PIDS'].split(',')]
 logging.getLogger('carillon').addHandler(logging.NullHandler())
 
 
-def sign(channels=('*',), expires_in=3600):
-    return carillon.sign_token({'publish': channels, 'subscribe': channels}, os.environ['SECRET'], expires_in)
+def sign(channels=('*',), expires_in=3600, **claims):
+    return carillon.sign_token({'publish': channels, 'subscribe': channels, **claims}, os.environ['SECRET'], expires_in)
 
 
 def numbers(subscription, count):
@@ -130,6 +131,58 @@ class Subscribe(unittest.TestCase):
         subscription = carillon.Client(SERVERS, token=sign(expires_in=3)).subscribe('quiet')
         for _ in range(2):
             self.assertRaisesRegex(carillon.RefusedError, 'expired', next, subscription)
+
+
+class Patterns(unittest.TestCase):
+    wide = carillon.Client(SERVERS, token=sign(patterns=True))
+
+    def test_a_pattern_gives_several_pages_then_one_mark_then_new_channels(self):
+        for first in (0, 600):
+            client.publish_batch((f'wide.{n}', {'n': n}) for n in range(first, first + 600))
+        seen = []
+
+        def on_caught_up():
+            seen.append('caught up')
+            client.publish('wide.new', {'n': 1200})
+
+        for event in islice(self.wide.subscribe(patterns='wide.*', start='earliest', on_caught_up=on_caught_up), 1201):
+            seen.append(event.message['n'])
+        self.assertEqual(seen, [*range(1200), 'caught up', 1200])
+        self.assertEqual([each.message['n'] for each in self.wide.history(patterns=['wide.*']).messages], [*range(1201)])
+        self.assertRaisesRegex(carillon.RefusedError, 'patterns', client.subscribe, patterns='wide.*')
+
+    def test_history_has_its_gap_and_its_cursor(self):
+        client.publish_batch(('history', {'n': n}) for n in range(7))
+        history = client.history('history')
+        self.assertEqual(([each.message['n'] for each in history.messages], history.gap),
+                         ([2, 3, 4, 5, 6], carillon.Gap('evicted')))
+        client.publish('history', {'n': 7})
+        self.assertEqual(numbers(client.subscribe('history', history.cursor), 1), [7])
+        self.assertEqual(numbers(client.subscribe('history', 'last:2'), 2), [6, 7])
+
+    def test_a_message_on_several_channels_comes_once_and_a_signal_expires(self):
+        client.publish('shared.a', {}, ttl=0.01)
+        published = client.publish(['shared.c', 'shared.b', 'shared.a'], {}, ttl=200)
+        time.sleep(0.05)
+        history = client.history(['shared.a', 'shared.b'])
+        self.assertEqual([(each.id, each.channels) for each in history.messages],
+                         [(published.message_id, ('shared.a', 'shared.b'))])
+        self.assertIsNone(history.gap)
+
+
+class Presence(unittest.TestCase):
+    def test_a_member_is_present_while_its_loop_runs(self):
+        watcher = client.presence('room')
+        self.assertEqual((next(watcher), watcher.count), (carillon.Change([], []), 0))
+        ann = carillon.Client(SERVERS[1], token=sign(sub='ann', info={'name': 'Ann'}))
+        with ThreadPoolExecutor() as pool, ann.presence('room', 'ann') as member:
+            changes = pool.submit(list, member)
+            self.assertEqual((next(watcher), watcher.members), (carillon.Change(['ann'], []), {'ann': {'name': 'Ann'}}))
+            self.assertEqual(client.presence('room').count, 1)
+            time.sleep(0.5)
+        self.assertEqual((next(watcher), watcher.members), (carillon.Change([], ['ann']), {}))
+        self.assertEqual([each for change in changes.result() for each in change.joined], ['ann'])
+        self.assertRaises(carillon.RefusedError, ann.presence, 'room', 'bo')
 
 
 class Tokens(unittest.TestCase):
