@@ -4,11 +4,12 @@ import {
   type ConnectOptions,
   connect,
   RefusedError,
+  type Status,
   UnknownOutcomeError,
   UnreachableError,
 } from '../client/index.js'
 import { type Answer, askAnyNode } from '../node/ask-node.js'
-import { Failure } from './terminal.js'
+import { Failure, say } from './terminal.js'
 
 /** Returns the token from the environment, because every user can read the arguments of a process. */
 export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
@@ -65,3 +66,21 @@ export const failureFor = (error: unknown, where?: (error: CarillonError) => str
 /** Returns the idempotency key for a retry, if the outcome is unknown. */
 export const keyIn = (error: CarillonError): string | undefined =>
   error instanceof UnknownOutcomeError ? error.key : undefined
+
+/** Reports the server in use, and problems that last longer than one switch. */
+export const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {
+  let at = ''
+  let waits = 0
+  return (status) => {
+    if (status.type === 'ended') return
+    if (status.type === 'waiting') {
+      if (++waits === 2) say(`carillon: still trying: ${status.server}: ${status.why}`)
+      return
+    }
+    const { server } = status
+    if (at === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
+    else if (at !== server || waits > 1) say(`carillon: continuing at ${server}`)
+    at = server
+    waits = 0
+  }
+}

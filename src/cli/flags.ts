@@ -118,6 +118,23 @@ export const numbersFrom =
   (text: string): readonly number[] =>
     text.split(',').map(numberFrom(min, max, true))
 
+/** Makes a flag repeatable. */
+export const collect = (text: string, earlier: readonly string[] = []): readonly string[] => [...earlier, text]
+
+export const isObject = (json: string): boolean => {
+  try {
+    const value: unknown = JSON.parse(json)
+    return typeof value === 'object' && value !== null && !Array.isArray(value)
+  } catch {
+    return false
+  }
+}
+
+export const objectFrom = (json: string): object => {
+  if (isObject(json)) return JSON.parse(json)
+  throw new InvalidArgumentError(`It must be a JSON object in single quotes, such as '{"name":"Ann"}'.`)
+}
+
 export const localServers = [7400, 7401, 7402].map((port) => `http://127.0.0.1:${port}`)
 
 export const addServerFlags = (command: Command): Command =>

@@ -13,6 +13,7 @@ export const commands: Commands = {
   cluster: () => import('./cluster.js'),
   publish: () => import('./publish.js'),
   subscribe: () => import('./subscribe.js'),
+  presence: () => import('./presence.js'),
   notify: () => import('./notify.js'),
   status: () => import('./status.js'),
   health: () => import('./health.js'),

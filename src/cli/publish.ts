@@ -5,10 +5,13 @@ import { type Published, UnknownOutcomeError } from '../client/index.js'
 import { messageOf } from '../runtime/error-message.js'
 import { decoderFor } from '../runtime/text-file.js'
 import { clientFor, failureFor, keyIn, outcomeOf } from './client.js'
-import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
+import { clientCommandOf, collect, isObject, numberFrom, type ServerFlags, secondsFrom } from './flags.js'
 import { Failure, ignoreClosedOutput, print, say } from './terminal.js'
 
 interface PublishFlags extends ServerFlags {
+  readonly also?: readonly string[]
+  /** In seconds. */
+  readonly ttl?: number
   readonly key?: string
   readonly ack: 'all' | 'local'
   readonly minCopies: number
@@ -17,15 +20,6 @@ interface PublishFlags extends ServerFlags {
 /** The client sends lines in batches, so this many are published before the command waits for their ids. */
 const batchMax = 1000
 const lineMax = 64 * 2 ** 20
-
-const isObject = (json: string): boolean => {
-  try {
-    const value: unknown = JSON.parse(json)
-    return typeof value === 'object' && value !== null && !Array.isArray(value)
-  } catch {
-    return false
-  }
-}
 
 /** Yields the lines of a stream as they arrive: interactive lines one by one, those of files in large batches. */
 async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
@@ -153,15 +147,22 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   ignoreClosedOutput()
   const [given] = words
   if (words.length > 1) throw new Failure(2, `the message has ${words.length} arguments. ${quotesHint}`)
-  const { server: servers, database, key, timeout, ack, minCopies } = flags
+  const { server: servers, database, key, timeout, ack, minCopies, also, ttl } = flags
+  const channels = also ? [channel, ...also] : channel
   if (given === undefined && key !== undefined) throw new Failure(2, '--key needs a message as argument')
   const json = given === undefined ? undefined : jsonOf(given)
   const onPublishTrouble = (why: string): void => say(`carillon: not published yet, trying for ${timeout} s: ${why}`)
   // A single message is sent before other nodes could be discovered.
   const client = clientFor({ servers, database, discover: json === undefined, onPublishTrouble })
-  const terms = { ack, minCopies, timeoutMs: timeout * 1000, ...(key !== undefined && { key }) }
+  const terms = {
+    ack,
+    minCopies,
+    timeoutMs: timeout * 1000,
+    ttlMs: ttl && ttl * 1000,
+    ...(key !== undefined && { key }),
+  }
   const send = (text: string, signal?: AbortSignal): Promise<Published> =>
-    client.publishText(channel, text, { ...terms, signal })
+    client.publishText(channels, text, { ...terms, signal })
   try {
     if (json === undefined) {
       if (process.stdin.isTTY) say('carillon: type one JSON object per line; Ctrl-D ends')
@@ -169,7 +170,8 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
       return
     }
     const { message_id, copies } = await outcomeOf(send(json), (error) => keyWords(keyIn(error) ?? key))
-    if (process.stderr.isTTY) say(`published to ${channel}; ${copies} ${copies === 1 ? 'node holds' : 'nodes hold'} it`)
+    if (process.stderr.isTTY)
+      say(`published to ${channels}; ${copies} ${copies === 1 ? 'node holds' : 'nodes hold'} it`)
     await print(message_id)
   } finally {
     await client.close()
@@ -182,11 +184,19 @@ export const command = (): Command =>
     'carillon publish hello hi',
     'carillon publish events < events.ndjson',
     `carillon publish orders '{"order":17}' --key order-17 --min-copies 2`,
+    'carillon publish user:ann --also user:bo hi',
+    'carillon publish typing ann --ttl 5s',
   ])
     .description('Publish one message, or one JSON object per line of standard input. Prints the ids.')
     .alias('pub')
     .argument('<channel>')
     .argument('[message...]', 'a JSON object; other text becomes {"text": …}')
+    .option(
+      '--also <channel>',
+      'another channel of the same message; each subscriber gets it once; repeatable',
+      collect,
+    )
+    .option('--ttl <seconds>', 'nobody receives the message after this time', secondsFrom(0.001, 31_536_000))
     .option('--key <text>', 'idempotency key: repeated publishes deliver the message once')
     .addOption(
       new Option('--ack <when>', 'all: when every member holds the message; local: at once')

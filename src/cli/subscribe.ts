@@ -1,10 +1,11 @@
 import { type Command, Option } from 'commander'
-import type { ConnectOptions, Gap, Message, Status, Subscription } from '../client/index.js'
-import { clientFor, outcomeOf } from './client.js'
-import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
-import { onInterrupt, print, say } from './terminal.js'
+import type { ConnectOptions, Gap, Message, Subscription } from '../client/index.js'
+import { clientFor, outcomeOf, statusReporter } from './client.js'
+import { clientCommandOf, collect, numberFrom, type ServerFlags } from './flags.js'
+import { Failure, onInterrupt, print, say } from './terminal.js'
 
 interface SubscribeFlags extends ServerFlags {
+  readonly pattern?: readonly string[]
   readonly from: string
   readonly count: number
   readonly transport: ConnectOptions['transport']
@@ -26,29 +27,11 @@ const reportGap = ({ reason, oldest }: Gap): void => {
 }
 
 /** Prints the message exactly as published. Parsing and serializing would change large numbers. */
-const lineOf = ({ channel, text = '', late, traceparent }: Message): string => {
+const lineOf = ({ channel, channels, text = '', late, traceparent }: Message): string => {
   // Line breaks occur only between the tokens of JSON, because strings escape them.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
   const trace = traceparent === undefined ? '' : `,"traceparent":"${traceparent}"`
-  return `{"channel":${JSON.stringify(channel)},"message":${oneLine}${late ? ',"late":true' : ''}${trace}}`
-}
-
-/** Reports the server in use, and problems that last longer than one switch. */
-const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {
-  let at = ''
-  let waits = 0
-  return (status) => {
-    if (status.type === 'ended') return
-    if (status.type === 'waiting') {
-      if (++waits === 2) say(`carillon: still trying: ${status.server}: ${status.why}`)
-      return
-    }
-    const { server } = status
-    if (at === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
-    else if (at !== server || waits > 1) say(`carillon: continuing at ${server}`)
-    at = server
-    waits = 0
-  }
+  return `${JSON.stringify({ channel, channels }).slice(0, -1)},"message":${oneLine}${late ? ',"late":true' : ''}${trace}}`
 }
 
 const follow = async (subscription: Subscription, count: number): Promise<void> => {
@@ -64,12 +47,15 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
 }
 
 const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
-  const { server: servers, database, transport, from, count, quiet, timeout } = flags
+  const { server: servers, database, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
   const channels = [...new Set(given)]
+  if (channels.length + patterns.length === 0) throw new Failure(2, 'name a channel, or give --pattern')
+  for (const name of channels.filter((each) => each.includes('*')))
+    say(`carillon: ${name} is one channel with * in its name. For all that match, use --pattern '${name}'`)
   const client = clientFor({ servers, database, transport, checkMs })
-  const reporting = quiet ? {} : { onStatus: statusReporter(channels) }
+  const reporting = quiet ? {} : { onStatus: statusReporter([...channels, ...patterns]) }
   const options = { from, text: true, connectMs: timeout * 1000, ...reporting }
-  const subscription = client.subscribe(channels, options)
+  const subscription = client.subscribe({ channels, patterns: flags.pattern }, options)
   const release = onInterrupt(() => {
     if (!quiet) say(`carillon: continue with --from ${subscription.cursor}`)
   })
@@ -85,14 +71,16 @@ export const command = (): Command =>
   clientCommandOf('subscribe', [
     'carillon subscribe hello',
     'carillon subscribe orders invoices --from earliest --count 10',
+    `carillon subscribe --pattern 'sensor:*' --from last`,
     'carillon subscribe events --server http://10.0.0.1:7400,http://10.0.0.2:7400 | jq .message',
   ])
     .description(
       'Print one JSON line per message. Continues at another node when one fails, and reports missing messages.',
     )
     .alias('sub')
-    .argument('<channel...>')
-    .option('--from <position>', 'now, earliest or a cursor', 'now')
+    .argument('[channel...]')
+    .option('--pattern <pattern>', 'all channels that match; * matches any characters; repeatable', collect)
+    .option('--from <position>', 'now, earliest, last or last:N (the newest of each channel), or a cursor', 'now')
     .option('--count <number>', 'end after this many messages; 0 never ends', numberFrom(0, 1e9, true), 0)
     .addOption(
       new Option('--transport <name>', 'WebSocket, server-sent events or long polls; auto takes the first that works')

@@ -2,7 +2,7 @@ import { createPrivateKey, type KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken } from '../auth/sign-token.js'
 import { readText } from '../runtime/text-file.js'
-import { commandOf, secondsFrom } from './flags.js'
+import { commandOf, objectFrom, secondsFrom } from './flags.js'
 import { Failure, print, say } from './terminal.js'
 
 interface TokenFlags {
@@ -13,6 +13,8 @@ interface TokenFlags {
   readonly subscribe: readonly string[]
   readonly databases: readonly string[]
   readonly admin: boolean
+  readonly patterns?: true
+  readonly info?: object
   readonly subject?: string
   readonly id?: string
   readonly issuer?: string
@@ -53,13 +55,15 @@ const keyFor = ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject
 /** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
   const key = await keyFor(flags)
-  const { publish, subscribe, databases, admin, expires, subject, issuer, audience, keyId } = flags
+  const { publish, subscribe, databases, admin, patterns, info, expires, subject, issuer, audience, keyId } = flags
   const claims = {
     publish,
     subscribe,
     ...(databases.length > 0 ? { databases } : {}),
     ...(admin ? { admin } : {}),
     ...(subject === undefined ? {} : { sub: subject }),
+    ...(patterns && { patterns }),
+    ...(info && { info }),
     jti: flags.id,
     iss: issuer,
     aud: audience,
@@ -81,9 +85,11 @@ export const command = (): Command =>
     .option('--key-id <text>', 'id of that key (kid)')
     .option('--publish <pattern...>', 'channels that the token may publish to', [])
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
+    .option('--patterns', 'the token may subscribe to patterns that --subscribe covers')
     .option('--databases <pattern...>', 'databases of the token; default: all', [])
     .option('--admin', 'the token may see the state of the nodes', false)
     .option('--subject <text>', 'user of the token (sub)')
+    .option('--info <json>', 'what others see of the subject in a room', objectFrom)
     .option('--id <text>', 'id by which the token can be revoked (jti)')
     .option('--issuer <text>', 'issuer (iss)')
     .option('--audience <text>', 'audience (aud)')

@@ -11,7 +11,7 @@ import { type Asked, FakeServer, type Script } from '../../support/fake-server.j
 // Many processes, on a machine that may be busy.
 tap.setTimeout(120_000)
 
-const commands = ['start', 'cluster', 'publish', 'subscribe', 'notify', 'status', 'token', 'config']
+const commands = ['start', 'cluster', 'publish', 'subscribe', 'presence', 'notify', 'status', 'token', 'config']
 
 /** A port without a server, so it refuses at once. `fetch` never connects to port 1. */
 const nowhere = 'http://127.0.0.1:2'
@@ -121,6 +121,9 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
     [['subscribe'], /channel/],
     [['subscribe', 'a', '--count', '1.5'], /--count/],
     [['subscribe', 'a', '--transport', 'carrier'], /sse/],
+    [['publish', 'a', '{}', '--ttl', '0'], /--ttl/],
+    [['presence', 'a', '--info', '{}'], /--member/],
+    [['presence', 'a', '--member', 'ann', '--info', 'Ann'], /JSON object/],
     [['notify', 'a'], /--user/],
     [['notify', 'a', '--user', '1', '--priority', '4'], /--priority/],
     [['start', '--retention-count', '0'], /--retention-count/],
@@ -147,6 +150,7 @@ test('status 3 where no server is reached, and the others are named', async (t) 
   const asking = [
     ['publish', 'a', '{}'],
     ['subscribe', 'a'],
+    ['presence', 'a'],
     ['notify', 'a', '--user', '1'],
   ]
   for (const args of [...asking.map((each) => [...each, '--timeout', '0.5']), ['status']]) {

@@ -92,3 +92,33 @@ test('notify publishes what Tryton’s clients will show', async (t) => {
     2: { channel: 'client:c', message: { type: 'notification', title: 'One', priority: 1 } },
   })
 })
+
+test('subscribe takes patterns and `last`, and publish takes more channels and a lifetime', async (t) => {
+  const env = { CARILLON_SERVER: (await startNode(t)).url }
+  await run(['publish', 'user:a'], '{"n":0}\n{"n":1}\n', env)
+  await run(['publish', 'user:gone', '{"n":2}', '--ttl', '1ms'], '', env)
+  await run(['publish', 'user:c', '--also', 'user:b', '--also', 'other', '{"n":3}', '--ttl', '2m'], '', env)
+  const { stdout } = await run(['subscribe', '--pattern', 'user:*', '--from', 'last', '--count', '2'], '', env)
+  t.same(numbersIn(stdout), [1, 3])
+  t.match(stdout, /^\{"channel":"user:b","channels":\["user:b","user:c"\],"message":/m)
+  const literal = new Cli(['subscribe', 'user:*'], env)
+  t.teardown(() => literal.kill())
+  await t.resolves(literal.shows(/--pattern 'user:\*'/, 'stderr'))
+})
+
+test('presence prints the members once, or after each change', async (t) => {
+  const env = { CARILLON_SERVER: (await startNode(t, { presenceGrace: 1 })).url }
+  t.match(await run(['presence', 'room'], '', env), { code: 0, stdout: '{"count":0,"members":[]}\n', stderr: /^$/ })
+  const watcher = new Cli(['presence', 'room', '--watch'], env)
+  const member = new Cli(['presence', 'room', '--member', 'ann', '--info', '{"seat":1}'], env, 'detached')
+  t.teardown(() => Promise.all([watcher.kill(), member.kill()]))
+  const members = [{ id: 'ann', info: { seat: 1 } }]
+  const [line] = await watcher.shows(/^.*"joined":\["ann"\].*$/m)
+  t.same(JSON.parse(line), { count: 1, members, joined: ['ann'], left: [] })
+  t.same(JSON.parse((await run(['presence', 'room'], '', env)).stdout), { count: 1, members })
+  member.interrupt()
+  t.equal((await member.ended).code, 130)
+  await watcher.shows(/^\{"count":0,"members":\[\],"joined":\[\],"left":\["ann"\]\}$/m)
+  const refused = await run(['presence', 'room', '--member', 'x'.repeat(200)], '', env)
+  t.match(refused, { code: 1, stderr: /^carillon: .*member.*\n$/ })
+})

@@ -21,7 +21,7 @@ test('carillon token', async (t) => {
   }
   const all = ['--publish', 'a', 'b.*', '--subscribe', '*', '--databases', 'main', '--subject', 'me', '--expires', '60']
   const [signed, byRsa, byEc, admin, neither, empty, missing] = await Promise.all([
-    run(['token', '--secret-file', at('secret'), '--id', 'j', ...all]),
+    run(['token', '--secret-file', at('secret'), '--id', 'j', '--patterns', '--info', '{"a":1}', ...all]),
     run(['token', '--key-file', at('rsa'), '--issuer', 'i', '--audience', 'a']),
     run(['token', '--key-file', at('ec'), '--key-id', 'k']),
     run(['token', '--secret-file', at('secret'), '--admin']),
@@ -31,6 +31,7 @@ test('carillon token', async (t) => {
   ])
   const { payload } = await jwtVerify(signed.stdout.trim(), Buffer.from(secret))
   t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], databases: ['main'], sub: 'me', jti: 'j' })
+  t.match(payload, { patterns: true, info: { a: 1 } })
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
   t.equal((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload.admin, true)
   t.match(neither, { code: 2, stderr: /--key-file/ })

@@ -1,0 +1,54 @@
+import type { Command } from 'commander'
+import type { Member, PresenceOptions, Room } from '../client/index.js'
+import { clientFor, outcomeOf, statusReporter } from './client.js'
+import { clientCommandOf, objectFrom, type ServerFlags } from './flags.js'
+import { Failure, onInterrupt, print } from './terminal.js'
+
+interface PresenceFlags extends ServerFlags {
+  readonly watch: boolean
+  readonly member?: string
+  readonly info?: object
+}
+
+/** Returns listeners that print one line for each list, with the differences to the line before it. */
+const printers = (): PresenceOptions<object> => {
+  const joined: string[] = []
+  const left: string[] = []
+  return {
+    onJoin: ({ id }: Member<object>) => joined.push(id),
+    onLeave: ({ id }: Member<object>) => left.push(id),
+    onChange: (room: Room<object>) =>
+      print(JSON.stringify({ ...room, joined: joined.splice(0), left: left.splice(0) })),
+  }
+}
+
+const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
+  const { server: servers, database, timeout, member, info } = flags
+  if (info !== undefined && member === undefined) throw new Failure(2, '--info needs --member')
+  const stays = flags.watch || member !== undefined
+  // The command reports the error that ends it.
+  const client = clientFor({ servers, database, discover: stays, onError: () => {} })
+  const listeners = stays ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
+  const release = onInterrupt(() => {})
+  try {
+    const watched = client.presence<object>(room, { member, info, connectMs: timeout * 1000, ...listeners })
+    await outcomeOf(stays ? watched.done : watched.ready)
+    await print(JSON.stringify({ count: watched.count, members: watched.members }))
+  } finally {
+    release()
+    await client.close()
+  }
+}
+
+export const command = (): Command =>
+  clientCommandOf('presence', [
+    'carillon presence room:1',
+    'carillon presence room:1 --watch',
+    `carillon presence room:1 --member ann --info '{"name":"Ann"}'`,
+  ])
+    .description('Print who is in a room, as one JSON line.')
+    .argument('<room>')
+    .option('--watch', 'go on, and print a line after each change', false)
+    .option('--member <id>', 'be present under this id, and watch')
+    .option('--info <json>', 'what others see of this member', objectFrom)
+    .action(presence)
