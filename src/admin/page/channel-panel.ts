@@ -31,9 +31,10 @@ const contentOf = (text: string, id: string): string =>
     .replace(/^\{\s*,/, '{')
     .replace(/,\s*\}$/, '}')
 
-const lineOf = (event: Event): Omit<Line, 'atMs'> => {
+const lineOf = (event: Event, withChannel: boolean): Omit<Line, 'atMs'> => {
   if (event.type === 'gap') return { text: `Messages are missing here (${event.reason}).`, isNote: true }
-  const text = visible(cut(contentOf(event.text ?? '', event.id)))
+  const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
+  const text = visible(cut(`${names}${contentOf(event.text ?? '', event.id)}`))
   return { text: event.late ? `${text} (late)` : text, isNote: false }
 }
 
@@ -57,9 +58,9 @@ class Tail {
     setText(this.#count, '')
   }
 
-  add(event: Event): void {
+  add(event: Event, withChannel: boolean): void {
     this.#all++
-    this.#waiting.push({ ...lineOf(event), atMs: Date.now() })
+    this.#waiting.push({ ...lineOf(event, withChannel), atMs: Date.now() })
     if (this.#waiting.length > linesMax) this.#waiting.shift()
     this.#timer ??= setTimeout(() => this.#show(), showMs)
   }
@@ -95,7 +96,7 @@ const messageOf = (text: string): string => {
   return text
 }
 
-/** Follows one channel and publishes to it. The client library switches nodes after a failure. */
+/** Follows a channel or a pattern, and publishes to a channel. The client library switches nodes after a failure. */
 export class ChannelPanel {
   readonly #poller: Poller
   readonly #token: TokenBox
@@ -121,12 +122,13 @@ export class ChannelPanel {
       event.preventDefault()
       void this.#publish()
     })
-    for (const id of ['channel', 'database']) input(id).addEventListener('change', () => void this.stop())
+    for (const id of ['channel', 'match', 'database']) input(id).addEventListener('change', () => void this.stop())
   }
 
   choose(database: string, channel: string): void {
     input('database').value = database
     input('channel').value = channel
+    input('match').value = 'name'
     input('from').value = 'earliest'
     void this.stop().then(() => this.follow())
     input('channel').focus()
@@ -135,11 +137,13 @@ export class ChannelPanel {
   follow(): void {
     const channel = input('channel').value
     if (channel === '') return
+    const isPattern = input('match').value === 'pattern'
     this.#tail.clear()
     this.#showState('connecting', '')
     try {
-      const handler = (event: Event): void => this.#tail.add(event)
-      const subscription: Subscription = this.#connect().subscribe(channel, handler, {
+      const handler = (event: Event): void => this.#tail.add(event, isPattern)
+      const wanted = isPattern ? { patterns: channel } : { channels: channel }
+      const subscription: Subscription = this.#connect().subscribe(wanted, handler, {
         from: input('from').value,
         text: true,
         onError: (error) => this.#ended(subscription, error),
@@ -186,8 +190,8 @@ export class ChannelPanel {
     const result = elementById('result')
     const channel = input('channel').value
     const button = elementById<HTMLButtonElement>('publish')
-    if (channel === '') {
-      setMessage(result, 'Enter a channel first.', 'bad')
+    if (channel === '' || (input('match').value === 'pattern' && channel.includes('*'))) {
+      setMessage(result, channel === '' ? 'Enter a channel first.' : 'Enter a channel, not a pattern.', 'bad')
       input('channel').focus()
       return
     }

@@ -1,5 +1,5 @@
 import { type Client, connect } from '../../client/browser.js'
-import type { Event, Status } from '../../client/public.js'
+import type { Event, Presence, Status } from '../../client/public.js'
 import type { MemberStatus } from '../../core/protocol.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
 import { duration, standingOf, standings, type Tone, tallyOf } from './format.js'
@@ -23,6 +23,59 @@ interface PersonOptions {
 
 const linesMax = 200
 
+/** A signal that someone is typing counts for this long, and is repeated after half of it. */
+const typingMs = 4000
+
+/** Shows one person who is online and who is typing. A cluster that refuses these channels leaves the line empty. */
+class Company {
+  readonly root = el('p', { class: 'company' })
+  /** The timer of each name that is typing. */
+  readonly #typing = new Map<string, ReturnType<typeof setTimeout>>()
+  readonly #room: Presence
+  #signalledMs = Number.NEGATIVE_INFINITY
+
+  constructor(
+    private readonly client: Client,
+    private readonly channel: string,
+    private readonly name: string,
+  ) {
+    const onError = (): void => {}
+    this.#room = client.presence(channel, { member: name, onChange: () => this.#show(), onError })
+    client.subscribe(`typing:${channel}`, ({ message }) => message && this.#heard(String(message['name'])), { onError })
+  }
+
+  /** Tells the others that this person is typing. */
+  signal(): void {
+    const { client, channel, name } = this
+    if (performance.now() < this.#signalledMs + typingMs / 2) return
+    this.#signalledMs = performance.now()
+    client.publish(`typing:${channel}`, { name }, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
+  }
+
+  /** This name has sent its message, or its signal has expired. */
+  stoppedTyping(name: string): void {
+    if (name === this.name) this.#signalledMs = Number.NEGATIVE_INFINITY
+    clearTimeout(this.#typing.get(name))
+    if (this.#typing.delete(name)) this.#show()
+  }
+
+  #heard(name: string): void {
+    if (name === this.name) return
+    clearTimeout(this.#typing.get(name))
+    this.#typing.set(
+      name,
+      setTimeout(() => this.stoppedTyping(name), typingMs),
+    )
+    this.#show()
+  }
+
+  #show(): void {
+    const { members, count } = this.#room
+    const online = count === 0 ? [] : [`Online: ${members.map(({ id }) => id).join(', ') || count}`]
+    setText(this.root, [...online, ...[...this.#typing.keys()].map((name) => `${name} is typing…`)].join(' · '))
+  }
+}
+
 /** One side of the chat, with a client of its own. */
 class Person {
   readonly root: HTMLElement
@@ -34,6 +87,7 @@ class Person {
   readonly #state = el('p', { role: 'status' }, 'Connecting…')
   readonly #stop = el('button', { type: 'button', class: 'stop', hidden: true })
   readonly #messages: HTMLElement
+  readonly #company: Company
   #lostAtMs: number | undefined
   #server: string | undefined
 
@@ -52,7 +106,6 @@ class Person {
     this.#stop.addEventListener('click', () => void this.#stopNode())
     const avatar = el('span', { class: `avatar c${colour}`, 'aria-hidden': 'true' }, name.charAt(0))
     const head = el('div', { class: 'person-head' }, avatar, el('div', {}, el('h3', {}, name), this.#state), this.#stop)
-    this.root = el('section', { class: 'card person', 'aria-label': name }, head, this.#messages, form)
     // Short checks find a node that hangs after a few seconds.
     this.#client = connect({
       servers: [server],
@@ -60,6 +113,10 @@ class Person {
       checkMs: 3000,
       ...(token === '' ? {} : { token }),
     })
+    this.#company = new Company(this.#client, channel, name)
+    text.addEventListener('input', () => this.#company.signal())
+    const parts = [head, this.#messages, this.#company.root, form]
+    this.root = el('section', { class: 'card person', 'aria-label': name }, ...parts)
     const onStatus = (status: Status): void => this.#showStatus(status)
     const { done } = this.#client.subscribe(channel, (event) => this.#receive(event), { from: 'earliest', onStatus })
     done.catch((error) => this.#showState(`Refused: ${error.message}`, 'bad'))
@@ -83,6 +140,7 @@ class Person {
       return
     }
     const { name, text } = event.message as { readonly name?: unknown; readonly text?: unknown }
+    this.#company.stoppedTyping(String(name))
     const isOwn = name === this.#options.name
     const words = String(text ?? JSON.stringify(event.message))
     this.#add(el('li', isOwn ? { class: 'own' } : {}, ...(isOwn ? [] : [el('small', {}, String(name ?? ''))]), words))

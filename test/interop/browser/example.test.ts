@@ -25,7 +25,11 @@ test('the example page stops a node, and its chat continues', async (t) => {
     for (const each of ['Ann', 'Ben']) await person(each).locator('li', { hasText: text }).waitFor()
   }
   await person('Ann').getByText('Connected to node-1').waitFor()
+  for (const each of ['Ann', 'Ben']) await person(each).getByText('Online: Ann, Ben').waitFor()
+  await view.page.getByLabel('Message from Ann').fill('b')
+  await person('Ben').getByText('Ann is typing…').waitFor()
   await say('Ann', 'before')
+  await person('Ben').getByText('Ann is typing…').waitFor({ state: 'hidden' })
   const stopped = (await person('Ben').locator('.stop').textContent())?.replace('Stop ', '')
   t.match(stopped, /^node-[23]$/)
   await person('Ben').locator('.stop').click()

@@ -177,6 +177,24 @@ test('what clients call their channels and write into messages stays text', asyn
   await view.close()
 })
 
+test('it follows a pattern from the newest message of each channel', async (t) => {
+  const node = await startNode(t)
+  for (const n of [1, 2]) await publish(node, 'user:a', { n })
+  const view = await View.open(browser, node.url)
+  await view.page.fill('#channel', 'user:*')
+  await view.page.selectOption('#match', 'pattern')
+  await view.page.selectOption('#from', 'last')
+  await view.page.click('#follow')
+  await view.shows('#tail li', /user:a +\{"n":2\}/)
+  await publish(node, 'user:b', { n: 3 })
+  await view.shows('#tail li', /user:b +\{"n":3\}/)
+  t.equal(await view.page.locator('#tail li').count(), 2)
+  await view.page.click('#publish')
+  await view.shows('#result', /not a pattern/)
+  t.same(view.errors, [])
+  await view.close()
+})
+
 test('on a phone, in the dark, by the keyboard, and to a reader of screens', async (t) => {
   const node = await startNode(t, { name: 'node-1' })
   for (const [colorScheme, width] of [
