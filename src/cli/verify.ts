@@ -68,6 +68,10 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
       `${count('unknown')} tries with unknown outcome, ${count('duplicates')} recognised by their key`,
     `delivered: ${count('deliveries')} to ${count('subscribers')} subscribers, which changed nodes ${count('hops')} times; ` +
       `${count('late')} late, ${count('gaps')} gaps reported`,
+    `${count('byPattern')} subscribers had a pattern, and ${count('shared')} messages had two channels`,
+    counts['lists']
+      ? `presence: ${count('lists')} lists; members connected ${count('memberConnections')} times, and ${count('leaves')} left`
+      : 'presence: not checked, because that needs nodes with known options',
   ]
 }
 
@@ -81,6 +85,8 @@ const meanings: { readonly [kind in Kind]: string } = {
   'another id': 'ids differ between subscribers',
   'wrong outcome': 'a repeated key was not recognised, or there were too few copies',
   'ready and deaf': 'a node served polls, but lacked an old message',
+  ghost: 'a member was listed long after it had left',
+  'false leave': 'a member was missing from a list while it was present',
   'node failed': 'a node crashed',
   stuck: 'the cluster did not recover, or a subscriber did not reach the end',
 }
@@ -241,7 +247,7 @@ export const command = (): Command =>
     'carillon verify --check history.ndjson',
   ])
     .description(
-      'Test a cluster under load and faults: report messages that were lost, repeated, reordered or changed. Exit status 1 if there are any.',
+      'Test a cluster under load and faults: report messages that were lost, repeated, reordered or changed, and wrong lists of members. Exit status 1 if there are any.',
     )
     .addOption(databaseOption)
     .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)

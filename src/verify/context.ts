@@ -58,6 +58,8 @@ export class UnavailableError extends Error {
 /** Data shared by publishers and subscribers. */
 export interface RunContext {
   readonly targets: readonly Target[]
+  /** The name of each channel is this text, a hyphen and a number. */
+  readonly room: string
   readonly channels: readonly string[]
   /** The path `/{database}/bus`. */
   readonly path: string

@@ -15,6 +15,12 @@ interface LoadOptions {
 /** A subscriber that receives nothing new for this time is stuck. After a long run there is much to read. */
 const silenceMs = 30_000
 
+/** Replaces all channels by one pattern, or adds a pattern to some channels. Names and pattern may overlap. */
+const withPattern = (channels: readonly string[], context: RunContext, random: Prng) =>
+  channels.length === context.channels.length
+    ? { channels: [], ending: '' }
+    : { channels: channels.slice(1), ending: random.pick(context.channels).slice(-1) }
+
 /** All publishers and subscribers of a run. */
 export class Load {
   published = 0
@@ -23,6 +29,7 @@ export class Load {
   readonly #subscribers: Subscriber[] = []
   readonly #publishers: Publisher[]
   readonly #allPublished = new AbortController()
+  #hasPatterns = false
   #reading: Promise<unknown>[] = []
   #publishing: Promise<unknown> = Promise.resolve()
 
@@ -36,10 +43,11 @@ export class Load {
     return this.#allPublished.signal
   }
 
-  /** Resolves when every subscriber has a cursor and the publishers have started. */
-  async start(signal: AbortSignal): Promise<void> {
+  /** Resolves when every subscriber has a cursor and the publishers have started. `hasPatterns`: the nodes allow them. */
+  async start(signal: AbortSignal, hasPatterns: boolean): Promise<void> {
     const { subscribers, context, random } = this.#options
     const { channels: names } = context
+    this.#hasPatterns = hasPatterns
     for (let i = 0; i < subscribers; i++) {
       const own = random.fork(`subscriber ${i}`)
       // The first subscriber reads all channels, the others a random selection.
@@ -100,7 +108,12 @@ export class Load {
     const onMessage = (): void => {
       this.delivered++
     }
-    const subscriber = new Subscriber({ name, context: this.#options.context, channels, random, onlyNode, onMessage })
+    const { context } = this.#options
+    const wanted =
+      this.#hasPatterns && this.#subscribers.length % 2 === 1
+        ? withPattern(channels, context, random)
+        : { channels, ending: undefined }
+    const subscriber = new Subscriber({ name, context, ...wanted, random, onlyNode, onMessage })
     this.#subscribers.push(subscriber)
     this.#reading.push(subscriber.run())
   }

@@ -90,6 +90,8 @@ interface PublishMode {
   readonly minCopies: number
   /** True to publish it again after the acknowledgement. The node must then report a duplicate. */
   readonly repeat: boolean
+  /** A second channel of the message. */
+  readonly also?: string
 }
 
 /** More copies than any cluster has, so that every node refuses the message. */
@@ -125,7 +127,9 @@ export class Publisher {
       // Limit the backlog after a stall.
       dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
-      await this.publish(`${name}-${++this.#count}`, random.pick(context.channels), this.#randomMode())
+      const [channel, also] = [random.pick(context.channels), random.pick(context.channels)]
+      const isShared = also !== channel && random.chance(0.2)
+      await this.publish(`${name}-${++this.#count}`, channel, { ...this.#randomMode(), ...(isShared && { also }) })
       onMessage()
     }
   }
@@ -166,7 +170,12 @@ export class Publisher {
     return { retry: true, minCopies: 1, repeat: chance < 0.32 }
   }
 
-  async #try(message: string, channel: string, text: string, { minCopies, retry }: PublishMode): Promise<Outcome> {
+  async #try(
+    message: string,
+    channel: string,
+    text: string,
+    { minCopies, retry, also }: PublishMode,
+  ): Promise<Outcome> {
     const { name, context, random } = this.#options
     const node: Target = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
@@ -175,9 +184,11 @@ export class Publisher {
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const least = minCopies > 1 ? { minCopies } : {}
     const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum: sumOf(text) } as const
-    context.recorder.add({ type: 'publish', ...sent, ...keyed, ...least })
+    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...keyed, ...least })
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
-    const body = `${JSON.stringify({ channel, ...keyed }).slice(0, -1)},"message":${text}${terms}}`
+    // The order of the channels must not matter to a key.
+    const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
+    const body = `${JSON.stringify({ ...target, ...keyed }).slice(0, -1)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)
     const { isFinal: _, ...result } = outcome
     context.recorder.add({ type: 'result', message, try: place, ...result })

@@ -11,6 +11,7 @@ import type { FaultyNetwork } from './fault-network.js'
 import { type FaultKind, Faults } from './faults.js'
 import { Load } from './load.js'
 import { Prng } from './prng.js'
+import { Room } from './room.js'
 import { ViewMonitor } from './view-monitor.js'
 
 /** Options of a run. Times are in milliseconds. */
@@ -67,6 +68,8 @@ class Verification {
   readonly #network: FaultyNetwork | undefined
   readonly #viewMonitor: ViewMonitor
   readonly #load: Load
+  /** Only for nodes that this run starts, because the promises of presence depend on their options. */
+  readonly #room: Room | undefined
   readonly #random: Prng
   #phase: Progress['phase'] = 'starting'
   #runningMs = 0
@@ -85,6 +88,7 @@ class Verification {
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
     this.#context = {
       targets,
+      room,
       channels,
       path: `/${encodeURIComponent(database)}/bus`,
       token,
@@ -94,6 +98,7 @@ class Verification {
     if ('plans' in nodes) {
       this.#cluster = new LocalCluster(nodes.plans, ({ name }) => this.#recordCrashes(name))
       this.#network = nodes.network
+      this.#room = new Room(this.#context, database, this.#random.fork('room'))
     }
     this.#viewMonitor = new ViewMonitor(this.#context)
     const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
@@ -128,6 +133,7 @@ class Verification {
     } finally {
       clearInterval(timer)
       this.#load.halt()
+      await this.#room?.close()
       await this.#viewMonitor.stop()
       await this.#cluster?.stop()
       this.#network?.close()
@@ -183,7 +189,8 @@ class Verification {
    */
   async #runLoad(): Promise<string | undefined> {
     const { signal, durationMs } = this.#options
-    await this.#load.start(signal)
+    await this.#load.start(signal, await this.#allowsPatterns())
+    this.#room?.start(durationMs)
     this.#phase = 'running'
     this.#runningMs = performance.now()
     const faults = this.#faultsOf()
@@ -197,7 +204,20 @@ class Verification {
     if (signal.aborted) return undefined
     const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)
     const unread = await this.#load.end(signal)
+    await this.#room?.settle(signal)
     return faults?.stuck ?? apart ?? unread
+  }
+
+  /** A token may lack the claim `patterns`. */
+  async #allowsPatterns(): Promise<boolean> {
+    const { targets, room, path, token } = this.#context
+    if (token === undefined) return true
+    const body = JSON.stringify({ patterns: [`${room}-*`], timeout: 0 })
+    const request = { path: `${path}/poll`, body, token, timeoutMs: 4 * attemptMs }
+    return await askNode(targets[0]?.url ?? '', request).then(
+      () => true,
+      (error) => !(error instanceof RefusedError),
+    )
   }
 
   #faultsOf(): Faults | undefined {

@@ -9,6 +9,8 @@ interface SubscriberOptions {
   readonly name: string
   readonly context: RunContext
   readonly channels: readonly string[]
+  /** It also reads the channels whose names end with this text, by a pattern. */
+  readonly ending: string | undefined
   readonly random: Prng
   /** Reads everything from this node. Otherwise, it reads new messages from nodes that are chosen at random. */
   readonly onlyNode: Target | undefined
@@ -35,6 +37,7 @@ const publishedText = ({ id, text = '' }: Message): string => text.replace(`"mes
  */
 export class Subscriber {
   readonly #options: SubscriberOptions
+  readonly #patterns: readonly string[]
   #cursor: string
   #node: Target
   readonly #missing: Set<string>
@@ -48,12 +51,17 @@ export class Subscriber {
 
   constructor(options: SubscriberOptions) {
     this.#options = options
-    const { name: subscriber, channels, onlyNode } = options
+    const { name: subscriber, context, ending, onlyNode } = options
+    const pattern = ending === undefined ? undefined : `${context.room}-*${ending}`
+    const channels = context.channels.filter(
+      (channel) => options.channels.includes(channel) || (ending !== undefined && channel.endsWith(ending)),
+    )
+    this.#patterns = pattern ? [pattern] : []
     const from = onlyNode ? 'earliest' : 'now'
     this.#cursor = from
     this.#node = onlyNode ?? options.random.pick(options.context.targets)
     this.#missing = new Set(channels.map(lastOf))
-    options.context.recorder.add({ type: 'subscribe', subscriber, channels, from })
+    context.recorder.add({ type: 'subscribe', subscriber, channels, ...(pattern && { pattern }), from })
   }
 
   async run(): Promise<void> {
@@ -103,7 +111,8 @@ export class Subscriber {
   #reading({ url: server }: Target, signal: AbortSignal): Reading {
     const { random, context, channels } = this.#options
     const { path, token } = context
-    return { server, path, token, channels, from: this.#cursor, limit: random.pick([1, 3, 10, 500]), signal }
+    const limit = random.pick([1, 3, 10, 500])
+    return { server, path, token, channels, patterns: this.#patterns, from: this.#cursor, limit, signal }
   }
 
   /**
@@ -132,7 +141,7 @@ export class Subscriber {
 
   #handleMessage(event: Message, at: At): void {
     const { context, onMessage } = this.#options
-    const { id, channel, late } = event
+    const { id, channel, channels, late } = event
     const message = String(event.message['n'])
     const text = publishedText(event)
     const isAltered = context.texts.get(message) !== text
@@ -142,6 +151,7 @@ export class Subscriber {
       message,
       id,
       channel,
+      ...(channels && { channels }),
       sum: sumOf(text),
       ...(late ? { late } : {}),
       ...(isAltered ? { text: event.text ?? '' } : {}),

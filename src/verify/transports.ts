@@ -19,6 +19,7 @@ export interface Entry {
 export interface Reading extends Pick<RunContext, 'path' | 'token'> {
   readonly server: string
   readonly channels: readonly string[]
+  readonly patterns: readonly string[]
   readonly from: string
   /** Maximum messages in the response to a poll. */
   readonly limit: number
@@ -35,11 +36,11 @@ const entryOf = (type: string | undefined, text: string, cursor?: string): Entry
   return { event: eventOf(frame, text), cursor: frame.message?.message_id ?? cursor ?? frame.cursor }
 }
 
-const poll: Transport = async function* ({ server, path, token, channels, from, limit, signal }) {
+const poll: Transport = async function* ({ server, path, token, channels, patterns, from, limit, signal }) {
   let cursor = from
   // The first request returns at once, and gives a position.
   for (let timeout = 0; ; timeout = 1) {
-    const body = JSON.stringify({ channels, cursor, limit, timeout })
+    const body = JSON.stringify({ channels, patterns, cursor, limit, timeout })
     const timeoutMs = timeout * 1000 + attemptMs
     const { text } = await askNode(server, { path: `${path}/poll`, body, token, timeoutMs, signal })
     const page = JSON.parse(text)
@@ -49,8 +50,9 @@ const poll: Transport = async function* ({ server, path, token, channels, from, 
   }
 }
 
-const sse: Transport = async function* ({ server, path, token, channels, from, signal }) {
+const sse: Transport = async function* ({ server, path, token, channels, patterns, from, signal }) {
   const query = new URLSearchParams(channels.map((channel): [string, string] => ['channel', channel]))
+  for (const pattern of patterns) query.append('pattern', pattern)
   const headers = { ...headersFor(token), accept: 'text/event-stream', 'last-event-id': from }
   const { ok, status, body } = await fetch(`${server}${path}/events?${query}`, { headers, signal })
   if (!ok || !body) throw new Error(`status ${status}`)
@@ -63,9 +65,9 @@ export const openSocket = (server: string, { path, token }: Pick<RunContext, 'pa
   new WebSocket(`${server.replace(/^http/, 'ws')}${path}/socket`, subprotocol, { headers: headersFor(token) })
 
 const ws: Transport = async function* (reading) {
-  const { server, channels, from, signal } = reading
+  const { server, channels, patterns, from, signal } = reading
   const socket = openSocket(server, reading)
-  socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', id: 1, channels, from })))
+  socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', id: 1, channels, patterns, from })))
   socket.on('close', (code) => socket.emit('error', new Error(`closed with ${code}`))).on('error', () => {})
   try {
     for await (const [data] of on(socket, 'message', { signal })) yield [entryOf(undefined, String(data))]

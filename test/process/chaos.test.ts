@@ -33,7 +33,30 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
   const told = verdictLines(verdict).join('\n')
   t.same(foundIn(verdict), {}, told)
   t.ok(Object.keys(verdict.faults).length > 0, 'there were faults')
+  t.ok(
+    ['byPattern', 'shared', 'leaves'].every((name) => verdict.counts[name]),
+    'and all features were used',
+  )
   t.same(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
   t.match(progress.at(-1), { phase: 'reading to the end', share: 1 })
   t.comment(told)
+})
+
+test('a node that drops members during a reload is found', async (t) => {
+  const program = [command, 'start', '--presence-grace', '0.5']
+  const verdict = await verify({
+    nodes: await ownNodes({ members: 1, observers: 0, areCut: false }, program),
+    ...{
+      database: 'main',
+      seed: '1',
+      faults: [],
+      durationMs: 10_000,
+      rate: 5,
+      channels: 1,
+      subscribers: 1,
+      publishers: 1,
+    },
+    signal: new AbortController().signal,
+  })
+  t.same(Object.keys(foundIn(verdict)), ['false leave'])
 })

@@ -320,3 +320,45 @@ test('whatever happens, a good course is accepted and a spoilt one is not', (t) 
   t.pass()
   t.end()
 })
+
+test('a message on two channels is due to the subscribers of each, under the names that they have', (t) => {
+  const shared = (): Story =>
+    new Story().whole().subscriber('r', 'b').subscriber('s', 'a', 'b').publish('m', { also: 'b' })
+  const both = { channels: ['a', 'b'] }
+  t.same(shared().give('r', 'm', { channel: 'b' }).give('s', 'm', both).end('r', 's').found, {})
+  t.same(shared().give('s', 'm', both).end('r', 's').found, { 'unsignalled gap': 1 })
+  const revealing = shared().give('r', 'm', { channel: 'b', ...both })
+  t.same(revealing.give('s', 'm').end('r', 's').found, { phantom: 2 })
+  t.end()
+})
+
+/** Ann is present, and the watcher sees her. */
+const room = (): Story => new Story().whole().list().member('ann', 'connected').wait(1000).list('ann').wait(30_000)
+
+test('a member that has left must vanish in time', (t) => {
+  const left = (story: Story, ms: number, transport = 'ws') =>
+    story.member('ann', 'left', transport).wait(ms).list().end().found
+  const killed = (story: Story) => story.fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
+  t.same(left(room(), 16_000), {})
+  t.same(left(room(), 18_000), { ghost: 1 })
+  t.same([left(room(), 66_000, 'poll'), left(room(), 68_000, 'poll')], [{}, { ghost: 1 }])
+  t.same([left(killed(room()), 66_000), left(killed(room()), 68_000)], [{}, { ghost: 1 }])
+  const late = (ms: number) => killed(room().member('ann', 'left').wait(10_000)).wait(ms).end().found
+  t.same([late(17_000), late(19_000)], [{}, { ghost: 1 }], 'a new announcer waits')
+  t.same(room().member('ann', 'left').list().wait(60_000).list('ann').end().found, { ghost: 1 }, 'and must not return')
+  t.end()
+})
+
+test('a present member must be listed without a break', (t) => {
+  const blinks = (story: Story) => story.list().wait(1000).list('ann').end().found
+  const reloaded = (ms: number) => room().member('ann', 'closed').wait(ms).member('ann', 'connected')
+  const fault = (name: 'kill' | 'cut') => room().fault(name, 'node-1', 'begin').fault(name, 'node-1', 'end').whole()
+  t.same(
+    [room(), reloaded(7000), fault('kill'), fault('cut').wait(9000)].map(blinks),
+    Array(4).fill({ 'false leave': 1 }),
+  )
+  t.same([reloaded(9000), fault('cut')].map(blinks), [{}, {}], 'a late reconnect and a split excuse a leave')
+  t.same(fault('cut').list().wait(20_000).end().found, { 'false leave': 1 }, 'but not for long')
+  t.same(room().member('bo', 'connected').wait(8000).end().found, { 'false leave': 1 }, 'a member that never appears')
+  t.end()
+})

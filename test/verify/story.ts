@@ -1,4 +1,4 @@
-import type { Deliver, Fault, HistoryRecord, Result } from '../../src/verify/checker/history.js'
+import type { Deliver, Fault, HistoryRecord, MemberChange, Result } from '../../src/verify/checker/history.js'
 import { judge, type Verdict } from '../../src/verify/checker/verdict.js'
 import type { Kind } from '../../src/verify/checker/violation.js'
 
@@ -7,6 +7,7 @@ type Node = (typeof nodes)[number]
 
 interface Publishing {
   readonly channel?: string
+  readonly also?: string
   readonly publisher?: string
   readonly node?: Node
   readonly outcome?: Result['outcome']
@@ -71,7 +72,12 @@ export class Story {
       key: message,
       sum: `sum of ${message}`,
     } as const
-    this.add({ type: 'publish', ...sent, ...(minCopies ? { minCopies } : {}) }).wait(takesMs)
+    this.add({
+      type: 'publish',
+      ...sent,
+      ...(given.also && { also: given.also }),
+      ...(minCopies ? { minCopies } : {}),
+    }).wait(takesMs)
     const { id = `id of ${message}`, copies = 3, duplicate } = given
     const result = outcome === 'acknowledged' ? { id, copies, ...(duplicate ? { duplicate } : {}) } : { why: 'so' }
     return this.add({ type: 'result', message, try: place, outcome, ...result })
@@ -85,6 +91,15 @@ export class Story {
 
   gap(subscriber: string, reason = 'evicted'): this {
     return this.add({ type: 'gap', subscriber, node: 'node-1', transport: 'poll', reason })
+  }
+
+  member(member: string, phase: MemberChange['phase'], transport = 'ws'): this {
+    return this.add({ type: 'member', member, phase, transport })
+  }
+
+  /** The one watcher sees these members. */
+  list(...members: readonly string[]): this {
+    return this.add({ type: 'members', watcher: 'w', members })
   }
 
   fault(fault: Fault['fault'], node: Node, phase: Fault['phase']): this {

@@ -48,19 +48,24 @@ export class ConnectedPeriods {
   readonly wipes: readonly Span[]
   readonly #whole: readonly Span[]
   readonly #splits: readonly Span[]
+  readonly #hasMajority: boolean
 
   constructor(lines: readonly HistoryRecord[], { nodes, hasMajority }: Start) {
     const views = lines.filter((line) => line.type === 'view')
     this.#whole = connectedSpans(nodes, views)
     this.faults = this.#faultsOf(lines.filter((line) => line.type === 'fault'))
     this.wipes = this.#wipesOf(nodes)
-    const splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
-    this.#splits = hasMajority ? [] : splits
+    this.#splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
+    this.#hasMajority = hasMajority === true
   }
 
-  /** True if the cluster was certainly not split in this period. */
+  /** True if the cluster was certainly not split in this period, or only a majority went on. */
   isConnected(from: number, to: number): boolean {
-    return !this.#splits.some((span) => meets(span, from, to))
+    return this.#hasMajority || !this.mayBeSplit(from, to)
+  }
+
+  mayBeSplit(from: number, to: number): boolean {
+    return this.#splits.some((span) => meets(span, from, to))
   }
 
   /** Returns the first time from `at` on at which all nodes are in one view. */

@@ -23,13 +23,15 @@ const check = (
   }),
 })
 
-/** Every received message was published to this channel and not refused. */
+/** Every received message was published to this channel and not refused. It names all its channels that the subscriber has. */
 export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): Finding =>
-  check('phantom', deliveries, ({ message: name, channel, subscriber, at }) => {
+  check('phantom', deliveries, ({ message: name, channel, channels = [channel], subscriber, at }) => {
     const message = messages.get(name)
     if (!message) return 'which was never published'
-    if (channel !== message.channel) return `on ${channel}, but it was published to ${message.channel}`
-    if (!subscribers.get(subscriber)?.channels.has(channel)) return `on ${channel}, to which it is not subscribed`
+    if (!message.channels.includes(channel)) return `on ${channel}, but it was published to ${message.channels}`
+    const own = message.channels.filter((each) => subscribers.get(subscriber)?.channels.has(each))
+    if (!own.includes(channel)) return `on ${channel}, to which it is not subscribed`
+    if (channel !== own[0] || channels.join() !== own.join()) return `on ${channel} of ${channels}, instead of ${own}`
     if (at < message.sentAt) return 'before it was published'
     return message.isRefused ? 'although its publish was refused' : undefined
   })

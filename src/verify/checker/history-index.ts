@@ -7,6 +7,8 @@ import type {
   Failed,
   Gap,
   HistoryRecord,
+  MemberChange,
+  MemberList,
   Position,
   Publish,
   Read,
@@ -30,7 +32,8 @@ export class Message {
     /** Its number among the messages of its publisher. */
     readonly index: number,
     readonly publisher: string,
-    readonly channel: string,
+    /** In alphabetical order. */
+    readonly channels: readonly string[],
     readonly sum: string,
   ) {}
 
@@ -67,6 +70,7 @@ export class Message {
 export class SubscriberHistory {
   readonly name: string
   readonly channels: ReadonlySet<string>
+  readonly hasPattern: boolean
   readonly events: (Deliver | Gap)[] = []
   /** Deliveries by message name. More than one is a duplicate. */
   readonly of = new Map<string, Deliver[]>()
@@ -80,9 +84,10 @@ export class SubscriberHistory {
   /** Empty responses to its polls. */
   readonly ends: Position[] = []
 
-  constructor({ subscriber, channels, from }: Subscribe, own: boolean) {
+  constructor({ subscriber, channels, pattern, from }: Subscribe, own: boolean) {
     this.name = subscriber
     this.channels = new Set(channels)
+    this.hasPattern = pattern !== undefined
     // On nodes with other users, the oldest kept message is unknown.
     this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
   }
@@ -199,6 +204,7 @@ export class HistoryIndex {
   readonly end: End | undefined
   readonly messages = new Map<string, Message>()
   readonly subscribers = new Map<string, SubscriberHistory>()
+  readonly presenceLines: readonly (MemberChange | MemberList)[]
   readonly periods: ConnectedPeriods
   readonly order: OrderGraph
 
@@ -207,6 +213,7 @@ export class HistoryIndex {
     if (start?.type !== 'start') throw new SyntaxError('a history begins with its start')
     this.start = start
     this.end = lines.find((line) => line.type === 'end')
+    this.presenceLines = lines.filter((line) => line.type === 'member' || line.type === 'members')
     this.periods = new ConnectedPeriods(lines, start)
     const counts = new Map<string, number>()
     for (const line of lines) this.#add(line, counts)
@@ -263,12 +270,12 @@ export class HistoryIndex {
     else if ('subscriber' in line) this.subscribers.get(line.subscriber)?.add(line)
   }
 
-  #message({ message: name, publisher, channel, sum }: Publish, counts: Map<string, number>): Message {
+  #message({ message: name, publisher, channel, also, sum }: Publish, counts: Map<string, number>): Message {
     const known = this.messages.get(name)
     if (known) return known
     const index = counts.get(publisher) ?? 0
     counts.set(publisher, index + 1)
-    const message = new Message(name, index, publisher, channel, sum)
+    const message = new Message(name, index, publisher, also === undefined ? [channel] : [channel, also].sort(), sum)
     this.messages.set(name, message)
     return message
   }

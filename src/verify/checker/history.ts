@@ -14,6 +14,8 @@ export type HistoryRecord =
   | Failed
   | Fault
   | View
+  | MemberChange
+  | MemberList
   | Done
   | End
 
@@ -45,6 +47,8 @@ export interface Publish extends Timed {
   readonly node: string
   readonly by: 'http' | 'ws'
   readonly channel: string
+  /** A second channel of the same message. */
+  readonly also?: string
   /** Without a key, there is only one attempt. */
   readonly key?: string
   /** Digest of the content. */
@@ -67,7 +71,9 @@ export interface Result extends Timed {
 export interface Subscribe extends Timed {
   readonly type: 'subscribe'
   readonly subscriber: string
+  /** All channels that it must receive, by name or by its pattern. */
   readonly channels: readonly string[]
+  readonly pattern?: string
   readonly from: 'now' | 'earliest'
 }
 
@@ -97,6 +103,7 @@ export interface Deliver extends At {
   readonly message: string
   readonly id: string
   readonly channel: string
+  readonly channels?: readonly string[]
   readonly late?: true
   readonly sum: string
   /** The received text, if it differs from the published one. */
@@ -139,6 +146,21 @@ export interface View extends Timed {
   readonly ready: boolean
 }
 
+/** A member of the room has connected, has closed its last connection and will return, or has left for good. */
+export interface MemberChange extends Timed {
+  readonly type: 'member'
+  readonly member: string
+  readonly phase: 'connected' | 'closed' | 'left'
+  readonly transport: string
+}
+
+/** The members of the room that a watcher sees from now on. */
+export interface MemberList extends Timed {
+  readonly type: 'members'
+  readonly watcher: string
+  readonly members: readonly string[]
+}
+
 /** The subscriber has finished. `complete` is true if it received the last message of each channel. */
 export interface Done extends Timed {
   readonly type: 'done'
@@ -166,6 +188,8 @@ const types: ReadonlySet<string> = new Set<HistoryRecord['type']>([
   'failed',
   'fault',
   'view',
+  'member',
+  'members',
   'done',
   'end',
 ])

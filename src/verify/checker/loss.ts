@@ -41,7 +41,7 @@ class Progress {
   /** True if the subscriber should have received this message: it started before and has read past it. */
   covers(message: Message): boolean {
     const { channels, basedAt, complete } = this.chain
-    if (!channels.has(message.channel) || basedAt > message.sentAt) return false
+    if (!message.channels.some((channel) => channels.has(channel)) || basedAt > message.sentAt) return false
     return complete || this.#isPast(message, this.#far)
   }
 

@@ -5,6 +5,7 @@ import { HistoryIndex, type Message } from './history-index.js'
 import { deafness, losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
 import { ends, outcomes } from './outcomes.js'
+import { presence } from './presence.js'
 import { evidenceOf, type Finding, type Kind, kinds, type Violation } from './violation.js'
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
@@ -106,6 +107,7 @@ const rules: readonly ((index: HistoryIndex) => Finding)[] = [
   alterations,
   identities,
   outcomes,
+  presence,
   ends,
 ]
 
@@ -120,20 +122,25 @@ const rowOf = (index: HistoryIndex, kind: Kind, violations: readonly Violation[]
 
 const sum = (values: Iterable<number>): number => [...values].reduce((a, b) => a + b, 0)
 
-const countsOf = ({ messages, subscribers, deliveries }: HistoryIndex): Verdict['counts'] => {
+const countsOf = ({ messages, subscribers, deliveries, presenceLines }: HistoryIndex): Verdict['counts'] => {
   const all = [...messages.values()]
   return {
     messages: all.length,
+    shared: all.filter(({ channels }) => channels.length > 1).length,
     acknowledged: all.filter(({ acknowledged }) => acknowledged.length > 0).length,
     refused: all.filter(({ isRefused }) => isRefused).length,
     tries: sum(all.map(({ attempts }) => attempts.length)),
     unknown: sum(all.map(({ attempts }) => attempts.filter(({ result }) => result?.outcome === 'unknown').length)),
     duplicates: sum(all.map(({ acknowledged }) => acknowledged.filter(({ result }) => result.duplicate).length)),
     subscribers: subscribers.size,
+    byPattern: [...subscribers.values()].filter(({ hasPattern }) => hasPattern).length,
     deliveries: deliveries.length,
     late: deliveries.filter(({ late }) => late).length,
     gaps: sum([...subscribers.values()].map(({ gaps }) => gaps.length)),
     hops: sum([...subscribers.values()].map(({ hops }) => hops)),
+    memberConnections: presenceLines.filter((line) => line.type === 'member' && line.phase === 'connected').length,
+    leaves: presenceLines.filter((line) => line.type === 'member' && line.phase === 'left').length,
+    lists: presenceLines.filter(({ type }) => type === 'members').length,
   }
 }
 

@@ -11,6 +11,8 @@ export const kinds = [
   'another id',
   'wrong outcome',
   'ready and deaf',
+  'ghost',
+  'false leave',
   'node failed',
   'stuck',
 ] as const

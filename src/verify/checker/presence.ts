@@ -1,0 +1,122 @@
+import type { ConnectedPeriods } from './connected-periods.js'
+import type { MemberChange, MemberList } from './history.js'
+import type { HistoryIndex } from './history-index.js'
+import { type Finding, type Kind, secondsOf, type Violation } from './violation.js'
+
+/** What nodes with the default options promise about presence, in milliseconds. */
+export const presenceTimes = {
+  join: 2000,
+  /** Until a member leaves: after its connection has closed, and after a poll or the failure of its node. */
+  leave: 12_000,
+  expire: 62_000,
+  /** A member may reconnect this much later without leaving. */
+  reconnect: 8000,
+  /** Until lists are right after a split. */
+  heal: 3000,
+  /** Until they are right after any fault, because a new announcer removes nobody at first. */
+  recover: 13_000,
+  /** Added to each limit, for a machine that also runs all nodes and clients. */
+  slack: 5000,
+}
+
+const { slack } = presenceTimes
+
+/** Follows the members and the lists of each watcher through a history. */
+class Rooms {
+  readonly violations: Violation[] = []
+  checked = 0
+  excused = 0
+  /** When each present member first connected. */
+  readonly #present = new Map<string, number>()
+  /** The last close of each member that has no connection. */
+  readonly #closed = new Map<string, MemberChange>()
+  /** When each member last reconnected later than it may. */
+  readonly #lateAt = new Map<string, number>()
+  readonly #lists = new Map<string, MemberList>()
+  readonly #reported = new Set<string>()
+
+  constructor(private readonly periods: ConnectedPeriods) {}
+
+  change(change: MemberChange): void {
+    const { member, phase, at } = change
+    if (phase === 'connected') {
+      if (this.#isAway(member, at)) this.#lateAt.set(member, at)
+      this.#closed.delete(member)
+      if (!this.#present.has(member)) this.#present.set(member, at)
+    } else this.#closed.set(member, change)
+    if (phase === 'left') this.#present.delete(member)
+  }
+
+  show(list: MemberList): void {
+    const before = this.#lists.get(list.watcher)
+    this.#lists.set(list.watcher, list)
+    if (!before) return
+    this.#checkUntil(before, list.at)
+    for (const member of before.members) if (!list.members.includes(member)) this.#checkLeave(list, member)
+  }
+
+  end(at: number): void {
+    for (const list of this.#lists.values()) this.#checkUntil(list, at)
+  }
+
+  #isAway(member: string, at: number): boolean {
+    return at > (this.#closed.get(member)?.at ?? at) + presenceTimes.reconnect
+  }
+
+  /** A list that arrives late is older than `at`, so a member that is still present belongs in it. */
+  #checkLeave({ watcher, at }: MemberList, member: string): void {
+    if (!this.#present.has(member)) return
+    const from = at - presenceTimes.heal - slack
+    const wasAway = this.#isAway(member, at) || (this.#lateAt.get(member) ?? Number.NEGATIVE_INFINITY) > from
+    const isWiped = this.periods.wipes.some((wipe) => wipe.from <= at && wipe.to >= from)
+    if (wasAway || isWiped || this.periods.mayBeSplit(from, at)) this.excused++
+    else this.#report('false leave', at, watcher, member, 'leave, although it was present')
+  }
+
+  /** Checks a list that its watcher has shown until `at`. */
+  #checkUntil({ watcher, members, at: since }: MemberList, at: number): void {
+    this.checked++
+    for (const member of members) {
+      const closed = this.#closed.get(member)
+      if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt(closed), at))
+        this.#report('ghost', at, watcher, member, `as present, although it left at ${secondsOf(closed.at)}`)
+    }
+    for (const [member, joinedAt] of this.#present)
+      if (!members.includes(member) && this.#isOverdue(Math.max(since, joinedAt) + presenceTimes.join, at))
+        this.#report('false leave', at, watcher, member, `as absent, although it joined at ${secondsOf(joinedAt)}`)
+  }
+
+  /** The last lease of a member lasts longer if its node may have missed the close. */
+  #goneAt({ at, transport }: MemberChange): number {
+    const isNoticed = transport !== 'poll' && this.periods.near(at, at).length === 0
+    return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
+  }
+
+  /** True if `at` is too late for a change that was due at `dueAt`. Each fault around that time delays it. */
+  #isOverdue(dueAt: number, at: number): boolean {
+    if (at <= dueAt + slack) return false
+    let due = dueAt
+    for (const { from, to } of this.periods.faults)
+      if (from <= due + slack) due = Math.max(due, this.periods.connectedAfter(to) + presenceTimes.recover)
+    return at > due + slack
+  }
+
+  #report(kind: Kind, at: number, watcher: string, member: string, how: string): void {
+    const key = JSON.stringify([watcher, member, how])
+    if (this.#reported.has(key)) return
+    this.#reported.add(key)
+    this.violations.push({ kind, at, messages: [], what: `${watcher} saw ${member} ${how} (${secondsOf(at)})` })
+  }
+}
+
+/** Every watcher sees a member soon after it joins, without a break, and not long after it has left. */
+export const presence = ({ presenceLines, periods, end }: HistoryIndex): Finding => {
+  const rooms = new Rooms(periods)
+  for (const line of presenceLines) {
+    if (line.type === 'member') rooms.change(line)
+    else rooms.show(line)
+  }
+  if (end?.complete) rooms.end(end.at)
+  const { violations, checked, excused } = rooms
+  return { violations, checked, excused: { 'leaves around a split or a late reconnect': excused } }
+}

@@ -1,0 +1,118 @@
+import { once } from 'node:events'
+import { type Client, connect, type Presence, type TransportName } from '../client/index.js'
+import { presenceTimes } from './checker/presence.js'
+import { attemptMs, type RunContext, sleep } from './context.js'
+import type { Prng } from './prng.js'
+
+const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
+
+/** Members that are present at the same time. */
+const seats = 6
+const stayMs = { least: 1000, most: 6000 }
+const reloadMaxMs = 3000
+
+/** One connection of a member, like the tab of a browser. */
+interface Tab {
+  readonly client: Client
+  readonly transport: TransportName
+}
+
+/**
+ * The members of one room, and a watcher at each node. Members reload, change tabs and leave. They use the client
+ * library, because presence depends on clients that continue at another node.
+ */
+export class Room {
+  readonly #clients = new Set<Client>()
+  readonly #watchers: Presence[] = []
+  readonly #present = new Set<string>()
+  readonly #stop = new AbortController()
+  readonly #stopped = once(this.#stop.signal, 'abort')
+  #seated: Promise<unknown> = Promise.resolve()
+
+  constructor(
+    private readonly context: RunContext,
+    private readonly database: string,
+    private readonly random: Prng,
+  ) {}
+
+  /** Nobody leaves in the last seconds of `durationMs`, so that `settle` seldom has to wait. */
+  start(durationMs: number): void {
+    const { context, random } = this
+    for (const { name, url } of context.targets) {
+      const record = (members: readonly string[]): void =>
+        void context.recorder.add({ type: 'members', watcher: `the watcher at ${name}`, members })
+      const onChange = ({ members }: Pick<Presence, 'members'>): void => record(members.map(({ id }) => id))
+      record([])
+      this.#watchers.push(this.#connect([url], random.pick(transports)).presence(context.room, { onChange }))
+    }
+    const leaveByMs = performance.now() + durationMs - presenceTimes.leave
+    const all = Array.from({ length: seats }, (_, i) => this.#seat(`m${i + 1}`, random.fork(`seat ${i}`), leaveByMs))
+    this.#seated = Promise.all(all)
+  }
+
+  /** Waits until all watchers see exactly the present members, or until the checker would call that overdue. */
+  async settle(signal: AbortSignal): Promise<void> {
+    this.#stop.abort()
+    await this.#seated
+    const present = this.#present
+    const isRight = ({ members }: Presence): boolean =>
+      members.length === present.size && members.every(({ id }) => present.has(id))
+    const endMs = performance.now() + presenceTimes.expire + presenceTimes.slack
+    while (!signal.aborted && performance.now() < endMs && !this.#watchers.every(isRight)) await sleep(100)
+  }
+
+  async close(): Promise<void> {
+    this.#stop.abort()
+    await this.#seated
+    await Promise.all([...this.#clients].map((client) => client.close()))
+  }
+
+  /** When the member of a seat leaves, a new one takes it. */
+  async #seat(seat: string, random: Prng, leaveByMs: number): Promise<void> {
+    const { recorder } = this.context
+    const { signal } = this.#stop
+    let count = 1
+    let tab = await this.#open(`${seat}-${count}`, random)
+    for (;;) {
+      await sleep(random.between(stayMs.least, stayMs.most), signal)
+      if (signal.aborted) return
+      const member = `${seat}-${count}`
+      const action = random.pick(['reload', 'change tabs', 'leave'] as const)
+      const next = action === 'change tabs' ? await this.#open(member, random) : undefined
+      if (signal.aborted) return
+      const leaves = action === 'leave' && performance.now() < leaveByMs
+      if (!next) recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport: tab.transport })
+      this.#clients.delete(tab.client)
+      await tab.client.close()
+      if (leaves) {
+        this.#present.delete(member)
+        count++
+      } else if (!next) await sleep(random.between(0, reloadMaxMs), signal)
+      tab = next ?? (await this.#open(`${seat}-${count}`, random))
+    }
+  }
+
+  /** Resolves when the member is connected, or the run ends. */
+  async #open(member: string, random: Prng): Promise<Tab> {
+    const { targets, room, recorder } = this.context
+    const transport = random.pick(transports)
+    const client = this.#connect(
+      targets.map(({ url }) => url),
+      transport,
+    )
+    const connected = client.presence(room, { member }).ready.then(() => {
+      this.#present.add(member)
+      recorder.add({ type: 'member', member, phase: 'connected', transport })
+    })
+    // The client reports a refusal itself.
+    await Promise.race([connected.catch(() => {}), this.#stopped])
+    return { client, transport }
+  }
+
+  #connect(servers: readonly string[], transport: TransportName): Client {
+    const backoff = { firstMs: 50, maxMs: 500 }
+    const client = connect({ servers, database: this.database, transport, discover: false, attemptMs, backoff })
+    this.#clients.add(client)
+    return client
+  }
+}
