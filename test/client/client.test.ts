@@ -237,3 +237,11 @@ test('invalid options are explained at once', async (t) => {
   await t.rejects(open(t, { servers }).publish('a', Buffer.from('{}')), { code: 'bad_message' })
   await t.rejects(open(t, { servers, publishMs: 0 }).publish('a', { at: new Date('soon') }), { code: 'bad_message' })
 })
+
+test('history ends with an error when it cannot reach the present', async (t) => {
+  const bus = open(t, { servers: ['http://127.0.0.1:2'] })
+  await t.rejects(bus.history('a', { connectMs: 50 }), { name: 'UnreachableError' })
+  await t.rejects(bus.history('a', { signal: AbortSignal.abort(new Error('enough')) }), { message: 'enough' })
+  await t.rejects(bus.history({ patterns: [1 as never] }), /patterns must be/)
+  await Promise.all([t.rejects(bus.history('a'), { name: 'ClosedError' }), bus.close()])
+})

@@ -1,0 +1,50 @@
+import type { Test } from 'tap'
+import { type Client, connect, type TransportName } from '../../src/client/index.js'
+import { signToken, type TokenClaims } from '../../src/index.js'
+import { Cli } from './cli.js'
+import { freePort, host } from './free-port.js'
+import { ask } from './request.js'
+import { secret, startNode } from './test-nodes.js'
+import { until } from './until.js'
+
+const jwtSecret = 'k'.repeat(32)
+
+/** One way to reach the cluster. */
+export interface Way {
+  readonly name: string
+  readonly url: string
+  readonly transport: TransportName
+}
+
+/** Returns a client with a token of these claims. It stays at its node, and closes when the test ends. */
+export const clientAt = (t: Test, { url, transport }: Way, claims: TokenClaims): Client => {
+  const token = () => signToken(claims, jwtSecret)
+  const bus = connect({ servers: [url], transport, token, discover: false, onError: () => {} })
+  t.teardown(() => bus.close())
+  return bus
+}
+
+/**
+ * Starts a cluster that needs tokens: a member, an observer, and a member with workers. Returns each of them with each
+ * transport. `flags` are the same as `options`, for the node that is a process.
+ */
+export const startWays = async (
+  t: Pick<Test, 'teardown'>,
+  options: Parameters<typeof startNode>[1],
+  flags: readonly string[],
+): Promise<readonly Way[]> => {
+  const shared = { ...options, auth: 'jwt', jwtSecret, secret } as const
+  const member = await startNode(t, shared)
+  const observer = await startNode(t, { ...shared, observe: [member.address] })
+  const address = `${host}:${await freePort()}`
+  const own = ['--listen', address, '--peer-listen', `${host}:0`, '--join', member.address, '--workers', '2']
+  const env = { CARILLON_SECRET: secret, CARILLON_JWT_SECRET: jwtSecret }
+  const workers = new Cli(['start', '--tethered', '--auth', 'jwt', ...own, ...flags], env, 'tethered')
+  t.teardown(() => workers.kill())
+  const urls = { 'a member': member.url, 'an observer': observer.url, workers: `http://${address}` }
+  const isReady = async (url: string) => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200
+  for (const url of Object.values(urls)) await until(`${url} is ready`, () => isReady(url), 120_000)
+  return Object.entries(urls).flatMap(([kind, url]) =>
+    (['ws', 'sse', 'poll'] as const).map((transport) => ({ name: `${transport} at ${kind}`, url, transport })),
+  )
+}
