@@ -43,7 +43,8 @@ const main = `
   import { createRoot } from 'react-dom/client'
   import { bus } from './bus.js'
   import { Notifications } from './hook.tsx'
-  createRoot(document.body.appendChild(document.createElement('div'))).render(<StrictMode><Notifications userId="ann" /></StrictMode>)
+  import { Online } from './online.tsx'
+  createRoot(document.body.appendChild(document.createElement('div'))).render(<StrictMode><Notifications userId="ann" /><Online room="all" userId="ann" /></StrictMode>)
 
   const seen = Array.from({ length: ${channels} }, () => [])
   const results = []
@@ -57,9 +58,12 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
   const folder = projectWith(t, {
     'jwt-secret': secret,
     'backend.js': backend,
-    'tokens.js': recipe('express.Router').replace('600', '3').replace("'news'] }", "'room:*'], publish: 'from#*' }"),
+    'tokens.js': recipe('express.Router')
+      .replace('600', '3')
+      .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
     'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
     'hook.tsx': recipe('useChannel'),
+    'online.tsx': recipe('useRoom'),
     'main.jsx': main,
     'index.html': '<!doctype html><body><script type="module" src="./main.jsx"></script>',
   })
@@ -147,6 +151,7 @@ test('pages with 50 subscriptions and tokens of 3 s get every message once, whil
     )
     t.same(await page.evaluate('results'), all, 'all its publishes have succeeded')
     t.same(await page.locator('li').allTextContents(), ['once'], 'the hook survives StrictMode')
+    t.equal(await page.textContent('p'), '1 online: ann', 'all pages are one member')
     t.match(await page.evaluate('[...transports].join()'), new RegExp(`^${transport}(,poll)?$`))
     const stored: number[] = []
     for await (const { message } of bus.subscribe(`from#${transport}`, { from: 'earliest' }))

@@ -29,10 +29,12 @@ const newPage = async (t: Test): Promise<Page> => {
 test('the parts of pages in the documents receive messages', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const recipe = blocksOf('docs/recipes.md', urls)
-  const parts = recipe("subscribe('user:17'") + recipe("subscribe('job:42'")
-  const html = ['<progress max="100"></progress>', recipe('<script').replace('</script>', `${parts}</script>`)].join(
-    '\n',
-  )
+  const parts =
+    recipe("subscribe('user:17'") + recipe("subscribe('job:42'") + recipe("'metric:*'") + recipe("subscribe('answer:9'")
+  const html = [
+    '<progress max="100"></progress><pre></pre><output></output>',
+    recipe('<script').replace('</script>', `${parts}</script>`),
+  ].join('\n')
   const page = await newPage(t)
   const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
   await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -46,7 +48,17 @@ test('the parts of pages in the documents receive messages', async (t) => {
   await page.addInitScript('window.alert = console.log')
 
   await bus.publish('job:42', { percent: 75 })
+  for (const value of [1, 2]) await bus.publish('metric:orders', { value })
+  await bus.publish('metric:open', { value: 7 })
+  const pieces = (count: number) =>
+    Promise.all(Array.from({ length: count }, () => bus.publish('answer:9', { text: 'x' })))
+  await pieces(900)
   await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  await until('the values', async () => (await page.textContent('pre')) === 'metric:orders 2\nmetric:open 7')
+  await until('the answer', async () => (await page.textContent('output')) === 'x'.repeat(900))
+  await pieces(600)
+  await page.reload()
+  await until('a sign of the gap', async () => (await page.textContent('output')) === `[...]${'x'.repeat(1000)}`)
   await page.waitForSelector('progress[value="75"]')
   t.pass('a page that opens late shows the progress')
   for (const [channel, text] of Object.entries({ 'user:17': 'Your order has left' })) {
