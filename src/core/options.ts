@@ -69,6 +69,8 @@ export const coreDefaults = {
   patternsPerPrefix: 256,
   /** Names that new patterns and `last` may visit in a minute, for one subject or else one database. */
   visitsPerMinute: 2_000_000,
+  /** A pattern lists its channels up to this number. Beyond it, reading the log is faster than merging their rings. */
+  patternChannelsMax: 256,
   /** Records that one poll of a pattern looks at. If none matches, it answers at once with a later cursor. */
   scannedMax: 10_000,
   /** Channels from which one `last` takes messages. */

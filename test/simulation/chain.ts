@@ -33,6 +33,10 @@ export interface RunFacts {
   readonly mustRepeat: (one: Attempt, other: Attempt) => boolean
   /** When the last of all members died. */
   readonly amnesiaMs: () => number
+  /** The members that had died by then. */
+  readonly former: ReadonlySet<NodeId>
+  /** True if other databases have messages. Their old floors count for all channels. */
+  readonly isShared: boolean
   readonly nowMs: () => number
   readonly retentionMs: number
   readonly minMembers: number
@@ -70,6 +74,8 @@ export class Chain {
   #basedMs = Number.POSITIVE_INFINITY
   /** When it was last told of a gap. */
   #gapMs = Number.NEGATIVE_INFINITY
+  /** A gap has told it of the losses up to here, and its cursor remembers that. */
+  #told: Vector = new Map()
   /** Origins that are no longer in its cursor. */
   readonly #leftOut = new Set<NodeId>()
   /** Skipped, as they repeat a key: then the one that has it must come. */
@@ -89,7 +95,8 @@ export class Chain {
   /** Starts at a cursor, or where the node is. */
   base(cursor: string, atMs: number): void {
     this.#issuedMs = atMs
-    const { vector, time } = vectorOf(cursor)
+    const { vector, time, told } = vectorOf(cursor)
+    this.#told = told
     this.#reach(time, atMs)
     this.#vector.clear()
     for (const [origin, seq] of vector) this.#vector.set(origin, seq)
@@ -100,7 +107,10 @@ export class Chain {
 
   accept(answer: Answer, { taken, cursor, by, atMs, kept }: Taken): void {
     this.answers++
-    const { vector, time } = vectorOf(cursor)
+    const { vector, time, told } = vectorOf(cursor)
+    for (const [origin, seq] of told)
+      if (!answer.gap && seq > (this.#told.get(origin) ?? 0))
+        this.#fail('gap', `passes losses of ${origin} without a gap`)
     const given = answer.messages.slice(0, taken).map((shown) => ({ shown, attempt: this.#facts.truth.of(shown) }))
     if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)
     if (answer.gap && kept) this.#noteEvicted(vector, kept)
@@ -111,7 +121,8 @@ export class Chain {
       this.#give(attempt, shown.late, answer.gap !== undefined)
     }
     this.#grow(vector, fresh, answer.gap !== undefined)
-    if (this.#based && !answer.gap && answer.messages.length === 0) this.#forgotten(vector, by, atMs)
+    if (this.#based && !answer.gap && answer.messages.length === 0 && !answer.more) this.#forgotten(vector, by, atMs)
+    this.#told = told
     this.cursor = cursor
     this.#issuedMs = atMs
     this.#reach(time, atMs)
@@ -148,7 +159,15 @@ export class Chain {
     // A borrowed cursor may owe its subscriber a gap from before.
     const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
     if (reason === 'unknown_origin' && mayLose(sinceMs)) return
+    // An observer served it the former cluster for a moment. The new one cannot know whether that was all.
+    if (
+      reason === 'unknown_origin' &&
+      [...this.#vector.keys()].some((id) => this.#facts.former.has(id)) &&
+      this.gaps === 1
+    )
+      return
     if (splitSince(this.#basedMs) && truth.stamped().some(isCrowdedOut)) return
+    if (this.#facts.isShared && this.#facts.nowMs() > this.#facts.retentionMs) return
     for (const origin of truth.origins)
       for (const attempt of truth.after(origin, this.#vector.get(origin) ?? 0))
         if (attempt ? !kept.has(attempt) : truth.mayHide(origin)) return
@@ -194,6 +213,7 @@ export class Chain {
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
         // An observer may have come from the other side of a split, or all members have restarted.
         if (attempt.isForwarded && this.#facts.mayLose(cause.sentMs)) continue
+        if (i <= (this.#told.get(origin) ?? 0)) continue
         if (!this.#excused(cause) && !this.#mayForget(origin, i) && !this.#isDropped(cause))
           this.#fail('C4', `is given ${attempt} before ${cause}, which caused it`)
       }
@@ -262,7 +282,8 @@ export class Chain {
       if (this.#gapMs > attempt.sentMs && this.#mayReturn(attempt, origin)) continue
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
-      if (this.#excused(attempt)) this.#repeats.push(attempt)
+      if (seq <= (this.#told.get(origin) ?? 0)) this.#evicted.add(attempt)
+      else if (this.#excused(attempt)) this.#repeats.push(attempt)
       else if (!this.#isDropped(attempt)) this.#fail('C2', `has lost ${attempt} without a word`)
     }
   }

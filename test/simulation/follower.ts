@@ -56,7 +56,7 @@ export class Follower {
     if (this.#prng.chance(0.7)) this.#home = this.#prng.pick(world.hosts)
     const subscription = new Subscription(world, this.#prng, {
       host: this.#home,
-      channels: this.#channels,
+      channels: this.#run.namesFor(this.#channels, this.#prng),
       limit: this.#limit,
       from: () => this.#from(),
       emitted: (life, answer) => {

@@ -1,6 +1,6 @@
 import { parseCursor } from '../../src/core/log/cursor.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { MessageBody, OwnedMessage, Record } from '../../src/core/log/record.js'
+import type { MessageBody, OwnedMessage, Position, Record } from '../../src/core/log/record.js'
 import { sizeOf } from '../../src/core/log/record-store.js'
 import type { Message } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/protocol.js'
@@ -12,10 +12,12 @@ export type Vector = ReadonlyMap<NodeId, number>
 /** Cursors here may name every life there was. */
 const originsMax = 1000
 
-export const vectorOf = (cursor: string): { vector: Vector; time: number } => {
+export const vectorOf = (cursor: string): { vector: Vector; time: number; told: Vector } => {
   const parsed = parseCursor(cursor, originsMax)
   if (!parsed) throw new Violation('C5', `not a cursor: ${cursor}`)
-  return { vector: new Map(parsed.origins.map((origin, i) => [origin, parsed.seqs[i] ?? 0])), time: parsed.time }
+  const toVector = (position?: Position): Vector =>
+    new Map(position?.origins.map((origin, i) => [origin, position.seqs[i] ?? 0]))
+  return { vector: toVector(parsed), time: parsed.time, told: toVector(parsed.told) }
 }
 
 /** An idempotency key, with everything that was ever published under it. */
@@ -112,6 +114,9 @@ export class Attempt {
     return `${this.payload} try ${this.payload.attempts.indexOf(this)} (${place})`
   }
 }
+
+/** False for a repeated key, and for the databases that have checks of their own. */
+export const isChecked = ({ database, tail }: OwnedMessage): boolean => database === 'd' && tail !== ''
 
 /** In canonical order? */
 export const precedes = (a: Attempt, b: Attempt): boolean =>
@@ -238,6 +243,6 @@ export class Truth {
   }
 
   #records(origin: NodeId, records: readonly Record[]): void {
-    for (const record of records) if (record.tail !== '') this.place(this.of(record), origin, record.seq, record.time)
+    for (const record of records) if (isChecked(record)) this.place(this.of(record), origin, record.seq, record.time)
   }
 }

@@ -294,7 +294,7 @@ export const mutants = {
   },
   /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
   keysAgreed: {
-    edits: [[', seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs)', '']],
+    edits: [['seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs)', '']],
     caughtBy: 'useKeyAgain',
   },
   /** A record holds its key for whole milliseconds, because peers refuse other numbers. */
@@ -365,5 +365,135 @@ export const mutants = {
   startOver: {
     edits: [['this.log.isForeignTo(following)', 'false']],
     caughtBy: 'restartBeforeFirstCursorMoves',
+  },
+
+  // Patterns, retention rules and messages on several channels
+
+  /** A new pattern takes the floors of its channels. */
+  patternTakesFloors: {
+    edits: [['channel.cover(match)', '']],
+    caughtBy: ['features', 2],
+  },
+  /** Each later eviction raises the floors of a pattern. */
+  patternFollowsFloors: {
+    edits: [['if (hasLost) pattern.cover(channel)', '']],
+    caughtBy: ['features', 2],
+  },
+  /** A pattern learns of new channels. */
+  patternLearns: {
+    edits: [['for (const pattern of this.patternsOf(channel)) pattern.add(channel, this.#listedMax)', '']],
+    caughtBy: ['features', 1],
+  },
+  /** A message wakes the subscribers of its patterns. */
+  patternWakes: {
+    edits: [['this.#touch(pattern)', '']],
+    caughtBy: ['features', 1],
+  },
+  /** A poll whose search stops answers at once. */
+  searchAnswers: {
+    edits: [['found.length > 0 || start.hasMore || (gap', 'found.length > 0 || (gap']],
+    caughtBy: 'searchStops',
+  },
+  /** A message in several rings comes once. */
+  mergeOnce: {
+    edits: [['if (!previous?.is(first.entry)) yield', 'yield']],
+    caughtBy: ['features', 1],
+  },
+  /** A full ring removes a message from itself only. */
+  ownRing: {
+    edits: [['this.#evictFrom(channel, channel.ring.at(0) as Entry)', 'this.#evict(channel.ring.at(0) as Entry)']],
+    caughtBy: 'sharedWithBusy',
+  },
+  /** A subscriber learns only of the channels that it follows. */
+  ownChannels: {
+    edits: [['selection.among(entry.channel)', "entry.channel.split('\\n')"]],
+    caughtBy: ['features', 1],
+  },
+  /** An expired message is skipped. */
+  skipExpired: {
+    edits: [[' || entry.expiresMs <= nowMs) return false', ') return false']],
+    caughtBy: 'signalExpires',
+  },
+  /** The loss of a message with a time to live is no gap. */
+  signalsLeaveNoFloor: {
+    edits: [['if (entry.extra.ttlMs === undefined) channel.raise', 'channel.raise']],
+    caughtBy: 'signalExpires',
+  },
+  /** A replaced state is no gap. */
+  replacedState: {
+    edits: [['this.retention.isState && this.ring.length > 0', 'false']],
+    caughtBy: 'stateIsReplaced',
+  },
+  /** An expired state is a gap. */
+  expiredState: {
+    edits: [['this.retention.isState && this.ring.length > 0', 'this.retention.isState']],
+    caughtBy: 'stateIsReplaced',
+  },
+  /** `earliest` reports a beginning that is gone. */
+  earliestGap: {
+    edits: [["start.isEarliest = from === 'earliest'", '']],
+    caughtBy: 'beginningIsGone',
+  },
+  /** A gap is told once. */
+  gapOnce: {
+    edits: [["if ('told' in cursor) reading.told = cursor.told", '']],
+    caughtBy: 'busyBesideQuiet',
+  },
+
+  // Presence
+
+  /** A close does not end a lease. */
+  closeLeavesGrace: {
+    edits: [['write(presenceGraceMs)', 'write(1)']],
+    caughtBy: 'pageReloads',
+  },
+  /** A close shortens a lease. */
+  closeShortens: {
+    edits: [["if (news === 'closed' && leftMs > presenceGraceMs)", 'if (false)']],
+    caughtBy: 'pageCloses',
+  },
+  /** A node renews the leases of its subscribers. */
+  renewLeases: {
+    edits: [['leftMs < presenceTimeoutMs * renewedBelow', "news === 'asked'"]],
+    caughtBy: ['presence', 1],
+  },
+  /** An announcer that was paused removes nobody at first. */
+  cautiousAnnouncer: {
+    edits: [['if (nowMs - this.#awakeMs > settleMs)', 'if (false)']],
+    caughtBy: 'announcerIsPaused',
+  },
+  /** A list with members is published again before it expires. */
+  refreshLists: {
+    edits: [['Math.min(presenceTimeoutMs, retentionMs / 2)', '1e9']],
+    caughtBy: 'roomIsQuiet',
+  },
+  /** Other messages do not evict leases and lists. */
+  pinnedLeases: {
+    edits: [['entry.isPinned = channels[0]?.retention.pinnedMs !== undefined', '']],
+    caughtBy: 'largeMessagesPass',
+  },
+  /** A stopping node shortens no lease. */
+  stopKeepsLeases: {
+    edits: [
+      ['release(input.subscriber, this.ready)', 'release(input.subscriber, true)'],
+      ['if (isDue && this.ready)', 'if (isDue)'],
+      ['if (this.draining) return stopping\n    return this.#hindrance', 'return this.#hindrance'],
+    ],
+    caughtBy: 'nodeStops',
+  },
+  /** The announcer waits while the order stands still. */
+  announcerWaits: {
+    edits: [['!this.orderedLog.origins.some(isWaiting)', 'true']],
+    caughtBy: 'reloadDuringFailure',
+  },
+  /** After a view change, all lists are published again. */
+  repeatLists: {
+    edits: [['if (term !== this.#term) this.#repeatAll(nowMs)', '']],
+    caughtBy: ['presencesplits', 20],
+  },
+  /** A late list is not delivered. */
+  skipLateLists: {
+    edits: [['entry.time >= this.time || !isPresenceName(entry.channel)', 'true']],
+    caughtBy: ['presencesplits', 4],
   },
 } as const satisfies Record<string, Mutant>

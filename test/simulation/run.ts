@@ -1,12 +1,15 @@
+import { patternName } from '../../src/core/channels/names.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Message } from '../../src/core/peer-messages.js'
 import type { Answer, Effect, From } from '../../src/core/protocol.js'
 import { Prng } from '../../src/verify/prng.js'
 import type { Given, Issued, RunFacts } from './chain.js'
+import { Features } from './features.js'
 import { Follower } from './follower.js'
 import { Inject } from './inject.js'
 import type { Life } from './life.js'
-import { type Attempt, Key, Truth, vectorOf } from './model.js'
+import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
+import { Presence } from './presence.js'
 import { Publisher } from './publisher.js'
 import { watchReadiness } from './readiness.js'
 import { Request } from './request.js'
@@ -45,6 +48,8 @@ export class Run {
   readonly publishers: readonly Publisher[]
   readonly subscribers: readonly Subscriber[]
   readonly followers: readonly Follower[]
+  readonly features: Features | undefined
+  readonly presence: Presence | undefined
   readonly inject: Inject
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
@@ -75,6 +80,8 @@ export class Run {
       splitSince: (ms) => this.views.splitSince(ms),
       mayLose: (ms) => this.views.splitSince(ms) || this.views.amnesiaMs >= ms,
       amnesiaMs: () => this.views.amnesiaMs,
+      former: this.views.former,
+      isShared: scenario.load.hasFeatures === true,
       mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
@@ -92,6 +99,8 @@ export class Run {
       died: (life) => {
         this.views.died(life)
         for (const follower of this.followers) follower.died(life)
+        this.features?.died(life)
+        this.presence?.died(life)
       },
       stepped: (life, effects, input) => {
         if (input.type === 'received') this.#forwarded(life, input.message)
@@ -110,8 +119,19 @@ export class Run {
     this.publishers = Array.from({ length: scenario.load.publishers }, (_, i) => new Publisher(this, i))
     this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
     this.followers = Array.from({ length: this.prng.fork('followers').whole(1, 2) }, (_, i) => new Follower(this, i))
+    const { hasFeatures, hasPresence } = scenario.load
+    this.features = hasFeatures && new Features(this, this.prng.fork('features'))
+    this.presence =
+      hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)
     watchReadiness(this)
+  }
+
+  /** Returns what a subscriber of these channels asks for: their names, or patterns that match the same. */
+  namesFor(channels: readonly string[], prng: Prng): readonly string[] {
+    if (!this.scenario.load.hasFeatures) return channels
+    if (channels.length === this.channels.length) return [patternName(prng.pick(['*', 'c*']))]
+    return channels.map((name) => prng.pick([name, patternName(`${name}*`), patternName(name.replace('c', '*'))]))
   }
 
   /** The first has a key that every node must know when the second comes: acknowledged, young, and no split since. */
@@ -123,7 +143,7 @@ export class Run {
   /** A member takes what an observer passes on. */
   #forwarded(life: Life, message: Message): void {
     if (message.type !== 'forward' || life.host.isObserver) return
-    for (const newMessage of message.messages) this.truth.of(newMessage).by = life.id
+    for (const newMessage of message.messages) if (isChecked(newMessage)) this.truth.of(newMessage).by = life.id
   }
 
   /** What a member tells observers is held by all members of its view (promise 4). */
@@ -139,7 +159,7 @@ export class Run {
           : message.type === 'committed'
             ? message.runs.flatMap(({ records }) => records)
             : []
-      for (const record of records) if (record.tail !== '') this.truth.of(record).state(members)
+      for (const record of records) if (isChecked(record)) this.truth.of(record).state(members)
     }
   }
 
@@ -181,6 +201,7 @@ export class Run {
         if (effect.publisher instanceof Request) effect.publisher.emit(life, effect)
         break
       case 'report':
+        if (effect.report.event === 'view_installed') this.presence?.troubled()
         if (effect.report.event === 'invariant_broken')
           throw new Violation('I', `${life.host.name}: ${JSON.stringify(effect.report.detail)}`)
         break

@@ -29,6 +29,10 @@ export interface Load {
   readonly twoCopies: boolean
   readonly batches: boolean
   readonly paddingMost: number
+  /** Subscribers use patterns, and further clients use the other features. See `Features`. */
+  readonly hasFeatures?: true
+  /** Members come and go. See `Presence`. */
+  readonly hasPresence?: true
 }
 
 /** Everything that a run is made of; all of it follows from the seed and the profile. */
@@ -131,6 +135,36 @@ const withObservers: Tuning = {
     ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
   }),
   load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
+}
+
+const withFeatures: Tuning = {
+  ...withObservers,
+  // The age of a message stands still while its machine is suspended.
+  kinds: (prng) => swarm(prng).filter((kind) => kind !== 'suspend'),
+  observers: (prng) => prng.pick([0, 1, 2]),
+  core: (prng) => ({
+    ...withObservers.core?.(prng),
+    channelRetention: prng.chance(0.5) ? ['state.*=newest', 'b.*=2'] : [],
+    patternChannelsMax: prng.pick([0, 2, 256]),
+    scannedMax: prng.pick([1, 5, 10_000]),
+  }),
+  load: (prng) => ({ ...lightLoad(prng), hasFeatures: true }),
+}
+
+const withPresence: Tuning = {
+  kinds: () => ['crash', 'leave', 'pause'],
+  hosts: () => 3,
+  observers: (prng) => prng.pick([0, 0, 1]),
+  everyMs: (prng) => prng.between(4000, 15_000),
+  longestMs: (prng) => prng.pick([2000, 8000, 30_000]),
+  faultyMs: (prng) => prng.between(5000, 30_000),
+  core: (prng) => ({
+    heartbeatMs: 250,
+    suspectMs: prng.pick([2000, 3000]),
+    presenceTimeoutMs: 24_000,
+    ...(prng.chance(0.3) && { retentionBytes: 2000 }),
+  }),
+  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 600, paddingMost: 1000, hasPresence: true }),
 }
 
 /** Every profile draws its own mix for each seed; `swarm` may draw anything. */
@@ -238,6 +272,10 @@ export const profiles: { readonly [name: string]: Tuning } = {
     observers: (prng) => prng.pick([0, 0, 1, 2]),
     hasMajority: true,
   },
+  features: withFeatures,
+  featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
+  presence: withPresence,
+  presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
     hosts: (prng) => prng.whole(2, 5),

@@ -36,6 +36,8 @@ const afterHealMs = 1500
 /** By then the cluster must be one: the longest time out for a flapping node is 30 s. */
 const settleMs = 60_000
 const drainMs = 20_000
+/** Members go on coming and leaving, and the lease of the last one ends. */
+const presenceMs = 35_000
 const stepMs = 200
 
 export const simulate = (options: Options): Verdict => {
@@ -58,6 +60,7 @@ const unfold = (run: Run): void => {
   run.inject.heal(abandon)
   schedule.run(healMs + afterHealMs)
   run.publishing = false
+  if (run.presence) schedule.run(healMs + presenceMs)
   settle(run, healMs + afterHealMs + settleMs)
   const agree = askEveryNode(run)
   settle(run, schedule.nowMs + settleMs)
@@ -65,6 +68,7 @@ const unfold = (run: Run): void => {
   keptByAll(run)
   drain(run)
   const kept = keptByAll(run)
+  run.features?.finish()
   const alive = new Set(run.world.lives.map(({ id }) => id))
   for (const subscriber of [...run.subscribers, ...run.followers]) {
     subscriber.chain.finish(kept, subscriber.start === 'earliest')
@@ -88,14 +92,16 @@ const drain = (run: Run): void => {
   if (!life) return
   const subscribers = [...run.subscribers, ...run.followers]
   for (const subscriber of subscribers) subscriber.drain()
+  run.features?.drain()
   const untilMs = schedule.nowMs + drainMs
   for (;;) {
     // Dead origins may be forgotten meanwhile.
     const { vector } = vectorOf(run.tip(life))
     const kept = stillKept(run)
     const behind = subscribers.find((subscriber) => !subscriber.hasReached(vector, kept))
-    if (!behind) return
-    if (schedule.nowMs > untilMs)
+    if (!behind && (run.features?.hasEnded ?? true)) return
+    if (!behind && schedule.nowMs > untilMs + settleMs) throw new Violation('C7', 'a pattern does not get to the end')
+    if (behind && schedule.nowMs > untilMs)
       throw new Violation(
         'C7',
         `${behind.chain.name} does not get to the end: ${behind.chain.cursor} of ${run.tip(life)}, without ${behind.chain.misses(kept)}`,

@@ -26,6 +26,10 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['manyobservers', 3],
   ['majority', 20],
   ['majorityswarm', 10],
+  ['features', 20],
+  ['featuresmajority', 5],
+  ['presence', 8],
+  ['presencesplits', 8],
 ]
 
 test('no seed breaks a promise', { timeout: 600_000 }, async (t) => {

@@ -1,12 +1,14 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
+import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { useKeyAgain } from '../core/mesh/key-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
 import * as observerScenarios from '../core/observer/scenarios.js'
+import * as presence from '../core/presence/scenarios.js'
 
 export { Engine } from '../../src/core/engine.js'
 export { MeshLog } from '../../src/core/mesh/mesh-log.js'
 export { minimize } from './minimize.js'
 export { simulate } from './simulate.js'
 
-export const scenarios = { ...viewScenarios, ...observerScenarios, killInBatch, useKeyAgain }
+export const scenarios = { ...viewScenarios, ...observerScenarios, ...channels, ...presence, killInBatch, useKeyAgain }

@@ -82,7 +82,7 @@ export class Subscriber {
       type: 'poll',
       subscriber,
       database: 'd',
-      channels: this.#channels,
+      channels: this.#tryton ? this.#channels : this.#run.namesFor(this.#channels, this.#prng),
       from,
       limit: this.#limit,
       waitMs,

@@ -1,11 +1,13 @@
-import type { Answer, Effect, From } from '../../src/core/protocol.js'
+import type { Answer, Effect, From, Membership } from '../../src/core/protocol.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { Host, Life } from './life.js'
 import type { World } from './world.js'
 
 interface Wanted {
   readonly host: Host
+  readonly database?: string
   readonly channels: readonly string[]
+  readonly memberships?: readonly Membership[]
   /** How much of its own the stream reads at a time. */
   readonly limit: number
   from(life: Life): From
@@ -101,12 +103,13 @@ export class Subscription {
       if (this.#over) return
       this.#missed = false
       const from = this.#cursor === undefined ? this.#wanted.from(life) : { cursor: this.#cursor }
-      const { channels, limit } = this.#wanted
+      const { database = 'd', channels, memberships, limit } = this.#wanted
       this.#world.input(life, {
         type: 'poll',
         subscriber: this,
-        database: 'd',
+        database,
         channels,
+        memberships,
         from,
         limit,
         waitMs,

@@ -21,6 +21,9 @@ export class Views {
   #splitEndMs = Number.NEGATIVE_INFINITY
   /** When the last ready node died. */
   amnesiaMs = Number.NEGATIVE_INFINITY
+  /** The members that had died by then. */
+  readonly former = new Set<NodeId>()
+  readonly #dead: NodeId[] = []
   installs = 0
   /** With `minMembers`, two orders need a member that has died since the cluster was last complete. */
   #hasLostMember = false
@@ -50,10 +53,12 @@ export class Views {
   died(life: Life): void {
     if (life.host.isObserver) return
     this.#hasLostMember = true
+    this.#dead.push(life.id)
     this.#views.delete(life)
     this.#ready.delete(life)
     if (!this.#holders.delete(life) || this.#holders.size > 0) return
     this.amnesiaMs = this.#world.nowMs
+    for (const id of this.#dead) this.former.add(id)
     const { skewMs, faults, observers } = this.#world.scenario
     const isKnown = this.#world.members.some((other) => other !== life)
     const clocksDiffer = skewMs > 0 || faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')

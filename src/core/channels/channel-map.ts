@@ -26,12 +26,14 @@ export class ChannelMap {
   /** The database that was used last. */
   #recent: Database | undefined
   readonly #records: RecordStore
+  readonly #listedMax: number
   readonly #retentionOf: ReturnType<typeof retentionsOf>
   /** Names that searches have visited so far. */
   visited = 0
 
   constructor(records: RecordStore, options: CoreOptions) {
     this.#records = records
+    this.#listedMax = options.patternChannelsMax
     this.#retentionOf = retentionsOf(options)
   }
 
@@ -93,7 +95,7 @@ export class ChannelMap {
     if (!(channel instanceof Pattern)) return channel
     patterns.add(channel)
     this.#search(channel, (match) => {
-      channel.add(match)
+      channel.add(match, this.#listedMax)
       channel.cover(match)
     })
     return channel
@@ -102,7 +104,7 @@ export class ChannelMap {
   /** The channel has messages or floors now. */
   protected index(channel: Channel): void {
     this.#of(channel.database)?.names?.add(channel)
-    for (const pattern of this.patternsOf(channel)) pattern.add(channel)
+    for (const pattern of this.patternsOf(channel)) pattern.add(channel, this.#listedMax)
   }
 
   protected unindex(channel: Channel): void {

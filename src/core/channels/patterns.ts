@@ -3,9 +3,6 @@ import { Channel } from './channel.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
 
-/** A pattern lists its channels up to this number. Beyond it, reading the log is faster than merging their rings. */
-export const listedChannelsMax = 256
-
 /**
  * A pattern is a channel without messages. It has subscribers and the highest floors of its channels, so waiting,
  * quotas and gaps work as they do by name.
@@ -22,9 +19,9 @@ export class Pattern extends Channel {
     this.glob = new Glob(plainName(name))
   }
 
-  add(channel: Channel): void {
+  add(channel: Channel, listedMax: number): void {
     this.channels?.add(channel)
-    if (this.channels && this.channels.size > listedChannelsMax) this.channels = undefined
+    if (this.channels && this.channels.size > listedMax) this.channels = undefined
   }
 
   /** Takes over what one of its channels has lost. */

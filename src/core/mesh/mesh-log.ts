@@ -39,6 +39,8 @@ const busyCheckMs = 20
 /** After a step that comes this late, the process was paused, and the silence of others means nothing. */
 const pauseMs = 1000
 const leaseMs = 10_000
+/** A record is committed sooner, unless a member is silent. */
+const stalledMs = 500
 
 /**
  * The log that the nodes keep themselves: every member of the view holds all messages. It connects the parts of the
@@ -124,10 +126,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return 2 * this.viewChange.view.members.length + 1
   }
 
-  /** The oldest member announces. */
+  /** The oldest member announces, but not while the order stands still: the renewal of a lease may be waiting. */
   get announcerTerm(): string | undefined {
     const { view, frozen } = this.viewChange
-    return view.members[0] === this.self && !frozen ? viewText(view.id) : undefined
+    const isWaiting = (origin: OriginLog): boolean =>
+      (origin.at(origin.committed + 1)?.bornMs ?? this.now.ms) < this.now.ms - stalledMs
+    return view.members[0] === this.self && !frozen && !this.orderedLog.origins.some(isWaiting)
+      ? viewText(view.id)
+      : undefined
   }
 
   pulse(): Pulse {

@@ -6,6 +6,8 @@ import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** Minimum time between two lists of a room. */
 const listPauseMs = 1000
+/** Leases that waited for a view change or a silent member are in the order after this time. */
+const settleMs = 1500
 /** Leases and listed members that one step looks at. Other rooms wait for the next step. */
 const checkedMax = 20_000
 
@@ -71,12 +73,15 @@ export class Rooms implements PinnedListener {
     else this.#rooms.delete(key)
   }
 
-  /** `term` is undefined unless this node is the announcer. It changes when other nodes may have announced. */
+  /** Is called while this node is ready. `term` is undefined unless this node is the announcer. It changes when other nodes may have announced. */
   announce(term: string | undefined, nowMs: number, out: OwnPublishes): void {
-    if (term === undefined) return
-    // It is new, was paused, or was cut off from its log.
-    if (nowMs - this.#awakeMs > 2 * listPauseMs) this.#cautiousUntilMs = nowMs + this.options.presenceGraceMs
+    // This node is new, was paused, or was cut off from its log.
+    if (nowMs - this.#awakeMs > settleMs) this.#cautiousUntilMs = nowMs + this.options.presenceGraceMs
     this.#awakeMs = nowMs
+    if (term === undefined) {
+      this.#cautiousUntilMs = Math.max(this.#cautiousUntilMs, nowMs + settleMs)
+      return
+    }
     if (term !== this.#term) this.#repeatAll(nowMs)
     this.#term = term
     this.#round ??= this.#rooms.values()

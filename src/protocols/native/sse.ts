@@ -183,7 +183,7 @@ class EventStream implements StreamTransport, Protocol {
     const { presenceTimeoutMs, heartbeatMs } = this.request.context.options
     if (this.#stream.probedMs === undefined || performance.now() - this.#sinceMs + heartbeatMs < 2 * presenceTimeoutMs)
       return
-    this.end(errorResponseOf('draining', 'the stream of a member ends now and then: connect again'))
+    this.end(errorResponseOf('timeout', 'the stream of a member ends now and then: connect again'))
   }
 
   #begin(first: Body): void {

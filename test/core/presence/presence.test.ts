@@ -1,0 +1,79 @@
+import { test } from 'tap'
+import { SingleNode } from '../../support/single-node.js'
+import * as all from './scenarios.js'
+
+const { enter, leastDuring, listOf, membership, room, ...scenarios } = all
+
+for (const [name, scenario] of Object.entries(scenarios))
+  test(name, (t) => {
+    t.equal(scenario(), undefined)
+    t.end()
+  })
+
+test('a list has its members in order, and says who joined and left', (t) => {
+  const node = new SingleNode()
+  const tabs = ['bo', 'ann', 'ann'].map((id) => enter(node, id))
+  node.pass(2000)
+  t.strictSame(listOf(node), { count: 2, members: [{ id: 'ann' }, { id: 'bo' }], joined: ['ann', 'bo'], left: [] })
+  for (const subscriber of tabs.slice(0, 2)) node.step({ type: 'cancel', subscriber })
+  node.pass(12_000)
+  t.strictSame(
+    listOf(node),
+    { count: 1, members: [{ id: 'ann' }], joined: [], left: ['bo'] },
+    'two tabs are one member',
+  )
+  t.same(node.engine.audit(), [])
+  t.end()
+})
+
+test('a member with polls stays for the timeout after the last one', (t) => {
+  const node = new SingleNode()
+  node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+  node.pass(2000)
+  t.equal(leastDuring(node, 57_000), 1)
+  node.pass(3000)
+  t.equal(listOf(node)?.count, 0)
+  t.end()
+})
+
+test('a large room has a count only, and lists its members again when it shrinks', (t) => {
+  const node = new SingleNode({ presenceMembersMax: 2 })
+  const [subscriber = {}] = ['ann', 'bo', 'cy'].map((id) => enter(node, id))
+  node.pass(2000)
+  t.strictSame(listOf(node), { count: 3 })
+  node.step({ type: 'cancel', subscriber })
+  node.pass(12_000)
+  t.same(listOf(node)?.members, [{ id: 'bo' }, { id: 'cy' }])
+  t.end()
+})
+
+test('a refused poll makes no member', (t) => {
+  const node = new SingleNode()
+  t.equal(node.poll({ cursor: 'nonsense' }, [room], { memberships: [membership('ann')] }).refusal, 'bad_cursor')
+  node.pass(2000)
+  t.equal(listOf(node), undefined)
+  t.end()
+})
+
+test('members stay when the quota for channels refuses new ones', (t) => {
+  const node = new SingleNode({ channelsMax: 3, databaseShare: 100 })
+  enter(node, 'ann')
+  node.pass(2000)
+  for (let i = 0; i < 5; i++) enter(node, 'bo', `presence:${i}`)
+  t.equal(leastDuring(node, 130_000), 1)
+  t.end()
+})
+
+test('nothing is left of a room that everybody has left', (t) => {
+  const node = new SingleNode({ retentionMs: 60_000 })
+  node.step({ type: 'cancel', subscriber: enter(node, 'gone at once') })
+  const subscriber = enter(node, 'ann')
+  node.pass(2000)
+  node.step({ type: 'cancel', subscriber })
+  node.pass(300_000)
+  t.same(
+    ['channels', 'memory_bytes'].map((name) => node.gauge(name)),
+    [0, 0],
+  )
+  t.end()
+})

@@ -1,0 +1,119 @@
+import type { Membership, Subscriber } from '../../../src/core/protocol.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message, SingleNode } from '../../support/single-node.js'
+import type { Scenario } from '../mesh/scenarios.js'
+
+export const room = 'presence:room'
+
+export const membership = (id: string, channel = room): Membership => ({ channel, id, entry: JSON.stringify({ id }) })
+
+/** Opens a stream of this member. */
+export const enter = (node: SingleNode, id: string, channel = room): Subscriber =>
+  node.poll('now', [channel], { isStream: true, memberships: [membership(id, channel)] }).subscriber
+
+export const listOf = (
+  node: SingleNode,
+  channel = room,
+): { count: number; members?: { id: string }[]; joined?: string[] } | undefined => {
+  const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).answer?.messages[0]?.tail
+  return tail === undefined ? undefined : JSON.parse(`{${tail}`)
+}
+
+/** Returns the lowest count of members during this time. */
+export const leastDuring = (node: SingleNode, ms: number): number => {
+  let least = Number.POSITIVE_INFINITY
+  for (let passed = 0; passed < ms; passed += 250) {
+    node.effects = []
+    node.pass(250)
+    least = Math.min(least, listOf(node)?.count ?? 0)
+  }
+  return least
+}
+
+/** Returns a node on which Ann has been present for a while. */
+const withAnn = (options: ConstructorParameters<typeof SingleNode>[0] = {}): [SingleNode, Subscriber] => {
+  const node = new SingleNode(options)
+  const tab = enter(node, 'ann')
+  node.pass(12_000)
+  return [node, tab]
+}
+
+const stays = (node: SingleNode, ms: number): string | undefined =>
+  leastDuring(node, ms) === 1 ? undefined : 'Ann leaves'
+
+export const pageReloads: Scenario = () => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber })
+  const left = stays(node, 8000)
+  enter(node, 'ann')
+  return left ?? stays(node, 20_000)
+}
+
+export const pageCloses: Scenario = () => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber })
+  node.pass(12_000)
+  return listOf(node)?.count === 0 ? undefined : 'Ann is a ghost'
+}
+
+export const roomIsQuiet: Scenario = () => {
+  const [node] = withAnn({ retentionMs: 60_000 })
+  return (
+    stays(node, 150_000) ??
+    (listOf(node)?.joined?.length === 0 ? undefined : 'the list has expired, and Ann joins again')
+  )
+}
+
+export const largeMessagesPass: Scenario = () => {
+  const [node] = withAnn({ retentionBytes: 5000 })
+  node.publish([1, 2, 3].map(() => message('a', 'x'.repeat(3000))))
+  return stays(node, 3000)
+}
+
+/** The client of a poll is back soon after the node. */
+export const announcerIsPaused: Scenario = () => {
+  const node = new SingleNode()
+  const ask = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+  ask()
+  node.pass(12_000)
+  node.ms += 70_000
+  const left = stays(node, 5000)
+  ask()
+  return left ?? stays(node, 20_000)
+}
+
+/** Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her. */
+const clusterWithAnn = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const enterAt = (node: SimulatedNode) =>
+    node.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+  const subscriber = enterAt(c)
+  net.pass(12_000)
+  let hasLeft = false
+  const watch = (ms: number): string | undefined => {
+    for (const endMs = net.ms + ms; net.ms < endMs; net.pass(50))
+      hasLeft ||= a.answers.get(a.poll('now', [room]))?.messages[0]?.tail.includes('"count":0') === true
+    return hasLeft ? 'Ann leaves' : undefined
+  }
+  return { net, a, b, c, subscriber, enterAt, watch }
+}
+
+export const nodeStops: Scenario = () => {
+  const { net, a, c, subscriber, enterAt, watch } = clusterWithAnn()
+  net.step(c, { type: 'drain' })
+  net.step(c, { type: 'cancel', subscriber })
+  watch(39_000)
+  enterAt(a)
+  return watch(30_000)
+}
+
+/** The new lease waits for a member that has gone silent. */
+export const reloadDuringFailure: Scenario = () => {
+  const { net, b, c, subscriber, enterAt, watch } = clusterWithAnn()
+  net.step(c, { type: 'cancel', subscriber })
+  watch(7900)
+  net.suspend(b)
+  enterAt(c)
+  return watch(20_000)
+}
