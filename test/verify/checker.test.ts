@@ -345,6 +345,8 @@ test('a member that has left must vanish in time', (t) => {
   t.same([left(killed(room()), 66_000), left(killed(room()), 68_000)], [{}, { ghost: 1 }])
   const late = (ms: number) => killed(room().member('ann', 'left').wait(10_000)).wait(ms).end().found
   t.same([late(17_000), late(19_000)], [{}, { ghost: 1 }], 'a new announcer waits')
+  const changed = (ms: number) => room().member('ann', 'left').wait(10_000).whole().wait(ms).end().found
+  t.same([changed(17_000), changed(19_000)], [{}, { ghost: 1 }], 'also after a change of views without a fault')
   t.same(room().member('ann', 'left').list().wait(60_000).list('ann').end().found, { ghost: 1 }, 'and must not return')
   t.end()
 })

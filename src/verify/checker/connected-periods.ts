@@ -46,6 +46,8 @@ export class ConnectedPeriods {
    * older message survives one.
    */
   readonly wipes: readonly Span[]
+  /** Faults until the cluster is complete again, and all other changes of views, in the order of their beginning. */
+  readonly disturbances: readonly Span[]
   readonly #whole: readonly Span[]
   readonly #splits: readonly Span[]
   readonly #hasMajority: boolean
@@ -55,6 +57,9 @@ export class ConnectedPeriods {
     this.#whole = connectedSpans(nodes, views)
     this.faults = this.#faultsOf(lines.filter((line) => line.type === 'fault'))
     this.wipes = this.#wipesOf(nodes)
+    const changes = this.#whole.map(({ to }, i) => ({ from: to, to: this.#whole[i + 1]?.from ?? always.to }))
+    const faults = this.faults.map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
+    this.disturbances = [...changes, ...faults].sort((a, b) => a.from - b.from)
     this.#splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
     this.#hasMajority = hasMajority === true
   }

@@ -13,7 +13,7 @@ export const presenceTimes = {
   reconnect: 8000,
   /** Until lists are right after a split. */
   heal: 3000,
-  /** Until they are right after any fault, because a new announcer removes nobody at first. */
+  /** Until they are right after any fault or change of views, because a new announcer removes nobody at first. */
   recover: 13_000,
   /** Added to each limit, for a machine that also runs all nodes and clients. */
   slack: 5000,
@@ -92,12 +92,12 @@ class Rooms {
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
   }
 
-  /** True if `at` is too late for a change that was due at `dueAt`. Each fault around that time delays it. */
+  /** True if `at` is too late for a change that was due at `dueAt`. Each disturbance around that time delays it. */
   #isOverdue(dueAt: number, at: number): boolean {
     if (at <= dueAt + slack) return false
     let due = dueAt
-    for (const { from, to } of this.periods.faults)
-      if (from <= due + slack) due = Math.max(due, this.periods.connectedAfter(to) + presenceTimes.recover)
+    for (const { from, to } of this.periods.disturbances)
+      if (from <= due + slack) due = Math.max(due, to + presenceTimes.recover)
     return at > due + slack
   }
 
