@@ -1,4 +1,5 @@
 import { listChannels } from './channels/channel-list.js'
+import type { PresenceListener } from './channels/channels.js'
 import type { MessageStore } from './channels/message-store.js'
 import { Usage } from './channels/usage.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
@@ -19,7 +20,7 @@ export interface LogContext {
   readonly now: Now
   readonly results: Results
   readonly usage: Usage
-  readonly rooms: Rooms
+  readonly onPresence: PresenceListener
 }
 
 /** Inputs from other nodes or from JetStream. */
@@ -99,9 +100,12 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    const rooms = new Rooms(options)
-    this.#rooms = rooms
-    this.#log = new Log({ self: this.id, options, random, now, results: this.#results, usage: this.#usage, rooms })
+    this.#rooms = new Rooms(options)
+    const onPresence: PresenceListener = (channel, isKept) => {
+      this.#leases.changed(channel)
+      this.#rooms.changed(channel, isKept)
+    }
+    this.#log = new Log({ self: this.id, options, random, now, results: this.#results, usage: this.#usage, onPresence })
     this.#leases = new Leases(options, (database, name) => this.#log.storeOf(database)?.channels.find(database, name))
   }
 
@@ -204,8 +208,7 @@ export class Engine {
   }
 
   #publishPresence(nowMs: number): void {
-    // Each lease is checked once a second.
-    this.#leases.check(sweepMs / 1000, nowMs, this.#ownPublishes)
+    this.#leases.check(nowMs, this.#ownPublishes)
     this.#rooms.announce(this.#log.announcerTerm, nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }

@@ -454,7 +454,7 @@ export const mutants = {
   },
   /** A node renews the leases of its subscribers. */
   renewLeases: {
-    edits: [['leftMs < presenceTimeoutMs * renewedBelow', "news === 'asked'"]],
+    edits: [['if (seat.dueMs <= nowMs) write', "if (news === 'asked') write"]],
     caughtBy: ['presence', 1],
   },
   /** An announcer that was paused removes nobody at first. */

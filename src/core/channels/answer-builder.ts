@@ -8,7 +8,7 @@ import type { CoreOptions } from '../options.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { Results } from '../results.js'
 import { type Channel, SharedChannels, type Subscription } from './channel.js'
-import type { Channels, PinnedListener } from './channels.js'
+import type { Channels, PresenceListener } from './channels.js'
 import { isPresenceName, Selection } from './names.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
 import { listed, newest, type Page, recent, unread } from './unread.js'
@@ -19,7 +19,7 @@ export interface MessageStoreOptions {
   readonly unknownOrigins: UnknownOrigins
   readonly results: Results
   readonly usage: Usage
-  readonly rooms?: PinnedListener
+  readonly onPresence?: PresenceListener
   /** Milliseconds since a node accepted this message, by the clocks of both machines. */
   ageMs(entry: Entry): number
 }
@@ -173,14 +173,18 @@ export class AnswerBuilder {
       } else messages[i++] = message
     }
     // The cursor moves only now, or it could pass a floor before the gap is reported.
-    if (reading.scanned) last = reading.take(reading.scanned)
+    if (reading.scanned) {
+      // The id of an old record may name origins that are forgotten by now, so it is not used.
+      reading.take(reading.scanned)
+      last = reading.text()
+    }
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const first = gap && (oldest(listed(channels)) ?? entries[0])
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
     if (!reading.hasMore) return answer
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
-    if (gap || reading.told || reading.last !== undefined) reading.told = lossesAhead(channels, reading)
+    if (gap || reading.told || reading.isFresh) reading.told = lossesAhead(channels, reading)
     return { ...answer, cursor: reading.told ? withTold(answer.cursor, reading.told) : answer.cursor, more: true }
   }
 }

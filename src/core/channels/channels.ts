@@ -75,10 +75,8 @@ const heapOf = ({ extra, channelRef }: Entry): number => {
   return costs.message + names + (extra.traceparent === undefined ? 0 : costs.trace)
 }
 
-/** Learns of each change of the channels of presence. */
-export interface PinnedListener {
-  changed(channel: Channel, isKept: boolean): void
-}
+/** Learns of each change of a lease or a list. `isKept`: the channel has a message. */
+export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
  * All channels with their messages. Each channel has a maximum number of messages. Age and total size are limited for
@@ -104,7 +102,7 @@ export class Channels extends ChannelMap {
     readonly options: CoreOptions,
     readonly usage = new Usage(options),
     readonly counters = { evicted: 0 },
-    private readonly pinned?: PinnedListener,
+    private readonly onPresence?: PresenceListener,
   ) {
     super(orderedLog.slabs, options)
     const released = (entry: Entry): void => {
@@ -203,7 +201,7 @@ export class Channels extends ChannelMap {
   close(database: string): void {
     for (const channel of this.all()) {
       if (channel.isCounted) this.usage.channels.add(channel.database, -1)
-      if (channel.retention.pinnedMs !== undefined) this.pinned?.changed(channel, false)
+      if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
     }
     this.#addHeap(database, -this.#heapBytes)
     this.#addMessageHeap(-this.#messageHeap)
@@ -227,7 +225,9 @@ export class Channels extends ChannelMap {
   /** The messages or floors of this channel have changed. Its patterns follow. */
   #changed(channel: Channel, hasLost: boolean): void {
     this.#touch(channel)
-    if (channel.retention.pinnedMs !== undefined) this.pinned?.changed(channel, channel.ring.length > 0)
+    // With two messages, the older one is about to go.
+    if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
+      this.onPresence?.(channel, channel.ring.length > 0)
     for (const pattern of this.patternsOf(channel)) {
       if (hasLost) pattern.cover(channel)
       this.#touch(pattern)

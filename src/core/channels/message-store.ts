@@ -24,7 +24,13 @@ export class MessageStore {
 
   constructor(readonly context: MessageStoreOptions) {
     const { orderedLog } = this
-    this.channels = new Channels(orderedLog, context.options, context.usage, context.results.counters, context.rooms)
+    this.channels = new Channels(
+      orderedLog,
+      context.options,
+      context.usage,
+      context.results.counters,
+      context.onPresence,
+    )
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
   }
 

@@ -41,7 +41,7 @@ export abstract class ClusterLog {
   readonly #unknownOrigins: UnknownOrigins
 
   /** `silenceMs`: how long a silent node may go unnoticed. */
-  constructor({ self, options, random, now, results, usage, rooms }: LogContext, silenceMs: number) {
+  constructor({ self, options, random, now, results, usage, onPresence }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
     this.options = options
@@ -57,7 +57,7 @@ export abstract class ClusterLog {
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
     this.#unknownOrigins = unknownOrigins
-    this.store = new MessageStore({ options, results, usage, rooms, unknownOrigins, ageMs: this.ageMs.bind(this) })
+    this.store = new MessageStore({ options, results, usage, onPresence, unknownOrigins, ageMs: this.ageMs.bind(this) })
     this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog

@@ -14,11 +14,12 @@ interface Seat extends Writer {
   /** The channel of its lease. */
   readonly database: string
   readonly name: string
-  lease: Channel | undefined
   entry: string
   readonly subscribers: Set<Subscriber>
   /** What its subscribers did last, until the lease reflects it. */
   news: 'asked' | 'closed' | undefined
+  /** When it is checked next. */
+  dueMs: number
 }
 
 /**
@@ -29,13 +30,17 @@ interface Seat extends Writer {
 export class Leases {
   readonly #seats = new Map<string, Seat>()
   readonly #bySubscriber = new WeakMap<Subscriber, readonly Seat[]>()
-  readonly #changed = new Set<Seat>()
-  #round: Iterator<Seat> | undefined
 
   constructor(
     private readonly options: CoreOptions,
     private readonly find: (database: string, name: string) => Channel | undefined,
   ) {}
+
+  /** Some node has written this lease, or it is gone. */
+  changed({ database, name }: Channel): void {
+    const seat = this.#seats.get(`${database}\0${name}`)
+    if (seat) seat.dueMs = 0
+  }
 
   /** The subscriber is a member of these channels now, and of no others. */
   hold({ subscriber, database, memberships = [] }: Poll): void {
@@ -55,10 +60,10 @@ export class Leases {
       key,
       database: key.slice(0, database.length),
       name: key.slice(database.length + 1),
-      lease: undefined,
       entry,
       subscribers: new Set<Subscriber>(),
       news: undefined,
+      dueMs: 0,
       isWriting: false,
     }
     seat.entry = entry
@@ -78,34 +83,27 @@ export class Leases {
 
   #note(seat: Seat, news: Seat['news']): void {
     seat.news = news
-    this.#changed.add(seat)
+    seat.dueMs = 0
   }
 
-  /** Checks the seats that have changed, and this share of all others. */
-  check(share: number, nowMs: number, out: OwnPublishes): void {
-    for (const seat of this.#changed) this.#check(seat, nowMs, out)
-    this.#changed.clear()
-    for (let left = Math.ceil(this.#seats.size * share); left > 0; left--) {
-      this.#round ??= this.#seats.values()
-      const next = this.#round.next()
-      if (next.done) this.#round = undefined
-      else this.#check(next.value, nowMs, out)
-    }
+  /** Writes the leases that are due. */
+  check(nowMs: number, out: OwnPublishes): void {
+    for (const seat of this.#seats.values()) if (seat.dueMs <= nowMs && !seat.isWriting) this.#check(seat, nowMs, out)
   }
 
   #check(seat: Seat, nowMs: number, out: OwnPublishes): void {
-    if (seat.isWriting) return
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { database, name, subscribers, news } = seat
     // A poll that has its answer is not cancelled.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
-    if (!seat.lease || seat.lease.gone) seat.lease = this.find(database, name)
-    const leftMs = (seat.lease?.ring.at(0)?.expiresMs ?? nowMs) - nowMs
+    const lease = this.find(database, name)
+    const leftMs = (lease?.ring.at(0)?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
-      out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) }, !seat.lease)
+      out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) }, !lease)
     seat.news = undefined
     if (subscribers.size > 0 || news === 'asked') {
-      if (leftMs < presenceTimeoutMs * renewedBelow) write(presenceTimeoutMs)
+      seat.dueMs = nowMs + leftMs - presenceTimeoutMs * renewedBelow
+      if (seat.dueMs <= nowMs) write(presenceTimeoutMs)
     } else {
       // A close only shortens the lease. A node that has another subscriber of this member then renews it.
       if (news === 'closed' && leftMs > presenceGraceMs) write(presenceGraceMs)

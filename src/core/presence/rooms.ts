@@ -1,5 +1,4 @@
 import type { Channel } from '../channels/channel.js'
-import type { PinnedListener } from '../channels/channels.js'
 import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
 import type { CoreOptions } from '../options.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
@@ -16,6 +15,7 @@ interface Room extends Writer {
   readonly database: string
   readonly name: string
   list: Channel | undefined
+  /** Those that had not ended at its last check, and newer ones. */
   readonly leases: Set<Channel>
   /** When its list may have become wrong. */
   dueMs: number
@@ -38,7 +38,7 @@ const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value))
  * Turns leases into lists of members. Every node knows the rooms, and one of them is the announcer: it publishes a list
  * whenever the leases differ from the last one. A whole list repairs every earlier mistake, so nothing is handed over.
  */
-export class Rooms implements PinnedListener {
+export class Rooms {
   readonly #rooms = new Map<string, Room>()
   /** The rooms that the current round has yet to look at. */
   #round: Iterator<Room> | undefined
@@ -65,10 +65,12 @@ export class Rooms implements PinnedListener {
       staleMs: never,
       isWriting: false,
     }
+    // A renewal changes no list.
+    const isRenewal = isKept && room.leases.has(channel)
+    room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
     if (!isLease) room.list = isKept ? channel : undefined
     else if (isKept) room.leases.add(channel)
     else room.leases.delete(channel)
-    room.dueMs = never
     if (room.list || room.leases.size > 0) this.#rooms.set(key, room)
     else this.#rooms.delete(key)
   }
@@ -132,11 +134,17 @@ export class Rooms implements PinnedListener {
   #membersOf(room: Room, nowMs: number): Map<string, string> {
     const members = new Map<string, string>()
     room.dueMs = Number.POSITIVE_INFINITY
-    for (const { name, ring } of room.leases) {
-      const lease = ring.at(0)
-      if (!lease || lease.expiresMs <= nowMs) continue
+    for (const channel of room.leases) {
+      const lease = channel.ring.at(0)
+      if (!lease || lease.expiresMs <= nowMs) {
+        room.leases.delete(channel)
+        continue
+      }
       // Beyond the limit only the count matters.
-      members.set(name.slice(room.name.length + 1), members.size < this.options.presenceMembersMax ? lease.tail : '')
+      members.set(
+        channel.name.slice(room.name.length + 1),
+        members.size < this.options.presenceMembersMax ? lease.tail : '',
+      )
       room.dueMs = Math.min(room.dueMs, lease.expiresMs)
     }
     return members
