@@ -486,6 +486,11 @@ export const mutants = {
     edits: [['!this.orderedLog.origins.some(isWaiting)', 'true']],
     caughtBy: 'reloadDuringFailure',
   },
+  /** A founder that has just restarted announces nothing. */
+  founderWaits: {
+    edits: [['this.now.ms < this.#startedMs + this.options.bootstrapMs', 'false']],
+    caughtBy: ['presence', 1067],
+  },
   /** After a view change, all lists are published again. */
   repeatLists: {
     edits: [['if (term !== this.#term) this.#repeatAll(nowMs)', '']],

@@ -159,6 +159,7 @@ const withPresence: Tuning = {
   longestMs: (prng) => prng.pick([2000, 8000, 30_000]),
   faultyMs: (prng) => prng.between(5000, 30_000),
   core: (prng) => ({
+    bootstrapMs: 2000,
     heartbeatMs: 250,
     suspectMs: prng.pick([2000, 3000]),
     presenceTimeoutMs: 24_000,

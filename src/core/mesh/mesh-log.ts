@@ -61,12 +61,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   readonly replication: Replication
   readonly catchUp: CatchUp
   readonly gossip: Gossip
+  readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
   #pulses = 0
 
   constructor(context: LogContext) {
     super(context, context.options.suspectMs)
     const { self, options, now } = context
+    this.#startedMs = now.ms
     this.isCaughtUp = options.founder
     this.origin = this.orderedLog.add(self)
     this.lamport = new Lamport(now)
@@ -126,9 +128,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return 2 * this.viewChange.view.members.length + 1
   }
 
-  /** The oldest member announces, but not while the order stands still: the renewal of a lease may be waiting. */
+  /**
+   * The oldest member announces, but not while the order stands still: the renewal of a lease may be waiting. A founder
+   * that has just restarted waits too, because its cluster may find it in a moment.
+   */
   get announcerTerm(): string | undefined {
     const { view, frozen } = this.viewChange
+    if (view.members.length === 1 && this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>
       (origin.at(origin.committed + 1)?.bornMs ?? this.now.ms) < this.now.ms - stalledMs
     return view.members[0] === this.self && !frozen && !this.orderedLog.origins.some(isWaiting)

@@ -13,7 +13,7 @@ for (const [name, scenario] of Object.entries(scenarios))
 test('a list has its members in order, and says who joined and left', (t) => {
   const node = new SingleNode()
   const tabs = ['bo', 'ann', 'ann'].map((id) => enter(node, id))
-  node.pass(2000)
+  node.pass(2500)
   t.strictSame(listOf(node), { count: 2, members: [{ id: 'ann' }, { id: 'bo' }], joined: ['ann', 'bo'], left: [] })
   for (const subscriber of tabs.slice(0, 2)) node.step({ type: 'cancel', subscriber })
   node.pass(12_000)
@@ -29,8 +29,8 @@ test('a list has its members in order, and says who joined and left', (t) => {
 test('a member with polls stays for the timeout after the last one', (t) => {
   const node = new SingleNode()
   node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
-  node.pass(2000)
-  t.equal(leastDuring(node, 57_000), 1)
+  node.pass(2500)
+  t.equal(leastDuring(node, 56_500), 1)
   node.pass(3000)
   t.equal(listOf(node)?.count, 0)
   t.end()
@@ -39,7 +39,7 @@ test('a member with polls stays for the timeout after the last one', (t) => {
 test('a large room has a count only, and lists its members again when it shrinks', (t) => {
   const node = new SingleNode({ presenceMembersMax: 2 })
   const [subscriber = {}] = ['ann', 'bo', 'cy'].map((id) => enter(node, id))
-  node.pass(2000)
+  node.pass(2500)
   t.strictSame(listOf(node), { count: 3 })
   node.step({ type: 'cancel', subscriber })
   node.pass(12_000)
@@ -50,7 +50,7 @@ test('a large room has a count only, and lists its members again when it shrinks
 test('a refused poll makes no member', (t) => {
   const node = new SingleNode()
   t.equal(node.poll({ cursor: 'nonsense' }, [room], { memberships: [membership('ann')] }).refusal, 'bad_cursor')
-  node.pass(2000)
+  node.pass(2500)
   t.equal(listOf(node), undefined)
   t.end()
 })
@@ -58,7 +58,7 @@ test('a refused poll makes no member', (t) => {
 test('members stay when the quota for channels refuses new ones', (t) => {
   const node = new SingleNode({ channelsMax: 3, databaseShare: 100 })
   enter(node, 'ann')
-  node.pass(2000)
+  node.pass(2500)
   for (let i = 0; i < 5; i++) enter(node, 'bo', `presence:${i}`)
   t.equal(leastDuring(node, 130_000), 1)
   t.end()
@@ -68,7 +68,7 @@ test('nothing is left of a room that everybody has left', (t) => {
   const node = new SingleNode({ retentionMs: 60_000 })
   node.step({ type: 'cancel', subscriber: enter(node, 'gone at once') })
   const subscriber = enter(node, 'ann')
-  node.pass(2000)
+  node.pass(2500)
   node.step({ type: 'cancel', subscriber })
   node.pass(300_000)
   t.same(
