@@ -50,6 +50,24 @@ const compile = async (folders) => {
 }
 
 /**
+ * Loads packages and node:http with `require`. For an `import`, Node.js reads a CommonJS file twice, and loads
+ * everything that node:http has a getter for.
+ */
+const requirePackages = {
+  name: 'require-packages',
+  setup(plugin) {
+    const js = "import Module from 'node:module'; const requirePackage = Module.createRequire(import.meta.url);"
+    plugin.initialOptions.banner = { js }
+    plugin.onResolve({ filter: /^(?:node:http$|[\w@][^:]*$)/ }, ({ path, kind }) =>
+      kind === 'import-statement' ? { path, namespace: 'required' } : undefined,
+    )
+    plugin.onLoad({ filter: /./, namespace: 'required' }, ({ path }) => ({
+      contents: `module.exports = requirePackage('${path}')`,
+    }))
+  },
+}
+
+/**
  * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Its parts lie as deep
  * in dist/ as the folders of src/, so relative paths stay right. Coverage is measured for single modules.
  */
@@ -64,7 +82,10 @@ const bundleExecutable = async () => {
     format: 'esm',
     target: 'node20',
   }
-  removeOthers(['bin'], await emit({ ...output, ...options, entryPoints: ['bin/carillon.ts'] }))
+  removeOthers(
+    ['bin'],
+    await emit({ ...output, ...options, plugins: [requirePackages], entryPoints: ['bin/carillon.ts'] }),
+  )
 }
 
 /** Members that only the client's own code reads. Short names for them save 4 % of the bundle. */

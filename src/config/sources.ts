@@ -1,6 +1,6 @@
+import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
 import { extname } from 'node:path'
-import { parse as parseToml, TomlError } from 'smol-toml'
 import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
@@ -77,12 +77,16 @@ const optionOf = (key: string, place: string): OptionName => {
   throw badOption(`${place} ${key} does not belong here, where many may read it: use ${key}-file`)
 }
 
+/** Loads the library only for a file that needs it, so that a node starts sooner. */
+const toml = (): typeof import('smol-toml') => createRequire(import.meta.url)('smol-toml')
+
 /** Errors of `JSON.parse` are not repeated, because they quote the text, which may contain a password. */
 const parse = (file: string, text: string): unknown => {
   try {
-    return extname(file) === '.toml' ? parseToml(text) : JSON.parse(text)
+    return extname(file) === '.toml' ? toml().parse(text) : JSON.parse(text)
   } catch (error) {
-    const why = error instanceof TomlError ? `line ${error.line}: ${error.message.split('\n')[0]}` : 'invalid JSON'
+    const why =
+      error instanceof toml().TomlError ? `line ${error.line}: ${error.message.split('\n')[0]}` : 'invalid JSON'
     throw badOption(`${file}: ${why}`)
   }
 }

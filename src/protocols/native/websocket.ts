@@ -411,12 +411,19 @@ export const socketRoute = (streams: Streams): Route => {
     // The library does not accept a list of protocols, although RFC 6455, section 4.2.1, allows one.
     request.headers.upgrade = 'websocket'
     const link = new WebSocketLink(request)
-    server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
-      const session = new WebSocketSession(request, ws, streams, counts)
-      request.connection.protocol = new FrameReader(request, link, ws, session)
-      session.begin(query)
-      request.connection.proceed()
-    })
+    const { socket } = request.connection
+    // The response and the first frame leave in one packet.
+    socket.cork()
+    try {
+      server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
+        const session = new WebSocketSession(request, ws, streams, counts)
+        request.connection.protocol = new FrameReader(request, link, ws, session)
+        session.begin(query)
+        request.connection.proceed()
+      })
+    } finally {
+      socket.uncork()
+    }
   }
   return { path: '/{database}/bus/socket', methods: ['GET'], right: 'connect', handle }
 }
