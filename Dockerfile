@@ -10,7 +10,9 @@ COPY build.mjs tsconfig.json tsconfig.build.json ./
 COPY src src
 COPY bin bin
 COPY bench bench
-RUN npm run build && npm prune --omit=dev --ignore-scripts
+RUN npm run build
+# The optional packages stay, for --jetstream and --tryton-listen.
+RUN npm pkg delete devDependencies peerDependenciesMeta && npm prune --ignore-scripts
 
 FROM node:24-bookworm-slim
 # The heap option saves a third of the memory of each waiting client.
@@ -26,6 +28,7 @@ RUN ln -s /opt/carillon/dist/bin/carillon.js /usr/local/bin/carillon
 USER 1000:1000
 EXPOSE 7400 7500
 STOPSIGNAL SIGTERM
+# It finds the port and TLS in the node's flags, variables and file.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 CMD ["carillon", "health"]
 ENTRYPOINT ["carillon"]
 CMD ["start"]

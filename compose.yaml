@@ -2,13 +2,18 @@
 #
 #   openssl rand -base64 32 > peer-secret     # secret between the nodes
 #   openssl rand -base64 48 > jwt-secret      # secret that signs tokens
-#   chmod 600 *-secret; chown 1000 *-secret   # the nodes run as this user
+#   echo "$(openssl rand -hex 16) name=backend publish=* subscribe=* patterns" > api-keys
+#   echo "$(openssl rand -hex 16) name=operator admin subscribe=*" >> api-keys
+#   export CARILLON_TOKEN=$(head -n 1 api-keys | cut -d ' ' -f 1)
+#   chmod 600 *-secret api-keys; sudo chown 1000 *-secret api-keys   # the nodes run as this user
 #   docker compose up --build --detach --wait
 #
-# Every client needs a token. This creates one to try:
+# A backend publishes with the first API key, and signs the tokens of its users with jwt-secret. Prometheus uses the
+# second key. The commands take the key from CARILLON_TOKEN:
 #
-#   export CARILLON_TOKEN=$(docker compose exec a carillon token --secret-file /run/secrets/jwt-secret --publish '*' --subscribe '*')
 #   npx carillon subscribe hello
+#
+# Pages on this machine may use the nodes. For your site, set PAGE_ORIGIN=https://app.example.org before the start.
 #
 # Only this machine reaches the client ports: put a proxy with TLS in front. Clients must be able to reach --url.
 
@@ -25,7 +30,7 @@ x-node: &node
   mem_limit: 1g
   ulimits:
     nofile: 65536
-  secrets: [peer-secret, jwt-secret]
+  secrets: [peer-secret, jwt-secret, api-keys]
 
 x-environment: &environment
   CARILLON_LISTEN: 0.0.0.0:7400
@@ -35,6 +40,10 @@ x-environment: &environment
   CARILLON_SECRET_FILE: /run/secrets/peer-secret
   CARILLON_AUTH: jwt
   CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret
+  CARILLON_TOKEN_FILE: /run/secrets/api-keys
+  CARILLON_CORS_ORIGIN: ${PAGE_ORIGIN:-http://localhost:*,http://127.0.0.1:*,http://[::1]:*}
+  # A proxy on this machine, or in this file, comes from one of Docker's networks.
+  CARILLON_TRUST_PROXY: 172.16.0.0/12,192.168.0.0/16
 
 services:
   a:
@@ -58,3 +67,5 @@ secrets:
     file: ./peer-secret
   jwt-secret:
     file: ./jwt-secret
+  api-keys:
+    file: ./api-keys

@@ -2,7 +2,7 @@
 #
 #   kubectl create secret generic carillon \
 #     --from-literal=peer-secret="$(openssl rand -base64 32)" --from-literal=jwt-secret="$(openssl rand -base64 48)" \
-#     --from-literal=tokens="$(printf '%s name=backend publish=* subscribe=*\n%s name=prometheus admin\n' $(openssl rand -hex 16) $(openssl rand -hex 16))"
+#     --from-literal=tokens="$(printf '%s name=backend publish=* subscribe=* patterns\n%s name=prometheus admin\n' $(openssl rand -hex 16) $(openssl rand -hex 16))"
 #   kubectl apply -f kubernetes.yaml
 #   kubectl rollout status statefulset/carillon
 #
@@ -11,8 +11,9 @@
 #
 #   kubectl get secret carillon -o jsonpath='{.data.tokens}' | base64 -d
 #
-# For browsers, put an Ingress or a Gateway with TLS before the service, turn off its buffering, and let its timeouts be
-# longer than 300 seconds.
+# For browsers, route /push of your site to the service, without that prefix, by an Ingress or a Gateway with TLS. Turn off
+# its buffering, and let its timeouts be longer than 300 seconds. Pages then use servers: ['/push']. If the nodes get a
+# host name of their own instead, set the origin of your pages in CARILLON_CORS_ORIGIN below.
 
 # Clients reach the nodes that are ready.
 apiVersion: v1
@@ -116,6 +117,10 @@ spec:
             - { name: CARILLON_AUTH, value: jwt }
             - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }
             - { name: CARILLON_TOKEN_FILE, value: /etc/carillon/tokens }
+            # Pages on a developer's machine, through kubectl port-forward. Add your site if it has another origin.
+            - { name: CARILLON_CORS_ORIGIN, value: "http://localhost:*" }
+            # The Ingress has a private address. The nodes take the address of each client from its X-Forwarded-For.
+            - { name: CARILLON_TRUST_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16" }
           ports:
             - { name: http, containerPort: 7400 }
             - { name: peer, containerPort: 7500 }

@@ -15,7 +15,7 @@ interface ClusterFlags extends Layout {
 }
 
 /** Origins of web pages that a developer serves from this machine. */
-const localPages = ['http://localhost:*', `http://${host}:*`]
+const localPages = ['http://localhost:*', `http://${host}:*`, 'http://[::1]:*']
 
 const checkMs = 250
 /** How long a node that a user has stopped stays away, so that the others can be seen to continue. */

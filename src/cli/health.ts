@@ -1,26 +1,59 @@
-import { type Command, Option } from 'commander'
+import { readFileSync } from 'node:fs'
+import { get as getPlain } from 'node:http'
+import { get as getSecure } from 'node:https'
+import { Command, Option } from 'commander'
 import { wordsFor } from '../client/node-errors.js'
-import { commandOf, localServers, parseServers, secondsFrom } from './flags.js'
+import { defaults } from '../config/options.js'
+import { givenOptions } from '../config/sources.js'
+import { formatAddress, parseAddress } from '../runtime/address.js'
+import { addNodeFlags, commandOf, configOption, parseServers, secondsFrom } from './flags.js'
 import { Failure } from './terminal.js'
 
 interface HealthFlags {
-  readonly server: readonly string[]
+  readonly server?: readonly string[]
   /** Time limit in seconds. */
   readonly timeout: number
 }
 
-const problemOf = async (url: string, timeoutMs: number): Promise<string | undefined> => {
+/** In a container, the first process is the node, or starts it with its own arguments. */
+const flagsOfContainer = (): readonly string[] => {
   try {
-    const { ok, status } = await fetch(`${url}/readyz`, { signal: AbortSignal.timeout(timeoutMs) })
-    return ok ? undefined : `${url} is not ready (${status})`
-  } catch (error) {
-    return `${url} does not answer: ${wordsFor(url, error)}`
+    const words = readFileSync('/proc/1/cmdline', 'utf8').split('\0').slice(0, -1)
+    const at = words.findIndex((word, i) => word === 'start' && words[i - 1]?.includes('carillon'))
+    return at < 0 ? [] : words.slice(at + 1)
+  } catch {
+    return []
   }
 }
 
+/** Returns the URL of the node on this machine, by the same flags, variables and file as that node. */
+const ownUrl = (): string => {
+  const start = addNodeFlags(new Command().addOption(configOption)).allowUnknownOption().allowExcessArguments()
+  const flags = start.parse(flagsOfContainer(), { from: 'user' }).opts()
+  const { listen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
+  const { host = '', port = 0 } = parseAddress(listen) ?? {}
+  const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
+  return `${tlsCert === '' ? 'http' : 'https'}://${formatAddress({ host: reachable, port })}`
+}
+
+/** The certificate of the own node is not checked: it is for a public name, and the request has no secret. */
+const problemOf = (url: string, timeoutMs: number, isOwn: boolean): Promise<string | undefined> =>
+  new Promise((resolve) => {
+    const options = {
+      signal: AbortSignal.timeout(timeoutMs),
+      agent: false,
+      ...(isOwn && { rejectUnauthorized: false }),
+    }
+    const get = url.startsWith('https:') ? getSecure : getPlain
+    get(`${url}/readyz`, options, (response) => {
+      const { statusCode } = response.resume()
+      resolve(statusCode === 200 ? undefined : `${url} is not ready (${statusCode})`)
+    }).on('error', (error) => resolve(`${url} does not answer: ${wordsFor(url, error)}`))
+  })
+
 /** Fails with status 1 unless all nodes are ready, because health checks only know 0 and 1. */
 const health = async ({ server, timeout }: HealthFlags): Promise<void> => {
-  const problems = await Promise.all(server.map((url) => problemOf(url, timeout * 1000)))
+  const problems = await Promise.all((server ?? [ownUrl()]).map((url) => problemOf(url, timeout * 1000, !server)))
   const words = problems.filter((problem) => problem !== undefined).join('; ')
   if (words !== '') throw new Failure(1, words)
 }
@@ -29,9 +62,8 @@ export const command = (): Command =>
   commandOf('health', ['carillon health', 'carillon health --server http://10.0.0.1:7400 --timeout 1'])
     .description('Exit with status 0 if the node is ready, else with 1. For health checks of containers.')
     .addOption(
-      new Option('--server <url,…>', 'URLs of nodes; all must be ready')
+      new Option('--server <url,…>', 'URLs of nodes; all must be ready. Default: the node here, found by its options')
         .env('CARILLON_SERVER')
-        .default([localServers[0] ?? ''], localServers[0])
         .argParser(parseServers),
     )
     .option('--timeout <seconds>', 'time limit', secondsFrom(0.1, 3600), 3)

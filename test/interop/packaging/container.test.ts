@@ -1,5 +1,5 @@
-import { spawnSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { spawn, spawnSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
@@ -10,8 +10,10 @@ import { startNode } from '../../../src/node/create-node.js'
 import type { Node } from '../../../src/node/node.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { mint } from '../../support/auth-server.js'
+import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
+import { carillon } from '../../support/paths.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { type Instruction, stagesOf } from './dockerfile.js'
@@ -90,6 +92,41 @@ test('HEALTHCHECK: 0 while the node is ready; 1 when it is not, or is no more', 
   t.match(dead, { code: 1, stderr: /does not answer/ })
 })
 
+test('HEALTHCHECK: follows the flags and variables of the node, also to TLS', async (t) => {
+  const folder = t.testdir()
+  const { cert, key } = new Authority(folder, 'ca').issue('node')
+  const flags = ['--listen', `${host}:${await freePort()}`, '--peer-listen', `${host}:0`, '--tls-key', key]
+  const env = { PATH: process.env['PATH'], CARILLON_TLS_CERT: cert }
+  // As in a container, the node is the first process of its namespace.
+  const namespace = ['--pid', '--fork', '--kill-child', '--mount-proc']
+  const container = spawn('unshare', [...namespace, process.execPath, carillon, 'start', ...flags], {
+    env,
+    stdio: 'ignore',
+  })
+  t.teardown(() => container.kill('SIGKILL'))
+  const enter = [`--pid=/proc/${container.pid}/ns/pid_for_children`, `--mount=/proc/${container.pid}/ns/mnt`]
+  const isHealthy = (): boolean =>
+    spawnSync('nsenter', [...enter, process.execPath, carillon, 'health'], { env }).status === 0
+  t.ok(await until('it is healthy', isHealthy, 60_000))
+})
+
+test('Dockerfile: the image has the packages for JetStream and Tryton, and none for development', (t) => {
+  const cwd = t.testdir({ 'package.json': textOf('package.json'), 'package-lock.json': textOf('package-lock.json') })
+  const prune = all(build, 'RUN').at(-1)?.words.join(' ')
+  const { status, stderr } = spawnSync('sh', ['-c', `${prune} --package-lock-only --offline`], {
+    cwd,
+    encoding: 'utf8',
+  })
+  t.equal(status, 0, stderr)
+  const { packages } = JSON.parse(readFileSync(join(cwd, 'package-lock.json'), 'utf8'))
+  const names = ['pg', '@nats-io/jetstream', '@nats-io/transport-node', 'ws', 'tap', 'typescript']
+  t.same(
+    names.filter((name) => `node_modules/${name}` in packages),
+    names.slice(0, 4),
+  )
+  t.end()
+})
+
 interface Service {
   readonly command: readonly string[]
   readonly environment: { readonly [name: string]: string }
@@ -102,13 +139,18 @@ interface Service {
 const compose: {
   readonly services: { readonly [name: string]: Service }
   readonly secrets: { readonly [name: string]: { readonly file: string } }
-} = parse(textOf('compose.yaml'), { merge: true })
+} = parse(textOf('compose.yaml').replace(/\$\{\w+:-(.*)\}/g, '$1'), { merge: true })
 const services = Object.entries(compose.services)
 
 /** Files as Compose would mount them. */
 const withSecrets = (folder: string, options: Options): Options => {
   const own = (path: string): string => path.replace('/run/secrets', folder)
-  return { ...options, secretFile: own(options.secretFile), jwtSecretFile: own(options.jwtSecretFile) }
+  return {
+    ...options,
+    secretFile: own(options.secretFile),
+    jwtSecretFile: own(options.jwtSecretFile),
+    tokenFile: own(options.tokenFile),
+  }
 }
 
 test('compose.yaml: three nodes with valid options that find each other and need a secret', (t) => {
@@ -124,12 +166,12 @@ test('compose.yaml: three nodes with valid options that find each other and need
     t.same(ports, [`127.0.0.1:${url.port}:${options.listen.split(':')[1]}`], 'reached at loopback only, where it says')
     t.same(secrets, Object.keys(compose.secrets))
     t.same(
-      [options.secretFile, options.jwtSecretFile],
+      [options.secretFile, options.jwtSecretFile, options.tokenFile],
       secrets.map((each) => `/run/secrets/${each}`),
     )
     t.ok(Number.parseInt(stop_grace_period, 10) > options.drainTimeout)
     t.ok(ulimits.nofile > options.maxConnections + peerDefaults.linksMax)
-    const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, ...open } = environment
+    const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, CARILLON_TOKEN_FILE: ___, ...open } = environment
     t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
   }
   const ignored = textOf('.gitignore').split('\n')
@@ -141,6 +183,8 @@ test('compose.yaml: three nodes with valid options that find each other and need
 
 test('compose.yaml: its nodes as they stand, on loopback, become one cluster that asks for tokens', async (t) => {
   const folder = t.testdir({ 'peer-secret': `${'p'.repeat(44)}\n`, 'jwt-secret': `${'j'.repeat(64)}\n` })
+  const keyLines = textOf('compose.yaml').match(/echo .* api-keys$/gm) ?? []
+  spawnSync('sh', ['-c', keyLines.join('\n')], { cwd: folder })
   const places = new Map<string, string>()
   for (const [name] of services) places.set(`${name}:7500`, `${host}:${await freePort()}`)
   const port = await freePort()
@@ -172,6 +216,12 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
   t.same(await publish({}), [401, undefined])
   const token = await mint({ publish: ['*'] }, { key: Buffer.from('j'.repeat(64)) })
   t.same(await publish({ Authorization: `Bearer ${token}` }), [200, 3])
+  const [key] = readFileSync(join(folder, 'api-keys'), 'utf8').split(' ')
+  t.same(await publish({ Authorization: `Bearer ${key}` }), [200, 3], 'a backend has its API key')
+  for (const origin of ['http://localhost:5173', 'http://[::1]:8000']) {
+    const { headers } = await fetch(`http://${host}:${port}/main/bus/poll`, { method: 'OPTIONS', headers: { origin } })
+    t.equal(headers.get('access-control-allow-origin'), origin)
+  }
 })
 
 /** The parts of the Kubernetes objects that this test reads. */
@@ -221,6 +271,7 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     [options.listen, options.peerListen].map((address) => Number(address.split(':')[1])),
   )
   t.equal(options.tokenFile, '/etc/carillon/tokens', 'keys for backends and Prometheus')
+  t.ok(options.trustProxy.includes('10.0.0.0/8'), 'clients behind the Ingress have their own addresses')
   const policy = objects.find(({ kind }) => kind === 'NetworkPolicy')
   const labels = { podSelector: { matchLabels: set.spec.template.metadata.labels } }
   t.match(policy?.spec, {
@@ -238,7 +289,12 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
 })
 
 test('docker compose reads it', (t) => {
-  const folder = t.testdir({ 'peer-secret': '', 'jwt-secret': '', 'compose.yaml': textOf('compose.yaml') })
+  const folder = t.testdir({
+    'peer-secret': '',
+    'jwt-secret': '',
+    'api-keys': '',
+    'compose.yaml': textOf('compose.yaml'),
+  })
   const { status, stderr } = spawnSync(requirePackage('docker-compose'), ['config', '--quiet'], {
     cwd: folder,
     encoding: 'utf8',
