@@ -90,6 +90,17 @@ for (const way of ways) {
     for (const got of all) t.same(got, numbers(all.length))
   })
 
+  test(`${way}: history, patterns, several channels and presence`, async (t) => {
+    const bus = await busOn(t, way)
+    await publishAll(bus, 'a:1', numbers(3))
+    await bus.publish(['a:2', 'b'], { n: 3 })
+    const { messages } = await bus.history({ patterns: ['a:*'] }, { from: 'last' })
+    t.match(messages, { length: 2, 0: { channel: 'a:1', message: { n: 2 } }, 1: { channel: 'a:2', message: { n: 3 } } })
+    const room = bus.presence('room', { member: 'ann', info: { name: 'Ann' } })
+    await until('the member', () => room.count === 1)
+    t.same(room.members, [{ id: 'ann', info: { name: 'Ann' } }])
+  })
+
   test(`${way}: keys, refusals and large messages`, async (t) => {
     const bus = await busOn(t, way, { onError: () => {} })
     const text = 'é'.repeat(400_000)
