@@ -34,7 +34,7 @@ const layers = [
   ['bench/'],
   ['src/cli/'],
   ['src/verify/'],
-  ['src/index.ts'],
+  ['src/index.ts', 'src/socket-io/'],
   ['src/node/'],
   ['src/config/'],
   ['src/protocols/native/', 'src/protocols/tryton/', 'src/admin/'],

@@ -1,0 +1,218 @@
+import { randomInt } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Bus, Event, Subscription } from '../client/public.js'
+import { decode, type Entry, randomId } from './entry.js'
+
+/** A message on the channel: the entries that one server wrote in one moment, or a part of their text. */
+interface Part {
+  readonly uid: string
+  /** The node inside the process of that server, if it has one. */
+  readonly node: string | undefined
+  /** The number of the first entry among those of its server. */
+  readonly first: number
+  readonly tag: number
+  /** Calendar time in milliseconds. */
+  readonly at: number
+  readonly index: number
+  readonly count: number
+  readonly text: string
+}
+
+export interface Batch extends Pick<Part, 'uid' | 'node' | 'at'> {
+  /** Equal at two servers only if both have read the same batches up to this one. */
+  readonly key: string
+  /** The JSON of its entries. */
+  readonly text: string
+}
+
+/** Gets an own entry when it returns from the log, or nothing if it may be lost. */
+export type Returned = (entry?: Entry, offset?: string) => void
+
+interface LogOptions {
+  readonly channel: string
+  /** Shortest time between two batches. A batch costs the cluster much more than an entry. */
+  readonly batchMs: number
+}
+
+export interface LogListener {
+  /** Gets every batch, also those from before the start, ahead of its entries. */
+  batch(batch: Batch, entries: readonly Entry[]): void
+  /** Gets the new entries of other servers. */
+  entry(entry: Entry, offset: string): void
+  /** The next batch does not follow the previous one. */
+  gap(): void
+  /** Clients have missed entries: because of a gap, or because own ones could not be published. */
+  lost(): void
+  error(error: unknown): void
+}
+
+export const logLimits = {
+  /** Characters in one message. As JSON they take at most 384 KiB. */
+  partSize: 2 ** 17,
+  /** A server that was silent for this long no longer counts in keys. Running servers write every 5 s. */
+  activeMs: 60_000,
+}
+
+/** Sums of tags below this are exact. */
+const tagsMax = 2 ** 48 - 1
+
+export const entriesOf = ({ text }: Batch): readonly Entry[] => (JSON.parse(text) as Entry[]).map(decode)
+
+export const offsetOf = ({ key }: Batch, index: number): string => `${key}.${index}`
+
+/**
+ * The entries of all servers on one channel, in the order of the bus.
+ * 1. One batch of this server is on its way at a time. Entries that are written meanwhile form the next one.
+ * 2. It reads from the oldest kept message. Entries before its own first batch are history, and have no effect.
+ */
+export class Log {
+  readonly uid = randomId()
+  readonly #subscription: Subscription<unknown>
+  /** Own entries that have not returned, by their number. */
+  readonly #pending = new Map<number, Returned>()
+  /** The parts so far of the latest batch of each server. */
+  readonly #parts = new Map<string, Part[]>()
+  /** The last batch of each server. */
+  readonly #last = new Map<string, Pick<Part, 'tag' | 'at'>>()
+  #unsent: string[] = []
+  #written = 0
+  #isSending = false
+  #isLive = false
+  #hasEnded = false
+
+  constructor(
+    private readonly bus: Bus & { readonly name?: string },
+    private readonly options: LogOptions,
+    private readonly listener: LogListener,
+  ) {
+    const terms = { from: 'earliest', onError: listener.error }
+    this.#subscription = bus.subscribe<Part>(options.channel, (event) => this.#receive(event), terms)
+    const ended = (): void => {
+      this.#hasEnded = true
+      this.#lose()
+    }
+    this.#subscription.done.then(ended, ended)
+  }
+
+  /** Takes a result of `encode`. */
+  append(text: string, returned: Returned = () => {}): void {
+    this.#unsent.push(text)
+    this.#pending.set(this.#written++, returned)
+    if (!this.#isSending) setImmediate(() => void this.#send())
+    this.#isSending = true
+  }
+
+  /** Calls back when all own entries so far have returned, or may be lost. */
+  afterPending(callback: () => void): void {
+    const last = this.#pending.get(this.#written - 1)
+    if (!last) callback()
+    else
+      this.#pending.set(this.#written - 1, (entry, offset) => {
+        last(entry, offset)
+        callback()
+      })
+  }
+
+  close(): Promise<void> {
+    return this.#subscription.close()
+  }
+
+  async #send(): Promise<void> {
+    while (this.#unsent.length > 0) {
+      const first = this.#written - this.#unsent.length
+      const text = `[${this.#unsent}]`
+      this.#unsent = []
+      const pause = this.options.batchMs > 0 && sleep(this.options.batchMs)
+      try {
+        if (this.#hasEnded) this.#lose()
+        else await this.#publish(first, text)
+      } catch (error) {
+        this.listener.error(error)
+        this.#lose()
+      }
+      await pause
+    }
+    this.#isSending = false
+  }
+
+  #publish(first: number, text: string): Promise<unknown> {
+    const { partSize } = logLimits
+    const count = Math.ceil(text.length / partSize)
+    const head = { uid: this.uid, node: this.bus.name, first, tag: randomInt(tagsMax), at: Date.now(), count }
+    const publish = (_: unknown, index: number): Promise<unknown> =>
+      this.bus.publish(this.options.channel, {
+        ...head,
+        index,
+        text: text.slice(index * partSize, (index + 1) * partSize),
+      })
+    return Promise.all(Array.from({ length: count }, publish))
+  }
+
+  #lose(): void {
+    const pending = [...this.#pending.values()]
+    this.#pending.clear()
+    this.listener.lost()
+    for (const returned of pending) returned()
+  }
+
+  #receive({ message: part }: Event<Part>): void {
+    if (!part) {
+      this.#parts.clear()
+      this.listener.gap()
+      // At the start, a gap only says that old messages are gone.
+      if (this.#isLive) this.#lose()
+      return
+    }
+    const { uid, node, at, first } = part
+    const text = this.#textOf(part)
+    if (text === undefined) return
+    const batch = { uid, node, at, key: this.#keyOf(part), text }
+    const entries = entriesOf(batch)
+    // The first own batches may have been in that gap.
+    if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
+    this.#isLive ||= uid === this.uid
+    this.listener.batch(batch, entries)
+    if (this.#isLive) for (const [i, entry] of entries.entries()) this.#pass(entry, offsetOf(batch, i), first + i)
+  }
+
+  /** Listeners of the program run here. One that throws must not keep the next entries from others. */
+  #pass(entry: Entry, offset: string, number: number): void {
+    const returned = entry.uid === this.uid ? this.#pending.get(number) : undefined
+    if (returned) this.#pending.delete(number)
+    try {
+      if (returned) returned(entry, offset)
+      else this.listener.entry(entry, offset)
+    } catch (error) {
+      this.listener.error(error)
+    }
+  }
+
+  /** Returns the text of a batch when all its parts have come. */
+  #textOf(part: Part): string | undefined {
+    const before = this.#parts.get(part.uid) ?? []
+    const parts = before[0]?.tag === part.tag ? [...before, part] : [part]
+    const isLast = part.index === part.count - 1
+    if (isLast) this.#parts.delete(part.uid)
+    else this.#parts.set(part.uid, parts)
+    return isLast && parts.length === part.count ? parts.map(({ text }) => text).join('') : undefined
+  }
+
+  /**
+   * After a network split, servers have read the same batch after different ones. A client must then not go on from
+   * its offset at another server. So the key adds up the random tags of the last batch of each server.
+   */
+  #keyOf({ uid, tag, at }: Part): string {
+    let sum = tag
+    this.#last.set(uid, { tag, at })
+    for (const [other, last] of this.#last) {
+      if (last.at >= at - logLimits.activeMs) sum = (sum + last.tag) % tagsMax
+      else if (last.at < at - 2 * logLimits.activeMs) this.#forget(other)
+    }
+    return sum.toString(36)
+  }
+
+  #forget(uid: string): void {
+    this.#last.delete(uid)
+    this.#parts.delete(uid)
+  }
+}

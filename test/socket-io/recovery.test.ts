@@ -1,0 +1,225 @@
+import { type Test, test } from 'tap'
+import type { Bus } from '../../src/index.js'
+import { historyLimits } from '../../src/socket-io/history.js'
+import { embed } from '../support/embedded.js'
+import { until } from '../support/until.js'
+import { type Served, startServer, startServers, Visitor } from './servers.js'
+
+// Clients that return. test/process/socket-io.test.ts kills servers and splits their cluster.
+
+const twoServers = async (t: Test, connectionStateRecovery = {}) => {
+  const node = await embed(t)
+  const [a, b] = await startServers(t, [node, node], { connectionStateRecovery })
+  return { node, a, b, visitor: await new Visitor(t).visit(a) }
+}
+
+/** Resolves when the other server has read all that this one has written. */
+const settled = (server: Served): Promise<unknown> => server.io.fetchSockets()
+
+const withLimit = (t: Test, limits: Partial<typeof historyLimits>): void => {
+  const before = { ...historyLimits }
+  Object.assign(historyLimits, limits)
+  t.teardown(() => Object.assign(historyLimits, before))
+}
+
+for (const isSilent of [false, true])
+  for (const where of ['a', 'b'] as const)
+    test(`a client returns to ${where} after a cut that a ${isSilent ? 'misses' : 'notices'}`, async (t) => {
+      const { visitor, ...servers } = await twoServers(t)
+      const { a, b } = servers
+      const old = visitor.socket
+      old.data = { user: 'ann', avatar: Buffer.of(1) }
+      old.join('x')
+      a.io.to('x').emit('e', 1)
+      await visitor.upTo(1)
+      await visitor.cut(isSilent)
+      a.io.to('x').emit('e', 2)
+      old.emit('e', Buffer.of(3))
+      a.io.volatile.emit('e', 'volatile')
+      a.io.except('x').emit('e', 'for others')
+      a.io.of('/other').emit('e', 'another namespace')
+      a.io.timeout(1).emit('e', 'with an acknowledgement', () => {})
+      a.io.local.emit('e', 4)
+      await settled(a)
+      b.io.local.emit('e', 'local at b')
+      await settled(b)
+      await visitor.visit(servers[where])
+      b.io.to('x').emit('e', 5)
+      t.same(await visitor.upTo(5), [2, Buffer.of(3), 4, 5])
+      t.match(visitor.socket, { recovered: true, id: old.id, data: { user: 'ann', avatar: Buffer.of(1) } })
+      t.same([visitor.client.recovered, old.connected, (await a.io.fetchSockets()).length], [true, false, 1])
+    })
+
+test('a replay follows the joins and leaves of the session', async (t) => {
+  const { a, b, visitor } = await twoServers(t)
+  await visitor.cut(true)
+  a.io.to('x').emit('e', 'before the join')
+  visitor.socket.join('x')
+  a.io.to('x').emit('e', 1)
+  visitor.socket.leave('x')
+  a.io.to('x').emit('e', 'after the leave')
+  visitor.socket.conn.close()
+  await until('a disconnect', () => visitor.socket.disconnected)
+  a.io.in(visitor.socket.id).socketsJoin(['y', 'z'])
+  a.io.in('y').socketsLeave('z')
+  a.io.to('z').emit('e', 'after socketsLeave')
+  a.io.to('y').emit('e', 2)
+  await settled(a)
+  await visitor.visit(b)
+  t.same(await visitor.upTo(2), [1, 2])
+  t.same([...visitor.socket.rooms], [visitor.socket.id, 'y'])
+})
+
+test('a server that starts later recovers clients, and repeats no old request', async (t) => {
+  const { node, a, b, visitor } = await twoServers(t)
+  a.io.serverSideEmit('tell')
+  a.io.emit('e', 1)
+  await Promise.all([a.io.close(), b.io.close()])
+  // It reads nothing until the client is there, and then hears that older messages are gone.
+  let read = (): void => {}
+  const reading = new Promise<void>((resolve) => {
+    read = resolve
+  })
+  const slow = {
+    subscribe(channel: string, handler: (event: object) => void, options: object) {
+      const started = reading.then(() => handler({ type: 'gap', reason: 'evicted' }))
+      return node.subscribe(channel, (event) => started.then(() => handler(event)), options)
+    },
+    publish(channel: string, message: { text: string }) {
+      if (message.text.includes('"claim"')) read()
+      return node.publish(channel, message)
+    },
+  }
+  const next = await startServer(t, slow as unknown as Bus)
+  next.io.on('tell', () => t.fail('an old request'))
+  await until('a disconnect', () => visitor.client.disconnected)
+  await visitor.visit(next)
+  next.io.emit('e', 2)
+  t.same([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
+})
+
+test('events wait for the middlewares, and go to no client that they refuse', async (t) => {
+  const { a, b, visitor } = await twoServers(t, { skipMiddlewares: false })
+  let isAllowed = false
+  b.io.use((_socket, next) => {
+    b.io.emit('e', isAllowed ? 3 : 2)
+    void settled(b).then(() => {
+      if (isAllowed) b.io.emit('e', 4)
+      next(isAllowed ? undefined : new Error('no'))
+    })
+  })
+  await visitor.cut()
+  a.io.emit('e', 1)
+  await settled(a)
+  await new Promise((resolve) => visitor.aim(b.url).connect().once('connect_error', resolve))
+  await until('a closed connection', () => visitor.client.io.engine.readyState === 'closed')
+  t.same([visitor.got, visitor.client.receiveBuffer], [[], []])
+  isAllowed = true
+  await visitor.visit(b)
+  t.same([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
+})
+
+test('a volatile event does not spoil the offset', async (t) => {
+  const { a, b, visitor } = await twoServers(t)
+  a.io.volatile.emit('e', 'a text')
+  await visitor.upTo('a text')
+  await visitor.cut()
+  t.equal((await visitor.visit(b)).client.recovered, true)
+})
+
+test('a quiet client stays recoverable for longer than the history is kept', async (t) => {
+  withLimit(t, { refreshMs: 100 })
+  const { b, visitor } = await twoServers(t, { maxDisconnectionDuration: 2000 })
+  const offsets = new Set()
+  await until('new offsets', () => offsets.add(visitor.session._lastOffset).size > 22, 30_000)
+  await visitor.cut()
+  t.equal((await visitor.visit(b)).client.recovered, true)
+})
+
+type Spoil = (given: Awaited<ReturnType<typeof twoServers>> & { readonly t: Test }) => unknown
+
+const afterCut =
+  (spoil: Spoil): Spoil =>
+  async (given) => {
+    await given.visitor.cut()
+    await spoil(given)
+  }
+
+const withOffset = (change: (offset: string) => string): Spoil =>
+  afterCut(({ visitor: { session } }) => Object.assign(session, { _lastOffset: change(session._lastOffset ?? '') }))
+
+const unrecoverable: { readonly [why: string]: Spoil } = {
+  'an invented id': afterCut(({ visitor }) => Object.assign(visitor.session, { _pid: 'A'.repeat(20) })),
+  'a huge id': afterCut(({ visitor }) => Object.assign(visitor.session, { _pid: 'A'.repeat(500_000) })),
+  'an invented offset': withOffset(() => 'abc.0'),
+  'an offset beyond its batch': withOffset((offset) => `${offset}99`),
+  'the offset "earliest"': withOffset(() => 'earliest'),
+  'an offset from before the session': async ({ t, a, visitor }) => {
+    const later = await new Visitor(t).visit(a)
+    await visitor.cut()
+    visitor.session._pid = later.session._pid
+  },
+  'the session of another namespace': afterCut(async ({ t, a, visitor }) => {
+    a.io.of('/other')
+    const { _pid, _lastOffset } = (await new Visitor(t, '/other').visit(a)).session
+    Object.assign(visitor.session, { _pid, _lastOffset })
+  }),
+  'a goodbye': ({ visitor }) => until('a disconnect', () => visitor.client.disconnect() && visitor.socket.disconnected),
+  'a disconnect by the server': ({ visitor }) => visitor.socket.disconnect(),
+  'disconnectSockets while it is away': afterCut(({ a, visitor }) => a.io.in(visitor.socket.id).disconnectSockets()),
+  'data that is not JSON': async ({ t, a, visitor }) => {
+    visitor.socket.data = { n: 1n }
+    await visitor.cut()
+    t.match(a.errors, [{ message: /socket.data/ }])
+  },
+  'more events than a server keeps': afterCut(({ t, a }) => {
+    withLimit(t, { size: 10_000 })
+    a.io.to('nobody').emit('e', 'x'.repeat(10_000))
+  }),
+}
+
+for (const [why, spoil] of Object.entries(unrecoverable))
+  test(`a client recovers nothing after ${why}`, async (t) => {
+    const given = await twoServers(t)
+    const { a, b, visitor } = given
+    await spoil({ ...given, t })
+    a.io.emit('e', 'missed')
+    await settled(a)
+    await until('a disconnect', () => visitor.client.disconnected)
+    await visitor.visit(b)
+    b.io.emit('e', 'new')
+    t.same([visitor.client.recovered, await visitor.upTo('new')], [false, ['new']])
+  })
+
+test('a client recovers nothing after maxDisconnectionDuration', async (t) => {
+  const { a, b, visitor } = await twoServers(t, { maxDisconnectionDuration: 1 })
+  await visitor.cut()
+  await settled(a)
+  await new Promise((resolve) => setTimeout(resolve, 5))
+  t.equal((await visitor.visit(b)).client.recovered, false)
+})
+
+test('clients are told when their server has a gap, or cannot publish', async (t) => {
+  const node = await embed(t)
+  let pass = (_event: object): unknown => undefined
+  let isBroken = false
+  const faulty = {
+    subscribe(channel: string, handler: typeof pass, options: object) {
+      pass = handler
+      return node.subscribe(channel, handler, options)
+    },
+    publish: (channel: string, message: object) => node.publish(isBroken ? '' : channel, message),
+  }
+  const server = await startServer(t, faulty as unknown as Bus)
+  const visitor = await new Visitor(t).visit(server)
+  pass({ type: 'gap', reason: 'evicted' })
+  await until('a disconnect', () => visitor.client.disconnected)
+  t.equal((await visitor.visit(server)).client.recovered, false)
+
+  isBroken = true
+  server.io.emit('e', 'lost')
+  await until('a disconnect', () => visitor.client.disconnected)
+  isBroken = false
+  t.equal((await visitor.visit(server)).client.recovered, false)
+  t.match(server.errors, [{ name: 'RefusedError' }])
+})
