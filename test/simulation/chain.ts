@@ -109,7 +109,7 @@ export class Chain {
     this.answers++
     const { vector, time, told } = vectorOf(cursor)
     for (const [origin, seq] of told)
-      if (!answer.gap && seq > (this.#told.get(origin) ?? 0))
+      if (this.#based && !answer.gap && seq > (this.#told.get(origin) ?? 0))
         this.#fail('gap', `passes losses of ${origin} without a gap`)
     const given = answer.messages.slice(0, taken).map((shown) => ({ shown, attempt: this.#facts.truth.of(shown) }))
     if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)

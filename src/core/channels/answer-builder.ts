@@ -184,7 +184,8 @@ export class AnswerBuilder {
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
     if (!reading.hasMore) return answer
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
-    if (gap || reading.told || reading.isFresh) reading.told = lossesAhead(channels, reading)
+    const hasNothingToMiss = reading.isEarliest || reading.last !== undefined
+    if (gap || reading.told || hasNothingToMiss) reading.told = lossesAhead(channels, reading)
     return { ...answer, cursor: reading.told ? withTold(answer.cursor, reading.told) : answer.cursor, more: true }
   }
 }
