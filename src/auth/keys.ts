@@ -201,7 +201,7 @@ export class RemoteKeys implements KeySource {
   #take(fetched: FetchedKeys): void {
     const before = this.known
     const set = keySetIn(fetched.text)
-    if (!set) throw new Error('the answer is no JSON Web Key Set')
+    if (!set) throw new Error('the response is not a JSON Web Key Set')
     this.#set = set
     this.known = fetched
     for (const { kid } of set) this.#checkedIds.set(String(kid), true)

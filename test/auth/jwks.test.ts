@@ -72,7 +72,7 @@ test('tokens cause no requests during the pause after a failure', async (t) => {
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 0, pauseMs: 600_000 })
   await source.fetch()
-  await t.rejects(source.fetch(), /no JSON Web Key Set/)
+  await t.rejects(source.fetch(), /not a JSON Web Key Set/)
   for (let i = 0; i < 5; i++) {
     t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
     await t.rejects(async () => source.keysFor({ alg: 'ES256', kid: '2' }), { code: 'auth_unavailable' })

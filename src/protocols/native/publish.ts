@@ -70,9 +70,9 @@ export const publish = (
   if (messages) {
     if (item.channel !== undefined || item.channels || item.message || item.key !== undefined)
       refuse('either messages, or channel and message')
-    if (item.ttl !== undefined) refuse('ttl stands for one message: give it to each of messages')
+    if (item.ttl !== undefined) refuse('ttl is for one message: give it to each of messages')
     if (header !== undefined) {
-      throw new BusError('bad_key', 'an Idempotency-Key stands for one message: give each of messages its own key')
+      throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
     }
     request.publish({ messages, ack, minCopies, format: publishedMany })
     return

@@ -83,7 +83,7 @@ export class SessionCheck {
     if (answer.status === 401) return 'invalid'
     if (provesSession(answer)) {
       if (!(await this.#refusesMadeUp(database, signal))) {
-        throw new Error('what answers at this URL refuses nobody: it is no trytond')
+        throw new Error('the server at this URL refuses nobody, so it is not trytond')
       }
       this.#databases.delete(database)
       this.#databases.add(database)

@@ -50,7 +50,7 @@ const published = async (node: string, channel: string): Promise<readonly number
 }
 
 test('the documents have the programs and the configuration of Apache as they are tested', (t) => {
-  t.ok(readText('docs/clients.md').includes(table()), table())
+  t.ok(readText('docs/languages.md').includes(table()), table())
   const apache = read('apache.conf').replace(/^(#.*\n)+\n/, '')
   t.ok(readText('docs/proxies.md').includes(`\`\`\`apache\n${apache}\`\`\``), apache)
   t.end()

@@ -106,7 +106,7 @@ export const programs: readonly Program[] = [
   npm('reconnecting-websocket', ['socket']),
 ]
 
-/** The table of docs/clients.md. */
+/** The table of docs/languages.md. */
 export const table = (): string =>
   [
     '| program | version | tested with | to set |',

@@ -25,6 +25,7 @@ const allowed = [
   /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
   /^docs\/[\w-]+\.(md|yaml)$/,
+  /^docs\/images\/[\w-]+\.png$/,
   /^(Dockerfile|compose\.yaml)$/,
   /^(LICENSE|package\.json)$/,
 ]
@@ -107,6 +108,19 @@ test('the package, as it would be published', async (t) => {
   })
 
   const carillon = join(folder, 'node_modules/.bin/carillon')
+
+  await t.test('publint and attw accept it', (t) => {
+    // The package has ES modules only.
+    for (const [name = '', ...args] of [
+      ['publint', tarball, '--strict'],
+      ['attw', tarball, '--profile', 'esm-only'],
+    ]) {
+      const program = join(root, 'test/interop/client-programs/node_modules/.bin', name)
+      const { status, stdout, stderr } = spawnSync(program, args, { encoding: 'utf8' })
+      t.equal(status, 0, name, { stdout, stderr })
+    }
+    t.end()
+  })
 
   await t.test('the installed package runs a cluster that delivers messages between nodes', async (t) => {
     const cluster = await TestCluster.start(t, 3, carillon)
