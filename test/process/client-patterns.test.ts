@@ -25,7 +25,6 @@ const begin = (t: Test, way: Way, topic: string) => {
 
 const everywhere = (topic: string, check: (t: Test, own: ReturnType<typeof begin>, way: Way) => Promise<void>): void =>
   void test(topic, (t) => {
-    t.jobs = ways.length
     for (const way of ways) t.test(way.name, (t) => check(t, begin(t, way, topic), way))
     t.end()
   })
