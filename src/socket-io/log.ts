@@ -30,7 +30,7 @@ export type Returned = (entry?: Entry, offset?: string) => void
 
 interface LogOptions {
   readonly channel: string
-  /** Shortest time between two batches. A batch costs the cluster much more than an entry. */
+  /** Shortest time between two batches. It limits the messages that the channel must keep. */
   readonly batchMs: number
 }
 
