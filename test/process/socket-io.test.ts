@@ -51,11 +51,11 @@ class Process {
 
 /** Passes each new connection to the next server. */
 const balance = async (t: Test, servers: readonly Process[]) => {
-  const nearEnds = new Set<Socket>()
+  const farEnds = new Map<Socket, Socket>()
   let turn = 0
   const server = createServer((near) => {
     const far = connect(servers[turn++ % servers.length]?.port ?? 0, host)
-    nearEnds.add(near)
+    farEnds.set(near, far)
     near.on('error', () => {}).pipe(far)
     far.on('error', () => near.destroy()).pipe(near)
     t.teardown(() => far.destroy())
@@ -64,10 +64,14 @@ const balance = async (t: Test, servers: readonly Process[]) => {
   t.teardown(() => server.close())
   /** The servers notice nothing, as when a phone changes its network. */
   const cutAtClients = (): void => {
-    for (const near of nearEnds) near.destroy()
+    for (const near of farEnds.keys()) near.destroy()
     turn++
   }
-  return { url: `http://${host}:${(server.address() as AddressInfo).port}`, cutAtClients }
+  /** A server that stops would wait 30 s for each of these connections. */
+  const closeRemains = (): void => {
+    for (const [near, far] of farEnds) if (near.destroyed) far.destroy()
+  }
+  return { url: `http://${host}:${(server.address() as AddressInfo).port}`, cutAtClients, closeRemains }
 }
 
 /** A client that checks its events. Until it is told that it has not recovered, the numbers of each server must count up. */
@@ -94,7 +98,7 @@ const watch = (t: Test, url: string, room: string) => {
 test('clients recover exactly, or are told that they did not', async (t) => {
   const servers: Process[] = []
   for (const name of ['a', 'b', 'c']) servers.push(await Process.start(t, name, servers))
-  const { url, cutAtClients } = await balance(t, servers)
+  const { url, cutAtClients, closeRemains } = await balance(t, servers)
   const clients = Array.from({ length: 20 }, (_, i) => watch(t, url, i % 2 === 0 ? 'x' : 'y'))
   const askAll = (command: Command) => Promise.all(servers.map((server) => server.ask(command)))
   const membersAre = (count: number) =>
@@ -135,6 +139,7 @@ test('clients recover exactly, or are told that they did not', async (t) => {
     cutAtClients()
     await allRecover(t, 20)
     t.same(await askAll('sockets'), [20, 20, 20], 'the old sockets are closed')
+    closeRemains()
   })
 
   await phase('SIGKILL of a server', async (t) => {
