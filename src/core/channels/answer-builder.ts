@@ -168,7 +168,7 @@ export class AnswerBuilder {
       last = reading.take(entry)
       const message = toDelivered(entry, last, late)
       if (entry.channelRef instanceof SharedChannels) {
-        selection ??= new Selection(channels)
+        selection ??= new Selection(reading.names?.map((name) => ({ name })) ?? channels)
         messages[i++] = onChannels(message, selection.among(entry.channel))
       } else messages[i++] = message
     }

@@ -31,6 +31,8 @@ export class ReadPosition {
   recentMs: number | undefined
   /** Only this many of the newest messages of each channel are read. */
   last: number | undefined
+  /** The channels of its poll. Some of them may not exist. */
+  names: readonly string[] | undefined
   /** See `Cursor`. */
   told: Position | undefined
   /** The record at which a search of the log has stopped. */

@@ -71,7 +71,7 @@ test('the package, as it would be published', async (t) => {
         files.some((file) => pattern.test(file)),
         String(pattern),
       )
-    const modules = files.filter((file) => /^dist\/(src|bin)\/.*\.js$/.test(file))
+    const modules = files.filter((file) => /^dist\/(src|bin(?!\/parts))\/.*\.js$/.test(file))
     t.same(modules, sources.map((source) => `dist/${source}.js`).sort())
     t.end()
   })
