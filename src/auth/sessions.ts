@@ -33,13 +33,19 @@ class Session extends Permissions {
 export class SessionAuthenticator implements Authenticator {
   readonly validMs: number
   readonly #isTls: boolean
+  readonly #timeoutMs: number
 
   constructor(
     private readonly authenticate: Authenticate,
-    { authCache, tlsCert }: { readonly authCache: number; readonly tlsCert: string },
+    {
+      authCache,
+      authTimeout,
+      tlsCert,
+    }: { readonly authCache: number; readonly authTimeout: number; readonly tlsCert: string },
     private readonly report: (report: Report) => void,
   ) {
     this.validMs = authCache * 1000
+    this.#timeoutMs = authTimeout * 1000
     this.#isTls = tlsCert !== ''
   }
 
@@ -64,11 +70,18 @@ export class SessionAuthenticator implements Authenticator {
   }
 
   async #ask(request: SessionRequest): Promise<TokenClaims | undefined | null> {
+    let timer: NodeJS.Timeout | undefined
+    // Without a limit, a stream would outlive its session, and a connection its client.
+    const late = new Promise<never>((_, reject) => {
+      timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()
+    })
     try {
-      return await this.authenticate(request)
+      return await Promise.race([this.authenticate(request), late])
     } catch (error) {
       this.report({ event: 'authenticate_failed', detail: { reason: messageOf(error) } })
       throw new BusError('auth_unavailable', 'the session could not be checked')
+    } finally {
+      clearTimeout(timer)
     }
   }
 

@@ -7,7 +7,7 @@ import type { Options } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
 export const authDefaults = {
-  /** Time limit for an answer of trytond. */
+  /** Time limit for an answer of trytond, or of `authenticate`. */
   authTimeout: 5,
   /** Simultaneous session checks at trytond. One client or database uses at most half. */
   maxSessionChecks: 256,

@@ -58,7 +58,8 @@ const forward = (port: HttpServer, incoming: IncomingMessage, response: ServerRe
   near.other = far
   far.other = near
   port.adopt(far as Duplex as Socket)
-  const { expect: _, ...given } = forwarded(incoming)
+  // node:http throws if a request names trailers and has no chunks.
+  const { expect: _, trailer: _names, ...given } = forwarded(incoming)
   const headers = { ...given, connection: 'keep-alive' }
   const outgoing = request({ createConnection: () => near, method: incoming.method, path, headers, setHost: false })
   // An event stream breaks off after its last event. Its client must get that event, and then notice the break.
@@ -77,6 +78,9 @@ const unread = (socket: Socket, line: string, headers: IncomingMessage['headers'
   const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
   socket.unshift(Buffer.concat([Buffer.from(`${line}\r\n${lines.join('')}\r\n`, 'latin1'), rest]))
 }
+
+/** Several nodes or paths may be attached to one server. */
+const ownListeners = new WeakSet<object>()
 
 /**
  * Serves the routes of the client port below a path of another server, until the returned function is called. The
@@ -101,8 +105,10 @@ export const attach = (port: HttpServer, server: Server, prefix: string): (() =>
   }
   // node:http reports upgrades only if they have a listener.
   const listener: typeof ignoreUpgrade = (...given) => {
-    if (server.listenerCount('upgrade') === 1) ignoreUpgrade(...given)
+    const all = server.listeners('upgrade')
+    if (all[0] === listener && all.every((each) => ownListeners.has(each))) ignoreUpgrade(...given)
   }
+  ownListeners.add(listener)
   const emit: (event: string, ...given: unknown[]) => boolean = server.emit.bind(server)
   server.on('upgrade', listener).emit = (event: string, ...given: unknown[]): boolean => {
     const incoming = given[0] as IncomingMessage

@@ -180,7 +180,7 @@ export class Node implements InnerBus {
     this.#log = createLogger(options, logger)
     const report = (report: Report): void => this.report(report)
     this.#authenticator = authenticate
-      ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, options, report))
+      ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
     this.#budget = fitToMemory(limits, processMemory(role?.processes))
     const { http } = this.#budget.limits

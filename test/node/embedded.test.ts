@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { createServer as createSecureServer, request as secureRequest } from 'node:https'
+import { createConnection } from 'node:net'
 import { text as textOf } from 'node:stream/consumers'
 import { type Test, test } from 'tap'
 import { WebSocket, WebSocketServer } from 'ws'
@@ -209,4 +210,19 @@ test('a node attaches to a server with TLS, whose own pages may send cookies', a
   const headers = { connection: 'Upgrade', upgrade: 'h2c' }
   const [reply] = await once(secureRequest(`https://${host}/`, { ...options, headers }).end(), 'response')
   t.equal(await textOf(reply), 'own')
+})
+
+test('no request of a client ends or blocks the program', async (t) => {
+  const { server, host } = await serve(t)
+  const node = await embed(t, { authenticate: () => new Promise(() => {}) })
+  for (const path of ['/push', '/other']) node.attach(server, { path })
+  const headOf = async (path: string, ...lines: string[]): Promise<string> => {
+    const socket = createConnection(Number(host.split(':')[1]), '127.0.0.1')
+    t.teardown(() => socket.destroy())
+    socket.write([`GET ${path} HTTP/1.1`, `Host: ${host}`, ...lines, '', ''].join('\r\n'))
+    return String(await once(socket, 'data'))
+  }
+  t.match(await headOf('/push/livez', 'Trailer: x'), '200 OK')
+  t.match(await headOf('/own', 'Connection: Upgrade', 'Upgrade: h2c'), 'the program', 'with two paths')
+  t.match(await headOf('/push/main/bus/events?channel=a'), '503', 'authenticate has a time limit')
 })
