@@ -65,7 +65,7 @@ export const coreDefaults = {
   frameBytes: 256 * 1024,
   /** Maximum number of messages that a stream gets at once. The rest follows immediately. */
   streamBatchMax: 1000,
-  /** Patterns of a database that have the same text before their first star. A publish tests each of them. */
+  /** Patterns of a database whose text before the first star begins one name. A publish tests each of them. */
   patternsPerPrefix: 256,
   /** Names that new patterns and `last` may visit in a minute, for one subject or else one database. */
   visitsPerMinute: 2_000_000,

@@ -65,9 +65,18 @@ export class ChannelMap {
     return this.#of(database)?.patterns.matching(name) ?? []
   }
 
-  /** Returns how many patterns of a database have this text before their first star. */
+  /**
+   * Returns the most patterns that a name with this prefix is tested against. Returns 0 if no pattern has this prefix
+   * yet, so that the patterns of one client cannot keep out a wider one.
+   */
   countPatterns(database: string, prefix: string): number {
-    return this.#of(database)?.patterns.withPrefix(prefix).length ?? 0
+    const patterns = this.#of(database)?.patterns
+    let most = 0
+    if (patterns?.withPrefix(prefix).length)
+      this.visited += patterns.visit(prefix, ({ tests }) => {
+        most = Math.max(most, tests)
+      })
+    return most
   }
 
   /** Returns the channels that have messages, with those of the patterns in their place. */

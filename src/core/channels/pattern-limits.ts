@@ -8,6 +8,8 @@ import { Pattern } from './patterns.js'
 type Client = Pick<Poll, 'subscriber' | 'database'>
 
 const minuteMs = 60_000
+/** A pattern without subscribers is in no quota of a subject. So each new one counts as this many visits. */
+const newPatternVisits = 200
 
 const tooMany = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'patterns' })
 
@@ -24,7 +26,7 @@ export class PatternLimits {
     const { channels, results } = this.context
     for (const name of names) {
       if (!isPatternName(name)) continue
-      const pattern = channels.find(client.database, name) ?? this.#create(client, name)
+      const pattern = channels.find(client.database, name) ?? this.search(client, () => this.#create(client, name))
       if ('code' in pattern) return pattern
       if (pattern instanceof Pattern) pattern.usedMs = results.nowMs
     }
@@ -37,11 +39,12 @@ export class PatternLimits {
     const { prefix } = new Glob(plainName(name))
     const max = options.patternsPerPrefix
     if (channels.countPatterns(database, prefix) >= max)
-      return tooMany(`${max} patterns begin with "${prefix}*" already: put more text before the first star`)
+      return tooMany(`${max} patterns overlap with "${prefix}*" already: put more text before the first star`)
     // A poll that does not wait leaves its pattern behind, too.
     const limit = usage.limitFor(subscriber, database, 1)
     if (limit) return overQuota(limit, 'too many polls and streams wait')
-    return this.search(client, () => channels.open(database, name))
+    if (subscriber.identity?.subject !== undefined) channels.visited += newPatternVisits
+    return channels.open(database, name)
   }
 
   /** Runs a search and counts the names that it visits, unless the client has visited too many. */

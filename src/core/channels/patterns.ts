@@ -1,7 +1,8 @@
 import type { RecordStore } from '../log/record-store.js'
 import { Channel } from './channel.js'
 import { Glob } from './glob.js'
-import { plainName } from './names.js'
+import { NameIndex } from './name-index.js'
+import { patternName, plainName } from './names.js'
 
 /**
  * A pattern is a channel without messages. It has subscribers and the highest floors of its channels, so waiting,
@@ -13,6 +14,8 @@ export class Pattern extends Channel {
   channels: Set<Channel> | undefined = new Set()
   /** When it last had a subscriber. */
   usedMs = 0
+  /** The patterns that a name with its prefix is tested against: those with this prefix, or a shorter part of it. */
+  tests = 0
 
   constructor(database: string, name: string, records: RecordStore) {
     super(database, name, records, { count: 0, isState: false })
@@ -36,6 +39,12 @@ const none: readonly Pattern[] = []
 /** The patterns of a database, by their text before the first star. A name needs one lookup for each length in use. */
 export class PatternIndex {
   readonly #byLength = new Map<number, Map<string, Pattern[]>>()
+  readonly #sorted = new NameIndex<Pattern>()
+
+  /** Visits the patterns with this prefix or a longer one, and returns their number. */
+  visit(prefix: string, visit: (pattern: Pattern) => void): number {
+    return this.#sorted.visit(patternName(prefix), visit)
+  }
 
   withPrefix(prefix: string): readonly Pattern[] {
     return this.#byLength.get(prefix.length)?.get(prefix) ?? none
@@ -43,11 +52,17 @@ export class PatternIndex {
 
   add(pattern: Pattern): void {
     const { prefix } = pattern.glob
+    for (const length of this.#byLength.keys())
+      if (length <= prefix.length) pattern.tests += this.withPrefix(prefix.slice(0, length)).length
+    this.#sorted.add(pattern)
+    this.visit(prefix, (each) => each.tests++)
     this.#set(prefix, [...this.withPrefix(prefix), pattern])
   }
 
   delete(pattern: Pattern): void {
     const { prefix } = pattern.glob
+    this.#sorted.delete(pattern)
+    this.visit(prefix, (each) => each.tests--)
     const others = this.withPrefix(prefix).filter((other) => other !== pattern)
     this.#set(prefix, others)
   }

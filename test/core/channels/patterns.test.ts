@@ -55,8 +55,27 @@ test('patterns with the same beginning are limited, and go a minute after their 
   t.end()
 })
 
+test('patterns whose beginnings continue each other share their limit, in any order', (t) => {
+  const node = new SingleNode({ patternsPerPrefix: 3 })
+  const isTaken = (pattern: string): boolean => readAll(node, 'now', [patternName(pattern)]) === ''
+  t.same(['ab*1', 'ab*2', 'a*1', 'a*2', 'ab*3'].map(isTaken), [true, true, true, false, false])
+  t.same(['abc*1', 'abc*2', 'ac*1', 'ac*2'].map(isTaken), [true, false, true, true], 'the first is always taken')
+  node.pass(61_000)
+  t.same(['a*1', 'a*2', 'a*3', 'a*4'].map(isTaken), [true, true, true, false])
+  t.end()
+})
+
+test('one subject cannot fill the memory with patterns that nobody waits for', (t) => {
+  const node = new SingleNode({ visitsPerMinute: 1000 })
+  const [subscriber, channels] = [{ identity: { subject: 'ann' } }, [...'abcdefgh'].map((x) => patternName(`${x}*`))]
+  node.poll('now', channels, { subscriber, waitMs: 0 })
+  t.match(node.effects.at(-1), { type: 'refuse', code: 'too_many_requests' })
+  t.equal(readAll(node, 'now', channels), '', 'many clients without a subject may share a database')
+  t.end()
+})
+
 test('each subject may search some names a minute', (t) => {
-  const node = new SingleNode({ visitsPerMinute: 5 })
+  const node = new SingleNode({ visitsPerMinute: 405 })
   node.publish([1, 2, 3].map((n) => message(`a${n}`, n)))
   const ask = (subject: string, pattern: string) => {
     const subscriber = { identity: { subject } }
