@@ -162,7 +162,8 @@ export class Engine {
         break
       case 'poll':
         if (log.draining) this.#results.refuse(input, stopping)
-        else this.#poll(input)
+        else log.poll(input)
+        this.#hold(input)
         break
       case 'cancel':
         log.cancel(input.subscriber)
@@ -173,6 +174,7 @@ export class Engine {
         break
       case 'resubscribe':
         log.resubscribe(input)
+        this.#hold(input)
         break
       case 'tick':
         this.#tick(nowMs)
@@ -190,9 +192,8 @@ export class Engine {
     }
   }
 
-  #poll(poll: Poll): void {
-    this.#log.poll(poll)
-    if (poll.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(poll)
+  #hold(request: Poll | Resubscribe): void {
+    if (request.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(request)
   }
 
   #tick(nowMs: number): void {

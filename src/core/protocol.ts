@@ -32,9 +32,8 @@ export interface Subscriber {
 }
 
 /** Other channels for an open stream. It costs as much as it changes, however many channels the stream has. */
-export interface Resubscribe {
+export interface Resubscribe extends Pick<Poll, 'subscriber' | 'database' | 'memberships'> {
   readonly type: 'resubscribe'
-  readonly subscriber: Subscriber
   /** The stream may have some of them already. */
   readonly add: readonly string[]
   readonly remove: readonly string[]

@@ -149,13 +149,11 @@ export class Stream implements ResultHandler {
   follow(channels: readonly string[], from?: From, added = channels): void {
     const before = this.channels
     this.channels = channels
-    this.memberships &&= this.memberships.filter(({ channel }) => channels.includes(channel))
-    if (this.memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
+    this.#keepMemberships()
     if (from !== undefined) this.#isCatchingUp = from !== 'now'
     if (this.#hasStarted || added.length > 0) this.#added = added
     this.#hasStarted = false
-    // A current stream continues with the messages after this step.
-    this.#from = from ?? (before.length === 0 || this.isCurrent ? 'now' : this.#position)
+    this.#from = from ?? (before.length === 0 ? 'now' : this.#position)
     this.#isSubscribed = false
     if (channels.length > 0) this.#poll(this.#from)
     else this.#streams.bus.step({ type: 'cancel', subscriber: this })
@@ -163,10 +161,10 @@ export class Stream implements ResultHandler {
 
   /** Adds channels at the current position. */
   add(channels: readonly string[]): void {
-    if (this.isCurrent && !this.memberships) this.#resubscribe(channels, [])
+    if (this.isCurrent) this.#resubscribe(channels, [])
     else {
       const added = channels.filter((channel) => !this.channels.includes(channel))
-      this.follow([...this.channels, ...added], undefined, this.memberships ? channels : added)
+      this.follow([...this.channels, ...added], undefined, added.length > 0 ? added : channels)
     }
   }
 
@@ -175,7 +173,7 @@ export class Stream implements ResultHandler {
     const unwanted = new Set(channels)
     const removed = this.channels.filter((channel) => unwanted.has(channel))
     const left = this.channels.filter((channel) => !unwanted.has(channel))
-    if (!this.isCurrent || left.length === 0 || this.memberships) this.follow(left, undefined, [])
+    if (!this.isCurrent || left.length === 0) this.follow(left, undefined, [])
     else {
       this.channels = left
       this.#resubscribe([], removed)
@@ -184,7 +182,20 @@ export class Stream implements ResultHandler {
   }
 
   #resubscribe(add: readonly string[], remove: readonly string[]): void {
-    this.#streams.bus.step({ type: 'resubscribe', subscriber: this, add, remove })
+    this.#keepMemberships(add)
+    const {
+      memberships,
+      request: { database },
+    } = this
+    this.#streams.bus.step({ type: 'resubscribe', subscriber: this, database, memberships, add, remove })
+  }
+
+  /** The client is a member only of channels that it follows. */
+  #keepMemberships(added: readonly string[] = []): void {
+    this.memberships &&= this.memberships.filter(
+      ({ channel }) => this.channels.includes(channel) || added.includes(channel),
+    )
+    if (this.memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
   }
 
   settle(effect: Effect): void {

@@ -202,7 +202,7 @@ export class Subscribers {
     const { subscriber } = change
     const stream = subscriber.subscription
     if (!(stream instanceof Subscription)) return
-    const refusal = this.patterns.open({ subscriber, database: stream.channels[0]?.database ?? '' }, change.add)
+    const refusal = this.patterns.open(change, change.add)
     if (refusal) {
       this.#results.emit({ type: 'refuse', subscriber, ...refusal })
       return

@@ -117,9 +117,8 @@ export class WaitingList extends Timeouts {
   }
 
   /** Changes the channels of a stream. Returns the new ones, or the limit that they would exceed. */
-  change(stream: Subscription, { subscriber, add, remove }: Resubscribe): readonly Channel[] | Limit {
+  change(stream: Subscription, { subscriber, database, add, remove }: Resubscribe): readonly Channel[] | Limit {
     const { usage } = this.channels
-    const database = stream.channels[0]?.database ?? ''
     const isNew = (name: string): boolean => {
       const channel = this.channels.find(database, name)
       return channel === undefined || !stream.channels.includes(channel)

@@ -2,7 +2,7 @@ import type { Channel } from '../channels/channel.js'
 import { leaseDatabaseOf, leaseName } from '../channels/names.js'
 import { detachString } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Membership, Poll, Subscriber } from '../protocol.js'
+import type { Membership, Poll, Resubscribe, Subscriber } from '../protocol.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** A lease is renewed when less than this part of its time is left. */
@@ -43,7 +43,7 @@ export class Leases {
   }
 
   /** The subscriber is a member of these channels now, and of no others. */
-  hold({ subscriber, database, memberships = [] }: Poll): void {
+  hold({ subscriber, database, memberships = [] }: Poll | Resubscribe): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
     const seats = memberships.map((membership) => this.#seatOf(leaseDatabaseOf(database), membership))

@@ -141,8 +141,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
   #subscriptions: Subscriptions | undefined
   /** Publishes without a response. */
   #publishing = 0
-  /** The request whose channels the stream does not follow yet. */
-  #subscribing: RequestId | undefined
+  /** The request whose channels the stream does not follow yet. Later requests wait for it. */
+  #subscribing: { readonly id: RequestId | undefined } | undefined
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
 
@@ -180,10 +180,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   started(cursor: string, channels: readonly string[]): void {
-    const id = this.#subscribing
-    const named = id === undefined ? {} : { id }
-    this.#subscribing = undefined
-    this.#stream.write(jsonFrame({ type: 'subscribed', ...named, ...membersFor(channels), cursor }))
+    const id = this.#endSubscribing()
+    this.#stream.write(jsonFrame({ type: 'subscribed', id, ...membersFor(channels), cursor }))
   }
 
   caughtUp(cursor: string): void {
@@ -191,12 +189,12 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   end(why: End): void {
+    const id = this.#endSubscribing()
     if (why === 'slow') {
       this.#stream.close()
       this.ws.close(closeCodes.slow, 'too slow: continue with the last cursor')
       return
     }
-    const id = this.#subscribing
     this.#refuse(why, id)
     // The stream keeps its other channels.
     if (id !== undefined && this.#stream.isCurrent) return
@@ -315,9 +313,18 @@ class WebSocketSession implements StreamTransport, FrameListener {
         refuse(`a socket is a member of at most ${membershipsPerRequest} channels`)
       stream.memberships = [...others, ...memberships]
     }
-    this.#subscribing = id
+    this.#subscribing = { id }
+    this.request.connection.pause()
     if (current.length > 0) stream.add(channels)
     else stream.follow(channels, wanted.from)
+  }
+
+  /** Returns the id of the request that has its result now. */
+  #endSubscribing(): RequestId | undefined {
+    const request = this.#subscribing
+    this.#subscribing = undefined
+    if (request) this.request.connection.resume()
+    return request?.id
   }
 
   #unsubscribe(id: RequestId, data: Buffer): void {
@@ -343,7 +350,6 @@ class WebSocketSession implements StreamTransport, FrameListener {
       connection.pause()
       setTimeout(() => connection.resume(), pauseMs).unref()
     }
-    if (id === this.#subscribing) this.#subscribing = undefined
     this.#stream.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
   }
 

@@ -76,10 +76,10 @@ test('subscriptionsMax: each subscriber counts once for each of its channels', (
     const refused = lone.poll('now', ['a'], more).subscriber
     t.match(lone.effects.at(-1), { type: 'refuse', subscriber: refused, code: 'overloaded', limit: 'subscriptions' })
   }
-  lone.step({ type: 'resubscribe', subscriber: stream.subscriber, add: ['d'], remove: [] })
+  lone.step({ type: 'resubscribe', database: 'main', subscriber: stream.subscriber, add: ['d'], remove: [] })
   t.match(lone.effects.at(-1), { type: 'refuse', limit: 'subscriptions' })
-  lone.step({ type: 'resubscribe', subscriber: stream.subscriber, add: [], remove: ['a'] })
-  lone.step({ type: 'resubscribe', subscriber: stream.subscriber, add: ['c', 'd'], remove: [] })
+  lone.step({ type: 'resubscribe', database: 'main', subscriber: stream.subscriber, add: [], remove: ['a'] })
+  lone.step({ type: 'resubscribe', database: 'main', subscriber: stream.subscriber, add: ['c', 'd'], remove: [] })
   t.match(lone.effects.at(-1), { type: 'resubscribed', added: ['d'] }, 'it had one of them')
   for (const { subscriber } of [poll, stream]) lone.step({ type: 'cancel', subscriber })
   t.equal(lone.gauge('subscriptions'), 0)
@@ -109,7 +109,7 @@ test('a stream that is further than its node can have more channels, too', (t) =
   const { subscriber } = lone.poll({ cursor }, ['a'], { isStream: true })
   const ahead = `~~${nodeId(5)}`
   t.match(lone.effects.at(-1), { type: 'subscribed', cursor: ahead })
-  lone.step({ type: 'resubscribe', subscriber, add: ['a', 'b'], remove: [] })
+  lone.step({ type: 'resubscribe', database: 'main', subscriber, add: ['a', 'b'], remove: [] })
   t.match(lone.effects.at(-1), { type: 'resubscribed', cursor: ahead, added: ['b'] })
   lone.publish(message('b', 1))
   t.ok(lone.effects.some((effect) => effect.type === 'answer' && effect.answer.messages.length === 1))

@@ -60,7 +60,7 @@ test('a postponed stream gets no cursor beyond its messages', (t) => {
   const [late, gone] = postponed as [Subscriber, Subscriber]
   lone.step({ type: 'refreshCursors', subscribers })
   t.equal(answersOf(lone, late).length, 0)
-  lone.step({ type: 'resubscribe', subscriber: late, add: ['new'], remove: [] })
+  lone.step({ type: 'resubscribe', database: 'main', subscriber: late, add: ['new'], remove: [] })
   const [effect] = lone.effects.slice(-1)
   const cursor = effect?.type === 'resubscribed' ? effect.cursor : ''
   t.equal(lone.poll({ cursor }, ['c299'], { waitMs: 0 }).texts.length, 1, 'it can go on from there')
@@ -101,7 +101,7 @@ test('a delivery does not look at the quiet channels of a subscriber, even if it
 test('a postponed stream gets the messages of an added channel, and none of a removed one', (t) => {
   const { lone, last, publish } = startQuiet()
   publish()
-  lone.step({ type: 'resubscribe', subscriber: last, add: ['own0'], remove: ['own1999'] })
+  lone.step({ type: 'resubscribe', database: 'main', subscriber: last, add: ['own0'], remove: ['own1999'] })
   lone.pass(100)
   t.same(answersOf(lone, last).flatMap(textsOf), ['own0'])
   t.end()

@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { ask } from '../../support/request.js'
+import { StreamingNode } from '../../support/streaming-node.js'
 import { poll, publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats } from './nats.js'
@@ -53,4 +54,14 @@ test('nodes whose clocks are an hour ahead of the servers keep messages and keys
     t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 1, name)
     t.equal(node.status().gauges['keys'], 1, name)
   }
+})
+
+test('a socket takes further requests while its node still reads the stream', async (t) => {
+  const [server] = await startNats(t)
+  const stage = await StreamingNode.set(t, { jetstream: server?.url ?? '' })
+  await until('it is ready', () => stage.node.ready)
+  const client = stage.socket('?channel=a')
+  await Promise.all(['b', 'c'].map((id) => client.send({ type: 'subscribe', id, channels: [id] })))
+  t.match(await client.frames.nth(0), { type: 'subscribed', channels: ['a'] })
+  for (const [i, id] of ['b', 'c'].entries()) t.match(await client.frames.nth(i + 1), { id, channels: [id] })
 })

@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
 import { signToken } from '../../../src/auth/sign-token.js'
+import { type Cursor, formatCursor, parseCursor } from '../../../src/core/log/cursor.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { until } from '../../support/until.js'
 
@@ -107,4 +108,17 @@ test('a member must show that it is there: its poll and its event stream end', a
   const [member, watcher] = [stage.events('channel=presence:a&member=ann'), stage.events('channel=presence:a')]
   t.match((await member.events.find(({ type }) => type === 'end')).data, 'connect again')
   t.notOk(watcher.events.items.some(({ type }) => type === 'end'))
+})
+
+test('a socket keeps its position when it enters or leaves a room', async (t) => {
+  const stage = await StreamingNode.set(t)
+  // The client comes from a node that has one message more.
+  const { time, origins, marks } = parseCursor(await stage.publish('a', { n: 1 }), 1) as Cursor
+  const client = stage.socket(`?channel=a&from=${formatCursor({ time, origins, marks, seqs: [2] })}`)
+  await client.frames.nth(0)
+  await client.send({ type: 'subscribe', id: 1, channels: ['presence:a', 'presence:b'], member: 'ann' })
+  await client.send({ type: 'unsubscribe', id: 2, channels: ['presence:b'] })
+  await client.frames.find(({ type }) => type === 'unsubscribed')
+  await stage.post('publish', JSON.stringify({ messages: [2, 3].map((n) => ({ channel: 'a', message: { n } })) }))
+  t.match(await client.frames.find(({ channel }) => channel === 'a'), { message: { n: 3 } })
 })
