@@ -13,12 +13,12 @@ import {
   secondsFrom,
 } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
-import { Failure, ProgressLine, print, say } from '../src/cli/terminal.js'
+import { Failure, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
 import { askAnyNode } from '../src/node/ask-node.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { pageOf } from './html.js'
 import { type BenchOptions, planFor, transports, type Workload, workloads } from './plan.js'
-import { about, costBySecond, doubts, machine, medians, progress, table, titleOf } from './report.js'
+import { about, costBySecond, doubts, machine, progress, table, titleOf } from './report.js'
 import { type Moment, type Result, run, type Target } from './run.js'
 import { tokenFor } from './subscriber.js'
 
@@ -31,14 +31,16 @@ interface BenchFlags extends Omit<BenchOptions, 'workload'> {
   readonly server?: readonly string[]
   readonly database: string
   readonly tokens: boolean
-  readonly workers?: number
+  /** Workers of each new node, as for `carillon start`. */
+  readonly workers: number
+  readonly generators?: number
   readonly repeat: number
   readonly json: boolean
   readonly html?: string
 }
 
-/** More workers would take CPU time from the measured nodes. */
-const workersMax = 4
+/** More generators would take CPU time from the measured nodes. */
+const generatorsMax = 4
 
 const wanted = (given: readonly string[]): readonly Workload[] => {
   if (given.length === 0) return ['fan-out']
@@ -83,14 +85,14 @@ const runAll = async (
 ): Promise<Result[]> => {
   const { duration, database, repeat, observers } = flags
   const { urls } = target
-  const workers = flags.workers ?? Math.min(workersMax, Math.max(1, availableParallelism() - 1))
+  const generators = flags.generators ?? Math.min(generatorsMax, Math.max(1, availableParallelism() - 1))
   const bar = new ProgressLine()
   const results: Result[] = []
   for (let i = 0; i < names.length * repeat; i++) {
     const workload = names[i % names.length] ?? 'fan-out'
     const plan = planFor(
       { ...flags, workload, secret: secretOf(flags) },
-      { urls, observers, workers, database, prefix: `bench-${process.pid}-${i}-` },
+      { urls, observers, generators, database, prefix: `bench-${process.pid}-${i}-` },
     )
     const title = titleOf(workload, urls.length)
     bar.show(`${title}: getting ready`)
@@ -104,17 +106,14 @@ const runAll = async (
 
 const show = async (results: readonly Result[], flags: BenchFlags): Promise<void> => {
   const on = machine()
-  const many = flags.repeat > 1
   if (flags.json) await print(JSON.stringify({ machine: on, results }))
   else {
-    const observers = flags.observers > 0 ? `, observers: ${flags.observers}` : ''
-    const where = flags.server
-      ? `servers: ${flags.server.join(', ')}`
-      : `nodes: ${flags.nodes.join(', ')}${observers}, on this machine`
+    const local = `nodes on this machine; observers: ${flags.observers}; workers of each node: ${flags.workers}`
+    const head = [about(on), flags.server ? `servers: ${flags.server.join(', ')}` : local]
     const costs = flags.warmup === 0 ? ['', ...results.map(costBySecond)] : []
-    await print([about(on), where, '', ...(many ? medians(results) : table(results)), ...costs].join('\n'))
+    await print([...head, '', ...table(results), ...costs].map(wrapped).join('\n'))
   }
-  for (const doubt of doubts(results)) say(`carillon: ${doubt}`)
+  for (const doubt of doubts(results)) say(wrapped(`carillon: ${doubt}`))
   if (flags.html === undefined) return
   await writeFile(flags.html, pageOf(results, on))
   say(`carillon: the report is in ${flags.html}`)
@@ -147,7 +146,8 @@ const bench = async (given: readonly string[], flags: BenchFlags): Promise<void>
     results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
   } else
     for (const count of flags.nodes) {
-      nodes = await startCluster({ nodes: count, observers: flags.observers }, flags.tokens ? { auth: 'jwt' } : {})
+      const { observers, workers, tokens } = flags
+      nodes = await startCluster({ nodes: count, observers }, { workers, ...(tokens && { auth: 'jwt' }) })
       try {
         results.push(...(await runAll(names, flags, nodes, signal)))
       } finally {
@@ -156,7 +156,8 @@ const bench = async (given: readonly string[], flags: BenchFlags): Promise<void>
     }
   await show(results, flags)
   if (results.some(({ faults }) => faults.lost + faults.doubled + faults.disordered > 0))
-    throw new Failure(1, 'messages were lost, doubled or out of order')
+    throw new Failure(1, 'messages were lost, repeated or out of order')
+  say('carillon: no message was lost, repeated or out of order')
 }
 
 export const command = (): Command =>
@@ -181,6 +182,12 @@ export const command = (): Command =>
       new Option('--observers <number>', 'observers to start; subscribers read from them')
         .default(0)
         .argParser(numberFrom(0, 15, true))
+        .conflicts('server'),
+    )
+    .addOption(
+      new Option('--workers <number>', 'processes that serve the clients of each node')
+        .default(0)
+        .argParser(numberFrom(0, 64, true))
         .conflicts('server'),
     )
     .option(
@@ -214,7 +221,7 @@ export const command = (): Command =>
         .choices([...transports])
         .default('poll'),
     )
-    .option('--workers <number>', 'processes that generate the load', numberFrom(1, 64, true))
+    .option('--generators <number>', 'processes that generate the load', numberFrom(1, 64, true))
     .option('--json', 'print all results as JSON', false)
     .option('--html <file>', 'write a page with charts')
     .action(bench)

@@ -1,85 +1,86 @@
-import { frame, plot } from '../src/admin/page/plot.js'
-import { about, cellsOf, doubts, head, type Machine, titleOf } from './report.js'
+import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { chartOf, type Make } from '../src/admin/page/chart.js'
+import { countOf, duration, short, whole } from '../src/admin/page/format.js'
+import { about, columns, doubts, isClean, latencyOf, type Machine, runsByTitle, titleOf } from './report.js'
 import type { Moment, Result } from './run.js'
+
+/** Markup, as opposed to text that must be escaped. */
+interface Html {
+  readonly html: string
+}
 
 const escaped = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
 
-const style = `
-:root{color-scheme:light dark}
-body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem}
-table{border-collapse:collapse;width:100%;font-variant-numeric:tabular-nums}
-th,td{text-align:right;padding:.3rem .6rem;border-bottom:1px solid #8884}
-th:first-child,td:first-child,td:last-child,th:last-child{text-align:left}
-figure{margin:1.5rem 0;display:inline-block;width:48%;min-width:20rem}
-svg{width:100%;height:auto;margin-top:.6rem;overflow:visible}
-svg text{font-size:11px;fill:currentColor;text-anchor:end}
-svg line{stroke:#8888}
-svg path{fill:none;stroke:currentColor;stroke-width:1.5}
-.c0{color:#2a78d6}
-.c1{color:#e0812b}
-.c2{color:#8a56c2}
-.bad{color:#c22}`
-
-const row = (cells: readonly string[], tag: 'td' | 'th'): string =>
-  `<tr>${cells.map((cell) => `<${tag}>${escaped(cell)}</${tag}>`).join('')}</tr>`
-
-const counted = (count: number, name: string): string =>
-  `${count.toLocaleString('en-US')} ${name}${count === 1 ? '' : 's'}`
-
-const chartWidth = 440
-
-const compact = (value: number): string =>
-  value.toLocaleString('en', { notation: 'compact', maximumSignificantDigits: 3 })
-
-type Lines = { readonly [name: string]: (moment: Moment) => number | undefined }
-
-const charts: { readonly [title: string]: Lines } = {
-  'Messages a second': { delivered: ({ delivered }) => delivered, published: ({ published }) => published },
-  'Latency in ms': { p50: ({ times }) => times?.p50, p99: ({ times }) => times?.p99, max: ({ times }) => times?.max },
-  'CPU time of all nodes in µs a message': { CPU: ({ cpuPerMessage }) => cpuPerMessage },
+const el: Make<Html> = (name, attributes, ...children) => {
+  const list = Object.entries(attributes).map(([key, value]) => ` ${key}="${escaped(String(value))}"`)
+  const content = children.map((child) => (typeof child === 'string' ? escaped(child) : child.html))
+  return { html: `<${name}${list.join('')}>${content.join('')}</${name}>` }
 }
 
-const chart = (title: string, lines: Lines, { moments, seconds }: Result): string => {
-  const curves = Object.values(lines).map((valueAt, i) => ({
-    className: `c${i}`,
-    dots: moments.flatMap((moment) => {
-      const value = valueAt(moment)
-      return value === undefined ? [] : [{ x: moment.seconds / seconds, value, isConnected: true }]
-    }),
-  }))
-  const shapes = plot(curves, chartWidth, { scale: 'linear', tick: compact }).map(({ tag, attributes, text = '' }) => {
-    const list = Object.entries(attributes).map(([name, value]) => ` ${name}="${value}"`)
-    return `<${tag}${list.join('')}>${text}</${tag}>`
+/** Reads a file of the status page. It is found from the root of the package, because this module is also bundled. */
+const pageFile = (name: string): string =>
+  readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
+
+const microseconds = (value: number | undefined): string => (value === undefined ? '–' : `${short(value)} µs`)
+
+const charts = [
+  { title: 'Published per second', format: short, of: ({ published }: Moment) => published },
+  { title: 'Delivered per second', format: short, of: ({ delivered }: Moment) => delivered },
+  { title: 'Latency, p99', format: duration, of: ({ times }: Moment) => times?.p99 },
+  { title: 'CPU per message', format: microseconds, of: ({ cpuPerMessage }: Moment) => cpuPerMessage },
+]
+
+const section = (result: Result): Html => {
+  const { workload, nodes, subscribers, channels, publishers, size, rate, seconds, moments } = result
+  const pace = rate > 0 ? `, ${whole(rate)} per second` : ', sent back to back'
+  const who = [countOf(subscribers, 'subscriber'), countOf(channels, 'channel'), countOf(publishers, 'publisher')]
+  const load = `${who.join(', ')}; messages of ${size} bytes${publishers > 0 ? pace : ''}`
+  const times = ['0', duration(seconds * 500), duration(seconds * 1000)]
+  const cards = charts.map(({ of, ...chart }) => {
+    const dots = moments.map((moment) => ({ x: moment.seconds / seconds, value: of(moment) }))
+    return chartOf(el, { ...chart, value: of({ ...result, times: latencyOf(result) }), dots, times })
   })
-  const names = Object.keys(lines).map((name, i) => `<b class="c${i}">${name}</b>`)
-  return `<figure><figcaption>${title}: ${names.join(', ')}</figcaption>
-<svg viewBox="0 0 ${chartWidth} ${frame.height}" role="img" aria-label="${title}">${shapes.join('')}</svg></figure>`
+  const head = el('div', { class: 'row' }, el('h2', {}, titleOf(workload, nodes)), el('p', { class: 'hint' }, load))
+  return el('section', { class: 'run' }, head, el('div', { class: 'charts' }, ...cards))
 }
 
-const section = (result: Result): string => {
-  const { workload, nodes, subscribers, channels, publishers, size, rate, seconds } = result
-  const load = rate > 0 ? `${counted(rate, 'message')} a second` : 'each as soon as the one before it has arrived'
-  const what = [counted(subscribers, 'subscriber'), counted(channels, 'channel'), counted(publishers, 'publisher')]
-  const figures = Object.entries(charts).map(([title, lines]) => chart(title, lines, result))
-  return `<h2>${escaped(titleOf(workload, nodes))}</h2>
-<p>${what.join(', ')}, ${size} bytes${publishers > 0 ? `, ${load}` : ''}. The charts span ${seconds.toFixed(1)} s.</p>
-${figures.join('\n')}`
+const explanation =
+  'Latency is the time from the planned sending of a message to its delivery: half of the messages are faster than ' +
+  'p50, and 99 % than p99. CPU is the time that all nodes spend on one delivery, and MiB is their memory. Without ' +
+  'subscribers, latency and CPU are those of a publish. Repeated runs show their median.'
+
+const summary = (results: readonly Result[], on: Machine): Html => {
+  const rows = [...runsByTitle(results)].map(([title, runs]) => {
+    const cells = Object.entries(columns).map(([name, textOf]) => el('td', { 'data-title': name }, textOf(runs)))
+    return el('tr', {}, el('th', {}, title), ...cells)
+  })
+  const titles = el('tr', {}, ...['workload', ...Object.keys(columns)].map((title) => el('th', {}, title)))
+  return el(
+    'section',
+    { class: 'card run' },
+    el('div', { class: 'row' }, el('h2', {}, 'Benchmark'), el('p', { class: 'hint' }, about(on))),
+    el('table', { class: 'stacked' }, el('thead', {}, titles), el('tbody', {}, ...rows)),
+    ...doubts(results).map((text) => el('p', { class: 'warn' }, text)),
+    el('p', { class: 'hint' }, explanation),
+  )
 }
 
-/** Returns the report of a benchmark: one HTML page without external files. */
+/** Returns the report of a benchmark: one HTML page without external files, in the style of the status page. */
 export const pageOf = (results: readonly Result[], on: Machine): string => {
-  const warnings = doubts(results).map((text) => `<p class="bad">${escaped(text)}</p>`)
+  const [logo] = /<h1>.*<\/h1>/.exec(pageFile('page.html')) ?? []
+  const failed = results.filter((result) => !isClean(result)).length
+  const verdict =
+    failed > 0
+      ? el('p', { id: 'sentence', class: 'bad' }, `${failed} of ${countOf(results.length, 'run')} failed the check.`)
+      : el('p', { id: 'sentence', class: 'good' }, 'No message was lost, repeated or out of order.')
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>Carillon benchmark</title><style>${style}</style>
-<h1>Carillon benchmark</h1>
-<p>${escaped(about(on))}</p>
-<table>${row(head, 'th')}${results.map((result) => row(cellsOf(result), 'td')).join('')}</table>
-<p>Latency is the time from the planned sending of a message to its delivery, or to its acknowledgement if nobody
-subscribes. CPU is that of all nodes, in microseconds for each delivery (each publish, if nobody subscribes), and of the
-busiest of several. Wire is what nodes send to each other for a message, in bytes for each receiving node. Clients are
-the open connections that each node counts.</p>
-${warnings.join('\n')}
-${results.map(section).join('\n')}</html>
+<title>Carillon benchmark</title>
+<style>${pageFile('page.css')}</style>
+<header>${logo}${verdict.html}</header>
+${el('main', {}, summary(results, on), ...results.map(section)).html}
+</html>
 `
 }

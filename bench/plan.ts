@@ -45,7 +45,7 @@ export interface Publication {
   readonly rate: number
 }
 
-/** The task of one worker process. */
+/** The task of one generator process. */
 export interface Job extends Pick<BenchOptions, 'keys' | 'secret'> {
   readonly database: string
   /** Prefix of channel names, which separates runs. */
@@ -98,7 +98,7 @@ interface Places {
   readonly urls: readonly string[]
   /** The last URLs belong to this many observers. Subscribers then use them, and publishers use the members. */
   readonly observers?: number
-  readonly workers: number
+  readonly generators: number
   readonly database: string
   readonly prefix: string
 }
@@ -142,8 +142,8 @@ const amountsOf = (options: BenchOptions): Amounts => {
   }
 }
 
-/** Distributes the work over nodes and workers. If possible, a channel's subscribers and publisher share a worker. */
-export const planFor = (options: BenchOptions, { urls, observers = 0, workers, database, prefix }: Places): Plan => {
+/** Distributes the work over nodes and generators. If possible, a channel's subscribers and publisher share a generator. */
+export const planFor = (options: BenchOptions, { urls, observers = 0, generators, database, prefix }: Places): Plan => {
   const { transport, through, duration, warmup, keys, secret } = options
   const amounts = amountsOf(options)
   const { workload, subscribers, channels, publishers, size, rate } = amounts
@@ -159,16 +159,16 @@ export const planFor = (options: BenchOptions, { urls, observers = 0, workers, d
     channels: publishedBy(id, publishers, channels),
     rate: rate / publishers,
   }))
-  const isHere = (channel: number, i: number, worker: number): boolean =>
-    (channels === 1 ? i : channel) % workers === worker
-  const jobs = upTo(workers).map((worker) => ({
+  const isHere = (channel: number, i: number, generator: number): boolean =>
+    (channels === 1 ? i : channel) % generators === generator
+  const jobs = upTo(generators).map((generator) => ({
     database,
-    // Each worker publishes its own messages for `catch-up`.
-    prefix: workload === 'catch-up' ? `${prefix}${worker}-` : prefix,
+    // Each generator publishes its own messages for `catch-up`.
+    prefix: workload === 'catch-up' ? `${prefix}${generator}-` : prefix,
     size,
     transport: workload === 'catch-up' ? ('poll' as const) : transport,
-    subscriptions: subscriptions.filter((each, i) => isHere(each.channels.at(-1) ?? 0, i, worker)),
-    publications: publications.filter(({ id, channels: own }) => isHere(own[0] ?? 0, id, worker)),
+    subscriptions: subscriptions.filter((each, i) => isHere(each.channels.at(-1) ?? 0, i, generator)),
+    publications: publications.filter(({ id, channels: own }) => isHere(own[0] ?? 0, id, generator)),
     retained: workload === 'catch-up' ? retainedPerChannel : 0,
     reconnects: workload === 'connect',
     keys,

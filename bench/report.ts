@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process'
 import { cpus, totalmem } from 'node:os'
 import { bar, tableOf, whole } from '../src/cli/terminal.js'
+import { reportMs } from './generators.js'
 import { median, type Times } from './histogram.js'
 import { type Moment, type Result, sum } from './run.js'
-import { reportMs } from './workers.js'
 
 /** The machine and software of a measurement. */
 export interface Machine {
@@ -39,89 +39,69 @@ export const machine = (): Machine => ({
 export const about = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
   `${cores} × ${cpu}, ${memoryGiB} GiB, Node ${node}, commit ${commit}, ${date}`
 
-const digits = (value: number | undefined, places: number): string =>
-  value === undefined ? '-' : value.toFixed(places)
-
 /** Latency of deliveries, or of publishes without subscribers. */
-const latencyOf = ({ delivery, publish }: Result): Times | undefined => delivery ?? publish
+export const latencyOf = ({ delivery, publish }: Result): Times | undefined => delivery ?? publish
 
-/** Above this load, the worker itself limits the result. */
+/** Above this load, the generator itself limits the result. */
 const busyMax = 0.9
 /** Below this share, the requested rate was not reached. */
 const rateShare = 0.98
 
-const isClean = ({ faults }: Result): boolean => Object.values(faults).every((count) => count === 0)
+export const isClean = ({ faults }: Result): boolean => Object.values(faults).every((count) => count === 0)
 
-const checkOf = (result: Result): string => {
-  if (isClean(result)) return 'ok'
-  return Object.entries(result.faults)
+const faultsOf = ({ faults }: Result): string =>
+  Object.entries(faults)
     .filter(([, count]) => count > 0)
     .map(([name, count]) => `${count} ${name}`)
-    .join(' ')
-}
-
-/** CPU time of the busiest node, if there are several. */
-const busiest = ({ cpuByNode = [] }: Result): number | undefined =>
-  cpuByNode.length > 1 ? Math.max(...cpuByNode) : undefined
-
-const columns: { readonly [title: string]: (result: Result) => string } = {
-  workload: ({ workload }) => workload,
-  nodes: ({ nodes }) => `${nodes}`,
-  'publ/s': ({ published }) => whole(published),
-  'deliv/s': ({ delivered }) => whole(delivered),
-  'p50 ms': (result) => digits(latencyOf(result)?.p50, 2),
-  p90: (result) => digits(latencyOf(result)?.p90, 2),
-  p99: (result) => digits(latencyOf(result)?.p99, 2),
-  max: (result) => digits(latencyOf(result)?.max, 2),
-  'CPU us': ({ cpuPerMessage }) => digits(cpuPerMessage, 1),
-  busiest: (result) => digits(busiest(result), 1),
-  'wire B': ({ wireBytes }) => digits(wireBytes, 0),
-  MiB: ({ memoryMiB }) => digits(memoryMiB, 0),
-  'clients by node': ({ clients }) => clients?.join(' ') ?? '-',
-  check: checkOf,
-}
-
-export const head = Object.keys(columns)
-
-export const cellsOf = (result: Result): readonly string[] => Object.values(columns).map((cellOf) => cellOf(result))
-
-export const table = (results: readonly Result[]): readonly string[] => tableOf(head, results.map(cellsOf))
-
-/** Formats the median and the range. */
-const medianWithRange = (values: readonly (number | undefined)[], places: number): string => {
-  const known = values.filter((value) => value !== undefined)
-  if (known.length === 0) return '-'
-  const [low, high] = [Math.min(...known), Math.max(...known)]
-  return `${median(known).toFixed(places)} (${low.toFixed(places)}..${high.toFixed(places)})`
-}
+    .join(', ')
 
 /** Returns the workload with the number of nodes, if there are several. */
 export const titleOf = (workload: string, nodes: number): string =>
-  nodes > 1 ? `${workload} on ${nodes} nodes` : workload
+  nodes > 1 ? `${workload}, ${nodes} nodes` : workload
 
-/** Summarizes repeated runs in one row. */
-export const medians = (results: readonly Result[]): readonly string[] =>
-  tableOf(
-    ['workload', 'nodes', 'runs', 'publ/s', 'deliv/s', 'p50 ms', 'p99 ms', 'CPU us', 'MiB', 'check'],
-    [...new Set(results.map(({ workload, nodes }) => titleOf(workload, nodes)))].map((name) => {
-      const runs = results.filter(({ workload, nodes }) => titleOf(workload, nodes) === name)
-      const [first] = runs
-      const of = (value: (run: Result) => number | undefined, places: number): string =>
-        medianWithRange(runs.map(value), places)
-      return [
-        first?.workload ?? '',
-        `${first?.nodes}`,
-        `${runs.length}`,
-        of(({ published }) => published, 0),
-        of(({ delivered }) => delivered, 0),
-        of((run) => latencyOf(run)?.p50, 2),
-        of((run) => latencyOf(run)?.p99, 2),
-        of(({ cpuPerMessage }) => cpuPerMessage, 1),
-        of(({ memoryMiB }) => memoryMiB, 0),
-        checkOf(runs.find((run) => !isClean(run)) ?? (first as Result)),
-      ]
-    }),
-  )
+/** Groups the repetitions of each measurement. */
+export const runsByTitle = (results: readonly Result[]): ReadonlyMap<string, readonly Result[]> => {
+  const runs = new Map<string, Result[]>()
+  for (const result of results) {
+    const title = titleOf(result.workload, result.nodes)
+    runs.set(title, [...(runs.get(title) ?? []), result])
+  }
+  return runs
+}
+
+/** Large values get no decimal places, so that the table stays narrow. */
+const figure = (value: number): string =>
+  value >= 100 || value === 0 ? whole(value) : value.toFixed(value < 10 ? 2 : 1)
+
+const medianOf =
+  (figureOf: (result: Result) => number | undefined) =>
+  (runs: readonly Result[]): string => {
+    const known = runs.flatMap((run) => figureOf(run) ?? [])
+    return known.length === 0 ? '-' : figure(median(known))
+  }
+
+/** These fit a terminal of 80 columns. `--json` has all figures. */
+export const columns: { readonly [title: string]: (runs: readonly Result[]) => string } = {
+  'published/s': medianOf(({ published }) => published),
+  'delivered/s': medianOf(({ delivered }) => delivered),
+  'p50 ms': medianOf((result) => latencyOf(result)?.p50),
+  'p99 ms': medianOf((result) => latencyOf(result)?.p99),
+  'CPU us': medianOf(({ cpuPerMessage }) => cpuPerMessage),
+  MiB: medianOf(({ memoryMiB }) => memoryMiB),
+}
+
+/** Says how much repeated runs differ. */
+const spreadOf = ([title, runs]: readonly [string, readonly Result[]]): readonly string[] => {
+  const costs = runs.flatMap(({ cpuPerMessage }) => cpuPerMessage ?? [])
+  const range = costs.length > 0 ? `; CPU us from ${figure(Math.min(...costs))} to ${figure(Math.max(...costs))}` : ''
+  return runs.length > 1 ? [`${title}: median of ${runs.length} runs${range}`] : []
+}
+
+export const table = (results: readonly Result[]): readonly string[] => {
+  const groups = [...runsByTitle(results)]
+  const rows = groups.map(([title, runs]) => [title, ...Object.values(columns).map((textOf) => textOf(runs))])
+  return [...tableOf(['workload', ...Object.keys(columns)], rows), ...groups.flatMap(spreadOf)]
+}
 
 /** Timers fire slightly late, so the middle of the interval counts. */
 const secondOf = ({ seconds }: Moment): number => Math.floor(seconds - reportMs / 2000)
@@ -142,13 +122,10 @@ const isShort = ({ published, rate, seconds }: Result): boolean =>
   published < rate * (rateShare - reportMs / 1000 / seconds)
 
 const doubtsOf = (result: Result): readonly string[] => {
-  const { workerBusy, rate, published } = result
+  const { generatorBusy, rate, published } = result
   const found: string[] = []
-  if (!isClean(result)) found.push(`${checkOf(result)}: these figures are not valid`)
-  if (workerBusy >= busyMax)
-    found.push(
-      `a worker was ${Math.round(workerBusy * 100)} % busy, so it was the limit: use more --workers, or fewer subscribers`,
-    )
+  if (!isClean(result)) found.push(`${faultsOf(result)}: these figures are not valid`)
+  if (generatorBusy >= busyMax) found.push('the load generator was the limit, not Carillon: use more --generators')
   if (isShort(result))
     found.push(`of ${whole(rate)} messages a second only ${whole(published)} were published: use more --publishers`)
   return found.map((text) => `${titleOf(result.workload, result.nodes)}: ${text}`)
@@ -159,6 +136,6 @@ export const doubts = (results: readonly Result[]): readonly string[] => [...new
 
 /** Formats the progress line. */
 export const progress = (name: string, share: number, { published, delivered, times }: Moment): string => {
-  const latency = times ? `, p99 ${times.p99.toFixed(1)} ms` : ''
-  return `${name} [${bar(share)}] ${whole(published)} published/s, ${whole(delivered)} delivered/s${latency}`
+  const rate = delivered > 0 ? `${whole(delivered)} delivered/s` : `${whole(published)} published/s`
+  return `${name} [${bar(share)}] ${rate}${times ? `, p99 ${figure(times.p99)} ms` : ''}`
 }

@@ -1,11 +1,11 @@
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Status } from '../src/core/protocol.js'
+import { type Counts, Generators, reportMs } from './generators.js'
 import { histogram, type Times, timesOf, unpack } from './histogram.js'
 import { credentialsOf } from './http-client.js'
 import type { Faults } from './message.js'
 import type { Amounts, Plan } from './plan.js'
-import { type Counts, reportMs, Workers } from './workers.js'
 
 export const sum = (values: readonly number[]): number => values.reduce((all, each) => all + each, 0)
 
@@ -18,7 +18,7 @@ export interface Target {
 
 /** Resources that the nodes have used so far. */
 interface Usage {
-  /** By process. Undefined if the usage of one is unknown, as for nodes on other machines. */
+  /** By node, with its workers. Undefined if the usage of one is unknown, as for nodes on other machines. */
   readonly processes: readonly ProcessUsage[] | undefined
   /** Bytes sent between the nodes. Undefined if the cluster has other nodes or one does not report them. */
   readonly peerBytes: number | undefined
@@ -34,18 +34,21 @@ interface ProcessUsage {
 /** Unit of the times in /proc/PID/stat on Linux. */
 const ticksPerSecond = 100
 
-/** Returns undefined on systems other than Linux. */
-const usageOfProcess = (pid: number): ProcessUsage | undefined => {
-  try {
-    // Skip the process name, which may contain spaces and brackets.
-    const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
-      .replace(/^.*\)\s/s, '')
-      .split(' ')
-    const resident = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]
-    const ticks = Number(fields[11]) + Number(fields[12])
-    return { cpuMs: (ticks / ticksPerSecond) * 1000, memoryMiB: Number(resident) / 1024 }
-  } catch {
-    return undefined
+/** Includes the children of the process, such as workers. Throws on systems other than Linux. */
+const usageOfProcess = (pid: number): ProcessUsage => {
+  // Skip the process name, which may contain spaces and brackets.
+  const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
+    .replace(/^.*\)\s/s, '')
+    .split(' ')
+  const resident = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]
+  const ticks = Number(fields[11]) + Number(fields[12])
+  // Some kernels lack this list.
+  const list = `/proc/${pid}/task/${pid}/children`
+  const children = (existsSync(list) && readFileSync(list, 'utf8').match(/\d+/g)) || []
+  const others = children.map(Number).map(usageOfProcess)
+  return {
+    cpuMs: (ticks / ticksPerSecond) * 1000 + sum(others.map(({ cpuMs }) => cpuMs)),
+    memoryMiB: Number(resident) / 1024 + sum(others.map(({ memoryMiB }) => memoryMiB)),
   }
 }
 
@@ -67,11 +70,14 @@ const trafficOf = async (urls: readonly string[]): Promise<Omit<Usage, 'processe
 }
 
 const processesOf = (pids: readonly number[]): Usage['processes'] => {
-  const processes = pids.map(usageOfProcess).filter((usage) => usage !== undefined)
-  return processes.length > 0 && processes.length === pids.length ? processes : undefined
+  try {
+    return pids.length > 0 ? pids.map(usageOfProcess) : undefined
+  } catch {
+    return undefined
+  }
 }
 
-/** Returns the CPU time of all these processes, or undefined if it is unknown. */
+/** Returns the CPU time of these processes and their children, or undefined if it is unknown. */
 export const cpuMsOf = (pids: readonly number[]): number | undefined =>
   processesOf(pids)?.reduce((all, { cpuMs }) => all + cpuMs, 0)
 
@@ -105,12 +111,12 @@ export interface Result extends Amounts, Omit<Moment, 'times'> {
   /** Open connections of each node at the end. */
   readonly clients: readonly number[] | undefined
   readonly faults: Faults
-  /** Load of the busiest worker, from 0 to 1. Near 1, the worker limits the result. */
-  readonly workerBusy: number
+  /** Load of the busiest generator, from 0 to 1. Near 1, the generator limits the result. */
+  readonly generatorBusy: number
   readonly moments: readonly Moment[]
 }
 
-/** Adds up the counts of the workers. */
+/** Adds up the counts of the generators. */
 class Tally {
   published = 0
   delivered = 0
@@ -139,13 +145,13 @@ export const run = async (
 ): Promise<Result> => {
   const { amounts, jobs, warmup, duration } = plan
   let tallies: readonly Tally[] = []
-  const workers = new Workers(jobs, (counts) => {
+  const generators = new Generators(jobs, (counts) => {
     for (const tally of tallies) tally.add(counts)
   })
-  signal.addEventListener('abort', () => workers.end(), { once: true })
+  signal.addEventListener('abort', () => generators.end(), { once: true })
   try {
-    await workers.prepare(jobs)
-    workers.run()
+    await generators.prepare(jobs)
+    generators.run()
     await sleep(warmup * 1000)
     const before = await usageOf(target)
     const total = new Tally()
@@ -154,7 +160,7 @@ export const run = async (
     const end = start + duration * 1000
     let last = start
     let lastCpuMs = cpuMsOf(target.pids)
-    // In a shorter interval, a worker may have reported nothing.
+    // In a shorter interval, a generator may have reported nothing.
     while (end - last > reportMs * intervalShare) {
       const interval = new Tally()
       tallies = [total, interval]
@@ -189,13 +195,13 @@ export const run = async (
       delivered: total.delivered / seconds,
       delivery: timesOf(total.delivery),
       publish: timesOf(total.publish),
-      workerBusy: total.busy,
+      generatorBusy: total.busy,
       moments,
       ...costOf(before, await usageOf(target), total, nodes),
-      faults: await workers.finish(),
+      faults: await generators.finish(),
     }
   } finally {
-    workers.end()
+    generators.end()
   }
 }
 

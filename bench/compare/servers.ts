@@ -2,7 +2,7 @@
 // libnginx-mod-nchan, nats-server and redis-server. The clients are plain sockets, so that all servers get equal load.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -228,9 +228,6 @@ const generate = (server: Server, port: number, load: Load) => {
   return { count: () => (subscribers > 0 ? counts.delivered : counts.published), end }
 }
 
-const withChildren = (pid: number): readonly number[] =>
-  `${pid} ${readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')}`.trim().split(' ').map(Number)
-
 interface Seconds {
   readonly warmup: number
   readonly duration: number
@@ -242,7 +239,7 @@ const measure = async (server: Server, load: Load, { warmup, duration }: Seconds
   const { port, pids, stop } = await server.start(folder)
   const { count, end } = generate(server, port, load)
   try {
-    const cpuMs = (): number => cpuMsOf(pids.flatMap(withChildren)) ?? Number.NaN
+    const cpuMs = (): number => cpuMsOf(pids) ?? Number.NaN
     await sleep(warmup * 1000)
     const before = { cpuMs: cpuMs(), count: count() }
     await sleep(duration * 1000)

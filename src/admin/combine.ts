@@ -8,6 +8,7 @@ const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'dup
 const clientGauges: ReadonlySet<string> = new Set([
   'subscriptions',
   'memory_bytes',
+  'resident_bytes',
   'streams',
   'subscribers',
   'publishing',

@@ -1,11 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { stripVTControlCharacters } from 'node:util'
 import type { Command } from 'commander'
 import type { CarillonError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
 import { askCluster, outcomeOf } from './client.js'
 import { addServerFlags, commandOf, type ServerFlags, secondsFrom } from './flags.js'
-import { bold, type Cells, Failure, onInterrupt, print, say, tableOf, whole } from './terminal.js'
+import { bold, type Cells, Failure, fitted, onInterrupt, print, say, tableOf, whole } from './terminal.js'
 
 const titled = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
   const [title = '', ...lines] = tableOf(head, rows)
@@ -125,10 +124,6 @@ const ask = async (servers: readonly string[]): Promise<Answer> => {
     )
   return { server, text, status: json as NodeStatus }
 }
-
-/** Cuts a line to the width of the terminal: a wrapped line would push the first lines off the screen. */
-const fitted = (line: string, columns: number): string =>
-  stripVTControlCharacters(line).length <= columns ? line : `${stripVTControlCharacters(line).slice(0, columns - 1)}…`
 
 /** Writes over the previous text line by line, because a cleared screen flickers. */
 export const redrawn = (lines: readonly string[], rows: number, columns: number): string =>

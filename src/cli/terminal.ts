@@ -1,3 +1,5 @@
+import { stripVTControlCharacters } from 'node:util'
+
 /** 1 failed, 2 wrong usage, 3 not reachable or not ready, 130 interrupted. */
 type ExitCode = 1 | 2 | 3 | 130
 
@@ -56,6 +58,20 @@ export const bold = (text: string): string => {
   return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[1m${text}\u001b[22m` : text
 }
 
+/** Cuts a line to the width of the terminal. A line that wraps cannot be redrawn. */
+export const fitted = (line: string, columns: number): string => {
+  const text = stripVTControlCharacters(line)
+  return text.length <= columns ? line : `${text.slice(0, columns - 1)}…`
+}
+
+/** Breaks a line between words, so that it fits 80 columns. The rest is indented. */
+export const wrapped = (line: string): string => {
+  const end = line.lastIndexOf(' ', 80)
+  const indent = ' '.repeat(Math.max(2, line.search(/\S/)))
+  if (line.length <= 80 || end < indent.length) return line
+  return `${line.slice(0, end)}\n${wrapped(indent + line.slice(end).trimStart())}`
+}
+
 export type Cells = readonly (string | number)[]
 
 /** Aligns rows in columns. Numbers are aligned to the right. */
@@ -74,7 +90,7 @@ export const tableOf = (head: readonly string[], rows: readonly Cells[]): readon
 /** Formats a whole number with thousands separators. */
 export const whole = (value: number): string => Math.round(value).toLocaleString('en-US')
 
-const width = 24
+const width = 16
 const everyPlainMs = 5000
 
 /** Draws a progress bar for a share from 0 to 1. */
@@ -90,7 +106,7 @@ export class ProgressLine {
 
   /** Shows the text on a terminal only. */
   show(text: string): void {
-    if (this.#live) process.stderr.write(`\r\u001b[K${text}`)
+    if (this.#live) process.stderr.write(`\r\u001b[K${fitted(text, (process.stderr.columns || 80) - 1)}`)
   }
 
   /** Shows the text. Without a terminal, it prints a line at most every five seconds. */

@@ -12,7 +12,7 @@ import { type Progress, probe, type VerifyOptions, verify as verifyNodes } from 
 import { tokenOfUser } from './client.js'
 import { commandOf, databaseOption, numberFrom, parseServers, secondsFrom } from './flags.js'
 import { placesFor, plansFor } from './local-nodes.js'
-import { bar, Failure, ProgressLine, print, say, tableOf, whole } from './terminal.js'
+import { bar, Failure, ProgressLine, print, say, tableOf, whole, wrapped } from './terminal.js'
 
 /** Limits so high that nothing is evicted during the run. Every missing message is then a violation. */
 const nodeOptions = {
@@ -76,19 +76,19 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
 }
 
 const meanings: { readonly [kind in Kind]: string } = {
-  lost: 'acknowledged but never delivered, and no gap reported',
-  'unsignalled gap': 'delivered to others but missing here, and no gap reported',
+  lost: 'acknowledged, never delivered, and no gap reported',
+  'unsignalled gap': 'only others received it, and no gap reported',
   doubled: 'delivered more than once',
-  'out of order': 'orders differ between subscribers or from the publisher',
+  'out of order': 'subscribers or the publisher disagree on the order',
   phantom: 'delivered although refused or never published',
   altered: 'content differs from the published message',
   'another id': 'ids differ between subscribers',
-  'wrong outcome': 'a repeated key was not recognised, or there were too few copies',
+  'wrong outcome': 'a repeated key was not recognised, or too few copies',
   'ready and deaf': 'a node served polls, but lacked an old message',
   ghost: 'a member was listed long after it had left',
   'false leave': 'a member was missing from a list while it was present',
   'node failed': 'a node crashed',
-  stuck: 'the cluster did not recover, or a subscriber did not reach the end',
+  stuck: 'the cluster or a subscriber did not recover',
 }
 
 const checks = ({ rows }: Verdict): readonly string[] =>
@@ -115,16 +115,12 @@ const waits = (verdict: Verdict): readonly string[] =>
 export const verdictLines = (verdict: Verdict): readonly string[] => {
   const { seed, seconds, faults, excused, complete } = verdict
   const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
-  return [
+  const head = [
     `seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so only events until then were checked'}`,
     ...aboutLoad(verdict),
     ...(Object.keys(excused).length > 0 ? [`not promised, and so not counted: ${listed(excused)}`] : []),
-    '',
-    ...checks(verdict),
-    '',
-    ...waits(verdict),
-    ...evidence(verdict),
   ]
+  return [...head.map(wrapped), '', ...checks(verdict), '', ...waits(verdict), ...evidence(verdict)]
 }
 
 /** Lists the violations in a few words. */

@@ -96,6 +96,16 @@ const fingerprintLength = 6
 
 const gauges = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
 
+const processGauges = (): Status['gauges'] => {
+  const uptime = { uptime_seconds: Math.round(process.uptime()) }
+  try {
+    return { ...uptime, resident_bytes: process.memoryUsage.rss() }
+  } catch {
+    // On Linux this reads a file, which fails when no file descriptor is left.
+    return uptime
+  }
+}
+
 /** Returns the access control that the options ask for. Undefined if everyone may publish and subscribe. */
 export const createAuthenticator = (
   options: Options & AuthLimits,
@@ -259,7 +269,7 @@ export class Node implements InnerBus {
     return {
       ...engine,
       counters: { ...engine.counters, ...this.#backend.counters },
-      gauges: { ...engine.gauges, ...Object.fromEntries(seconds) },
+      gauges: { ...engine.gauges, ...Object.fromEntries(seconds), ...processGauges() },
       nodeInternals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
       ...(secret && { secretFingerprint: fingerprintOf(secret).slice(0, fingerprintLength) }),

@@ -1,5 +1,5 @@
 import { elementById, Keyed, setAttributes, setText, svg } from './dom.js'
-import { perSecond, type Standing, sentence, shortened, standings } from './format.js'
+import { type Standing, sentence, shortened, standings } from './format.js'
 import { between, layout, type Spot } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
 
@@ -14,48 +14,36 @@ const glyphs: { readonly [S in Standing]: string } = {
   down: 'M-3.8-3.800L3.8 3.800M3.8-3.800L-3.8 3.8',
 }
 
-const slow = 16
-const fast = 1.2
-
-/** Returns the duration of the animation. It has few steps, because each change makes the dots jump. */
-const flowDuration = (rate: number): string =>
-  `${Math.max(fast, slow / (1 + Math.round(Math.log2(1 + rate)))).toFixed(1)}s`
-
 class NodeShape {
   readonly root = svg('g')
   readonly #disc = svg('circle', { class: 'disc' })
-  readonly #ring = svg('circle', { class: 'ring' })
   readonly #glyph = svg('path', { class: 'glyph' })
   readonly #name = svg('text', { class: 'name' })
   readonly #note = svg('text', { class: 'note' })
   readonly #title = svg('title')
 
   constructor() {
-    this.root.append(this.#title, this.#ring, this.#disc, this.#glyph, this.#name, this.#note)
+    this.root.append(this.#title, this.#disc, this.#glyph, this.#name, this.#note)
   }
 
   draw(node: NodeModel, { x, y }: Spot, radius: number, width: number): void {
-    const { name, label, standing, colour, isHeard, isObserver, lag, point } = node
+    const { name, label, standing, isObserver } = node
     const { is, tone } = standings[standing]
     setAttributes(this.root, {
-      class: `node ${standing} ${tone} c${colour % 8}${isHeard ? ' heard' : ''}`,
+      class: `node ${standing} ${tone}${isObserver ? ' observer' : ''}`,
       transform: `translate(${x} ${y})`,
     })
     setAttributes(this.#disc, { r: radius })
-    setAttributes(this.#ring, { r: radius + 5 })
     setAttributes(this.#glyph, { d: glyphs[standing], transform: `scale(${radius / 11})` })
     const isSmall = radius < 10
     const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
     setAttributes(this.#name, { y: radius + 19 })
     setAttributes(this.#note, { y: radius + 34 })
     setText(this.#name, isSmall ? '' : shortened(label, letters))
-    const rate = point?.published === undefined ? '' : `${perSecond(point.published)}/s`
-    const said =
-      standing === 'ready'
-        ? [isObserver ? 'observer' : rate, lag > 0 ? `lag ${lag}` : ''].filter(Boolean).join(' · ')
-        : is.split(':')[0]
-    setText(this.#note, isSmall ? '' : (said ?? ''))
-    setText(this.#title, `${name}: ${is}${lag > 0 ? `, lag ${lag}` : ''}`)
+    const [state = ''] = is.split(':')
+    const role = isObserver ? 'observer' : ''
+    setText(this.#note, isSmall ? '' : standing === 'ready' ? role : state)
+    setText(this.#title, `${name}: ${is}`)
   }
 }
 
@@ -70,25 +58,22 @@ class LinkShape {
     this.root.append(this.#wire, this.#forth, this.#back, this.#cut)
   }
 
-  draw({ state, forth, back }: LinkModel, [a, b]: readonly [Spot, Spot], colours: readonly [number, number]): void {
+  draw({ state, forth, back }: LinkModel, [a, b]: readonly [Spot, Spot]): void {
     setAttributes(this.root, { class: `link ${state}` })
     setAttributes(this.#wire, { x1: a.x, y1: a.y, x2: b.x, y2: b.y })
     setAttributes(this.#cut, { transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2})` })
-    this.#stream(this.#forth, forth, a, b, colours[0])
-    this.#stream(this.#back, back, b, a, colours[1])
+    this.#stream(this.#forth, forth, a, b)
+    this.#stream(this.#back, back, b, a)
   }
 
-  #stream(line: SVGLineElement, rate: number, from: Spot, to: Spot, colour: number): void {
-    setAttributes(line, { x1: from.x, y1: from.y, x2: to.x, y2: to.y })
-    setAttributes(line, { class: `flow c${colour % 8}${rate > 0 ? ' on' : ''}` })
-    if (rate > 0) line.style.animationDuration = flowDuration(rate)
+  #stream(line: SVGLineElement, isOn: boolean, from: Spot, to: Spot): void {
+    setAttributes(line, { x1: from.x, y1: from.y, x2: to.x, y2: to.y, class: isOn ? 'flow on' : 'flow' })
   }
 }
 
 export class ClusterGraph {
   readonly #root: SVGSVGElement
   readonly #title: Element
-  readonly #view = svg('path', { class: 'view' })
   readonly #links: Keyed<LinkModel, LinkShape>
   readonly #nodes: Keyed<NodeModel, NodeShape>
 
@@ -96,27 +81,21 @@ export class ClusterGraph {
     this.#root = root
     this.#title = elementById('picture-title')
     const [links, nodes] = [svg('g'), svg('g')]
-    root.append(this.#view, links, nodes)
+    root.append(links, nodes)
     this.#links = new Keyed(links, () => new LinkShape())
     this.#nodes = new Keyed(nodes, () => new NodeShape())
   }
 
   draw({ nodes, links }: Model): void {
     const box = this.#root.getBoundingClientRect()
-    const [width, height] = [Math.max(240, Math.round(box.width)), Math.max(200, Math.round(box.height))]
+    const [width, height] = [Math.max(240, Math.round(box.width)), Math.max(100, Math.round(box.height))]
     setAttributes(this.#root, { viewBox: `0 0 ${width} ${height}` })
     const { spots, radius } = layout(nodes.length, width, height)
     const spotOf = (i: number): Spot => spots[i] ?? { x: 0, y: 0 }
-    const inView = spots.filter((_, i) => nodes[i]?.inView && nodes[i]?.standing !== 'down')
-    setAttributes(this.#view, {
-      d: inView.length > 0 ? `M${inView.map(({ x, y }) => `${x} ${y}`).join('L')}Z` : 'M0 0',
-    })
-    this.#view.style.strokeWidth = `${radius * 2 + 36}px`
-    this.#view.style.display = inView.length > 0 ? '' : 'none'
     const namesOf = ({ from, to }: LinkModel): string => JSON.stringify([nodes[from]?.name, nodes[to]?.name])
     this.#links.show(links, namesOf, (shape, link) => {
       const ends = between(spotOf(link.from), spotOf(link.to), radius + 6)
-      shape.draw(link, ends, [nodes[link.from]?.colour ?? 0, nodes[link.to]?.colour ?? 0])
+      shape.draw(link, ends)
     })
     this.#nodes.show(
       nodes,
@@ -126,7 +105,7 @@ export class ClusterGraph {
     const broken = links.filter(({ state }) => state === 'broken').length
     setText(
       this.#title,
-      `${sentence(nodes).text}${broken > 0 ? ` Broken links: ${broken}.` : ''} The table below has the details.`,
+      `${sentence(nodes).text}${broken > 0 ? ` Broken links: ${broken}.` : ''} The table has the details.`,
     )
   }
 }

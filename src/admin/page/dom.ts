@@ -1,11 +1,8 @@
+import type { Attributes } from './chart.js'
 import type { Tone } from './format.js'
 import type { PollerPorts } from './poller.js'
 
 type Child = Node | string
-
-interface Attributes {
-  readonly [name: string]: string | number | boolean | undefined
-}
 
 export const setAttributes = (element: Element, attributes: Attributes): void => {
   for (const [name, value] of Object.entries(attributes)) {

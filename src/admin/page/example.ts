@@ -1,14 +1,13 @@
 import { type Client, connect } from '../../client/browser.js'
 import type { Event, Presence, Status } from '../../client/public.js'
-import type { MemberStatus } from '../../core/protocol.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
-import { duration, standingOf, standings, type Tone, tallyOf } from './format.js'
-import { Poller } from './poller.js'
+import { duration, standings, type Tone, tallyOf } from './format.js'
+import { modelOf, type NodeModel } from './model.js'
+import { Poller, unreachable } from './poller.js'
 import { storedToken } from './token.js'
 
 interface PersonOptions {
   readonly name: string
-  readonly colour: number
   /** Node to start with. After a failure, the client continues at another one. */
   readonly server: string
   readonly database: string
@@ -28,7 +27,7 @@ const typingMs = 4000
 
 /** Shows one person who is online and who is typing. A cluster that refuses these channels leaves the line empty. */
 class Company {
-  readonly root = el('p', { class: 'company' })
+  readonly root = el('p', { class: 'company hint' })
   /** The timer of each name that is typing. */
   readonly #typing = new Map<string, ReturnType<typeof setTimeout>>()
   readonly #room: Presence
@@ -84,7 +83,7 @@ class Person {
   readonly received: string[] = []
   readonly #options: PersonOptions
   readonly #client: Client
-  readonly #state = el('p', { role: 'status' }, 'Connecting…')
+  readonly #state = el('p', { class: 'hint', role: 'status' }, 'Connecting…')
   readonly #stop = el('button', { type: 'button', class: 'stop', hidden: true })
   readonly #messages: HTMLElement
   readonly #company: Company
@@ -92,11 +91,12 @@ class Person {
   #server: string | undefined
 
   constructor(options: PersonOptions) {
-    const { name, colour, server, database, channel, token } = options
+    const { name, server, database, channel, token } = options
     this.#options = options
     this.#messages = el('ol', { class: 'messages', tabindex: 0, 'aria-label': `Messages that ${name} sees` })
     const text = el('input', { 'aria-label': `Message from ${name}`, placeholder: `Write as ${name}`, maxlength: 2000 })
     text.autocomplete = 'off'
+    text.className = 'grow'
     const form = el('form', { class: 'writing' }, text, el('button', { class: 'main' }, 'Send'))
     form.addEventListener('submit', (event) => {
       event.preventDefault()
@@ -104,15 +104,11 @@ class Person {
       text.value = ''
     })
     this.#stop.addEventListener('click', () => void this.#stopNode())
-    const avatar = el('span', { class: `avatar c${colour}`, 'aria-hidden': 'true' }, name.charAt(0))
-    const head = el('div', { class: 'person-head' }, avatar, el('div', {}, el('h3', {}, name), this.#state), this.#stop)
-    // Short checks find a node that hangs after a few seconds.
-    this.#client = connect({
-      servers: [server],
-      database,
-      checkMs: 3000,
-      ...(token === '' ? {} : { token }),
-    })
+    const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
+    const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
+    const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
+    // The first check finds the other nodes. Later ones would balance the load, and could move both people to one node.
+    this.#client = connect({ servers: [server], database, checkMs: 3_600_000, ...(token && { token }) })
     this.#company = new Company(this.#client, channel, name)
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]
@@ -198,8 +194,10 @@ class Person {
   }
 }
 
-/** How long Ben waits for a second node before he uses the same one as Ann. */
-const secondNodeMs = 3000
+/** How long the page waits for a second node to join, before Ann and Ben share one. */
+const secondNodeMs = 1500
+/** The same, if a second node is known, but is slow to respond or to become ready. */
+const slowNodeMs = 15_000
 const writeEveryMs = 500
 
 /** Base URL of the node that served this page. A proxy may add a path. */
@@ -228,7 +226,6 @@ const invite = (name: string, server: string): void => {
     channel,
     token,
     changed: showTally,
-    colour: people.length,
     nameOf: (url) => poller.nameOf(url),
     stopNode: isTrial ? stopNode : undefined,
   })
@@ -242,18 +239,14 @@ const showTally = (): void => {
   if (text !== '') setMessage(elementById('summary'), text, tone)
 }
 
-const nodes = new Keyed(elementById('nodes'), ({ name }: MemberStatus) =>
-  el('li', {}, el('i', { class: 'dot' }), el('bdi', {}, name), el('span')),
-)
+const nodes = new Keyed(elementById('nodes'), ({ name }: NodeModel) => el('li', {}, el('bdi', {}, name), el('span')))
 
 const showNodes = (): void => {
-  const members = [...(poller.listening.report?.status.members ?? [])]
-  members.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
   nodes.show(
-    members,
+    modelOf(poller).nodes,
     ({ name }) => name,
-    (item, member) => {
-      const { is, tone } = standings[standingOf(member, undefined)]
+    (item, { standing }) => {
+      const { is, tone } = standings[standing]
       if (item.lastElementChild) setText(item.lastElementChild, is)
       setTone(item, tone)
     },
@@ -262,14 +255,17 @@ const showNodes = (): void => {
 
 const startMs = performance.now()
 
-/** Ann uses the node that served the page, and Ben another one as soon as one responds. */
+/** Ann uses the node that served the page, and Ben the first other one that responds. */
 const seatPeople = (): void => {
   const [first, ...others] = poller.sources
-  if (people.length === 0 && first?.report) invite('Ann', home)
-  if (people.length !== 1) return
+  if (people.length > 0 || !first?.report) return
   const second = others.find(({ report }) => report?.status.ready)
-  if (second) invite('Ben', second.url)
-  else if (performance.now() - startMs > secondNodeMs) invite('Ben', home)
+  const isPending = others.some(({ refused, silence }) => !refused && silence !== unreachable)
+  if (!second && performance.now() - startMs < (isPending ? slowNodeMs : secondNodeMs)) return
+  invite('Ann', home)
+  invite('Ben', second?.url ?? home)
+  elementById('apart').hidden = !second
+  elementById('together').hidden = !!second
 }
 
 const poller: Poller = new Poller(

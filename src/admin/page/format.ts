@@ -3,10 +3,12 @@ import type { MemberStatus, Status } from '../../core/protocol.js'
 export const whole = (count: number): string => Math.round(count).toLocaleString('en')
 
 /** Formats 12,500 as 12.5K. */
-export const short = (count: number): string =>
-  count < 10_000
-    ? count.toLocaleString('en')
+export const short = (count: number | undefined): string =>
+  count === undefined || count < 10_000
+    ? perSecond(count)
     : count.toLocaleString('en', { notation: 'compact', maximumSignificantDigits: 3 })
+
+export const countOf = (count: number, noun: string): string => `${whole(count)} ${noun}${count === 1 ? '' : 's'}`
 
 /** Formats a rate in messages per second. */
 export const perSecond = (rate: number | undefined): string => {
@@ -21,12 +23,13 @@ export const duration = (ms: number | undefined): string => {
   if (ms === undefined) return '–'
   if (ms < 1000) return `${tenths(ms)} ms`
   if (ms < 60_000) return `${tenths(ms / 1000)} s`
-  return ms < 3_600_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`
+  if (ms < 3_600_000) return `${Math.round(ms / 60_000)} min`
+  return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`
 }
 
 export const bytes = (size: number): string => {
   if (size < 1024) return `${size} bytes`
-  return size < 2 ** 20 ? `${(size / 1024).toFixed(1)} KiB` : `${(size / 2 ** 20).toFixed(1)} MiB`
+  return size < 2 ** 20 ? `${tenths(size / 1024)} KiB` : `${tenths(size / 2 ** 20)} MiB`
 }
 
 /** Shortens text in the middle, because host names and ports differ at the ends. */
@@ -86,6 +89,7 @@ export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
 interface NodeStanding {
   readonly name: string
   readonly standing: Standing
+  readonly isObserver?: boolean
 }
 
 export interface Sentence {
@@ -98,6 +102,8 @@ const listOf = (names: readonly string[]): string =>
 
 /** Describes the state of the cluster in one sentence. */
 export const sentence = (nodes: readonly NodeStanding[]): Sentence => {
+  // Behind a proxy, only admins learn of the nodes.
+  if (nodes.length === 0) return { text: 'The node responds.', tone: 'good' }
   const said: string[] = []
   let tone: Tone = 'good'
   for (const [standing, { is, tone: its }] of Object.entries(standings)) {
@@ -108,7 +114,10 @@ export const sentence = (nodes: readonly NodeStanding[]): Sentence => {
     if (its === 'bad' || tone === 'good') tone = its
   }
   if (said.length > 0) return { text: `${said.join('; ')}.`, tone }
-  return { text: nodes.length === 1 ? 'The node is ready.' : `All ${nodes.length} nodes are ready.`, tone: 'good' }
+  const observers = nodes.filter(({ isObserver }) => isObserver).length
+  const members = nodes.length - observers === 1 ? 'The node' : `All ${nodes.length - observers} nodes`
+  if (observers > 0) return { text: `${members} and ${countOf(observers, 'observer')} are ready.`, tone }
+  return { text: `${members} ${nodes.length === 1 ? 'is' : 'are'} ready.`, tone }
 }
 
 /** Messages that this page published, and the ids that each person has received, in order. */
@@ -116,8 +125,6 @@ interface Exchange {
   readonly sent: readonly string[]
   readonly received: readonly (readonly string[])[]
 }
-
-const countOf = (count: number): string => `${count} ${count === 1 ? 'message' : 'messages'}`
 
 const isEqual = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((id, i) => id === b[i])
@@ -129,11 +136,12 @@ export const tallyOf = ({ sent, received }: Exchange): Sentence => {
   const lists = received.map((ids) => ids.filter((id) => own.has(id)))
   if (lists.some((ids) => new Set(ids).size < ids.length)) return { text: 'A message arrived twice.', tone: 'bad' }
   const missing = Math.max(...lists.map((ids) => sent.length - ids.length))
-  if (missing > 0) return { text: `${countOf(sent.length)} sent, ${missing} not yet received by both.`, tone: 'warn' }
+  if (missing > 0)
+    return { text: `${countOf(sent.length, 'message')} sent, ${missing} not yet received by both.`, tone: 'warn' }
   if (!lists.every((ids) => isEqual(ids, lists[0] ?? [])))
     return { text: 'Ann and Ben received different orders.', tone: 'bad' }
   return {
-    text: `${countOf(sent.length)} sent. Ann and Ben have all of them, once and in the same order.`,
+    text: `${countOf(sent.length, 'message')} sent. Ann and Ben have all of them, once and in the same order.`,
     tone: 'good',
   }
 }

@@ -3,9 +3,9 @@ export interface Spot {
   readonly y: number
 }
 
-/** Space for the name and note below a node and the ring above it. */
+/** Space for the name and note below a node, and above it. */
 const below = 42
-const above = 20
+const above = 8
 
 /** Scales the values to the range. Equal values are placed in the middle. */
 const stretch = (values: readonly number[], from: number, to: number): readonly number[] => {

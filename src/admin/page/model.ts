@@ -1,7 +1,7 @@
 import type { MemberStatus } from '../../core/protocol.js'
 import { type Standing, standingOf } from './format.js'
-import type { History, Point } from './history.js'
-import type { Poller } from './poller.js'
+import type { Poller, Report } from './poller.js'
+import type { Point } from './rates.js'
 
 /** Shorter names are never shortened. */
 const longMin = 17
@@ -40,18 +40,14 @@ export interface NodeModel {
   readonly label: string
   readonly url: string
   readonly standing: Standing
-  readonly inView: boolean
   readonly isObserver: boolean
-  /** True for the node whose report is shown. */
-  readonly isHeard: boolean
-  readonly colour: number
-  /** Records of the current node that this node has not confirmed. */
-  readonly lag: number
-  readonly subscribers: number
+  /** True if requests of this page to the node fail, although the cluster may reach it. */
+  readonly isHidden: boolean
+  readonly subscribers: number | undefined
   readonly heardMs: number
+  /** What the node says of itself. */
+  readonly own: Report['status'] | undefined
   readonly point: Point | undefined
-  /** Why this page gets no response, although the node is alive. */
-  readonly silence: string | undefined
 }
 
 export interface LinkModel {
@@ -59,9 +55,9 @@ export interface LinkModel {
   readonly to: number
   /** `broken`: one node does not hear the other. `doubtful`: one node is suspect. */
   readonly state: 'up' | 'broken' | 'doubtful'
-  /** Messages per second in each direction. */
-  readonly forth: number
-  readonly back: number
+  /** True if messages flow in this direction. */
+  readonly forth: boolean
+  readonly back: boolean
 }
 
 export interface Model {
@@ -77,7 +73,7 @@ const linkState = (a: MemberStatus, b: MemberStatus): LinkModel['state'] => {
   return a.unheard.includes(b.id) || b.unheard.includes(a.id) ? 'broken' : 'up'
 }
 
-const linksOf = (members: readonly MemberStatus[], rates: readonly number[]): readonly LinkModel[] =>
+const linksOf = (members: readonly MemberStatus[], publishes: readonly boolean[]): readonly LinkModel[] =>
   members.flatMap((a, from) =>
     members.slice(from + 1).flatMap((b, i) => {
       if (a.state === 'down' || b.state === 'down') return []
@@ -85,63 +81,64 @@ const linksOf = (members: readonly MemberStatus[], rates: readonly number[]): re
       const to = from + 1 + i
       if (state !== 'broken' && members.length > meshMax) return []
       const isFlowing = state === 'up' && a.inView && b.inView
-      return [{ from, to, state, forth: isFlowing ? (rates[from] ?? 0) : 0, back: isFlowing ? (rates[to] ?? 0) : 0 }]
+      return [{ from, to, state, forth: isFlowing && !!publishes[from], back: isFlowing && !!publishes[to] }]
     }),
   )
 
-/** Assigns a permanent colour to each name. */
-export class Colours {
-  readonly #given = new Map<string, number>()
-
-  of(name: string): number {
-    const colour = this.#given.get(name) ?? this.#given.size
-    this.#given.set(name, colour)
-    return colour
-  }
-}
+/** Sorts node-2 before node-10. */
+export const byText = (a: string, b: string): number => a.localeCompare(b, 'en', { numeric: true })
 
 const byName = <Named extends { readonly name: string }>(nodes: readonly Named[]): Named[] =>
-  [...nodes].sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
+  [...nodes].sort((a, b) => byText(a.name, b.name))
 
 /** Combines the latest reports into what the page shows: members first, then observers. */
-export const modelOf = (poller: Poller, history: History, colours: Colours, nowMs: number): Model => {
+export const modelOf = (poller: Poller): Model => {
   const status = poller.listening.report?.status
   const members = byName(status?.members ?? [])
   const observers = byName(poller.observers).map(
-    (each) =>
-      ({ ...each, self: each.name === status?.name, state: 'alive', inView: false, lag: 0, heardMs: 0 }) as const,
+    (each) => ({ ...each, state: 'alive', inView: true, heardMs: 0 }) as const,
   )
   const all = [...members, ...observers]
   const labels = labelsOf(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
-    const { name, url, self, state, ready, lag, subscribers, heardMs, inView } = node
-    const isObserver = i >= members.length
-    const own = poller.own(name)?.status
-    const source = poller.sources.find((each) => each.url === url)
-    const standing = standingOf({ state, ready, inView: inView || isObserver }, own?.state)
+    const { name, url, state, subscribers, heardMs } = node
+    const { status: own, point } = (state === 'down' ? undefined : poller.own(name)) ?? {}
     return {
       name,
       label: labels[i] ?? name,
       url,
-      inView,
-      lag,
-      subscribers: own?.gauges['subscribers'] ?? subscribers ?? 0,
+      standing: standingOf(node, own?.state),
+      isObserver: i >= members.length,
+      isHidden: !own && poller.sources.some((source) => source.url === url && source.silence !== undefined),
+      subscribers: state === 'down' ? undefined : subscribers,
       heardMs,
-      standing,
-      isObserver,
-      isHeard: self,
-      colour: colours.of(name),
-      point: standing === 'down' ? undefined : history.latest(name, nowMs),
-      silence: own ? undefined : source?.silence,
+      own,
+      point,
     }
   })
-  const rates = nodes.map(({ point }) => point?.published ?? 0)
+  const publishes = nodes.map(({ point }) => !!point?.published)
   const followed = observers.flatMap(({ follows }, i): LinkModel[] => {
     const from = members.findIndex(({ name }) => name === follows)
-    return from < 0
-      ? []
-      : [{ from, to: members.length + i, state: 'up', forth: nodes[from]?.point?.committed ?? 0, back: 0 }]
+    const forth = !!nodes[from]?.point?.committed
+    return from < 0 ? [] : [{ from, to: members.length + i, state: 'up', forth, back: false }]
   })
   // Nodes on JetStream have no links.
-  return { nodes, links: status?.log.kind === 'mesh' ? [...linksOf(members, rates), ...followed] : [] }
+  return { nodes, links: status?.log.kind === 'mesh' ? [...linksOf(members, publishes), ...followed] : [] }
+}
+
+/** A total is undefined if no node reports its part. */
+export type Totals = { readonly [Name in 'subscribers' | 'published' | 'delivered' | 'delivery99']: number | undefined }
+
+/** Adds up the nodes. The latency is that of the slowest node. */
+export const totalsOf = (nodes: readonly NodeModel[]): Totals => {
+  const total = (partOf: (node: NodeModel) => number | undefined, combine = (a: number, b: number) => a + b) => {
+    const parts = nodes.flatMap((node) => partOf(node) ?? [])
+    return parts.length === 0 ? undefined : parts.reduce((a, b) => combine(a, b))
+  }
+  return {
+    subscribers: total(({ subscribers }) => subscribers),
+    published: total(({ point }) => point?.published),
+    delivered: total(({ point }) => point?.delivered),
+    delivery99: total(({ point }) => point?.delivery99, Math.max),
+  }
 }

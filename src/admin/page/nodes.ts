@@ -1,36 +1,44 @@
-import { el, Keyed, setCells, setTone } from './dom.js'
-import { duration, perSecond, standings, whole } from './format.js'
+import { el, elementById, Keyed, setCells, setText, setTone } from './dom.js'
+import { bytes, duration, perSecond, standings, whole } from './format.js'
 import type { NodeModel } from './model.js'
 
-const columns = ['state', 'number', 'number', 'number', 'number wide', 'number wide', 'number wide'] as const
-
-const stateOf = ({ standing, silence, heardMs, isObserver }: NodeModel): string => {
+const stateOf = ({ standing, heardMs, isObserver }: NodeModel): string => {
   const is = `${standings[standing].is}${isObserver ? ' (observer)' : ''}`
-  if (standing === 'down') return `${is}, last heard ${duration(heardMs)} ago`
-  return silence !== undefined && standing === 'ready' ? `${is}; not reachable from this page: ${silence}` : is
+  return standing === 'down' ? `${is} for ${duration(heardMs)}` : is
 }
 
-const cells = (node: NodeModel): readonly string[] => {
-  const { standing, lag, subscribers, isHeard, isObserver, point } = node
-  const isDown = standing === 'down'
-  return [
-    stateOf(node),
-    perSecond(point?.published),
-    perSecond(point?.delivered),
-    isDown ? '–' : whole(subscribers),
-    duration(point?.publish99),
-    duration(point?.delivery99),
-    isHeard || isDown || isObserver ? '–' : whole(lag),
-  ]
+const workersOf = ({ own }: NodeModel): string | undefined => {
+  if (!own?.workers?.length) return own && 'none'
+  const ready = own.workers.filter((worker) => worker.ready).length
+  return ready === own.workers.length ? `${ready}` : `${ready} of ${own.workers.length}`
 }
+
+const gauge =
+  (name: string, format: (value: number) => string) =>
+  ({ own }: NodeModel): string | undefined =>
+    own?.gauges[name] === undefined ? undefined : format(own.gauges[name])
+
+/** Only a node itself reports most of these, so they are unknown if the page cannot reach it. */
+const columns: { readonly [title: string]: (node: NodeModel) => string | undefined } = {
+  State: stateOf,
+  Subscribers: ({ subscribers }) => (subscribers === undefined ? undefined : whole(subscribers)),
+  'Published/s': ({ point }) => perSecond(point?.published),
+  'Delivered/s': ({ point }) => perSecond(point?.delivered),
+  Workers: workersOf,
+  Memory: gauge('resident_bytes', bytes),
+  Uptime: gauge('uptime_seconds', (seconds) => duration(seconds * 1000)),
+  Version: ({ own }) => own?.version,
+}
+
+const titles = Object.keys(columns)
 
 export class NodeTable {
-  readonly #rows: Keyed<NodeModel, HTMLTableRowElement>
+  readonly #rows = new Keyed(elementById('node-rows'), (_: NodeModel) =>
+    el('tr', {}, el('th', { scope: 'row' }), ...titles.map((title) => el('td', { 'data-title': title }))),
+  )
 
-  constructor(body: HTMLElement) {
-    this.#rows = new Keyed(body, () =>
-      el('tr', {}, el('th', { scope: 'row' }), ...columns.map((name) => el('td', { class: name }))),
-    )
+  constructor() {
+    elementById('node-titles').append(...['Node', ...titles].map((title) => el('th', { scope: 'col' }, title)))
   }
 
   show(nodes: readonly NodeModel[]): void {
@@ -39,19 +47,12 @@ export class NodeTable {
       ({ name }) => name,
       (row, node) => {
         const [head, state] = row.cells
-        if (head) this.#name(head, node)
-        setCells(row, cells(node))
+        const texts = Object.values(columns).map((textOf) => textOf(node) ?? '–')
+        row.title = `${node.name} at ${node.url}`
+        if (head) setText(head, node.label)
         if (state) setTone(state, standings[node.standing].tone)
+        setCells(row, texts)
       },
     )
-  }
-
-  #name(head: HTMLElement, { name, label, colour, url, isHeard }: NodeModel): void {
-    if (head.dataset['label'] !== label) {
-      head.dataset['label'] = label
-      const dot = el('i', { class: `dot c${colour % 8}` })
-      head.replaceChildren(el('span', { class: 'named' }, dot, el('bdi', {}, label)))
-    }
-    head.title = `${name} at ${url}${isHeard ? ', which reports this state' : ''}`
   }
 }

@@ -1,70 +1,36 @@
-import { ChannelPanel } from './channel-panel.js'
 import { ChannelTable } from './channels.js'
-import { Chart, type Line } from './chart.js'
+import { chartOf, type Make } from './chart.js'
 import { ClusterGraph } from './cluster-graph.js'
-import { browserPorts, el, elementById, Keyed, setMessage, setText } from './dom.js'
-import { duration, jetstreamState, perSecond, type Sentence, sentence, short } from './format.js'
-import { History } from './history.js'
-import { Colours, type Model, modelOf, type NodeModel } from './model.js'
+import { browserPorts, el, elementById, setMessage, setText, svg } from './dom.js'
+import { duration, jetstreamState, type Sentence, sentence, short } from './format.js'
+import { type Model, modelOf, type Totals, totalsOf } from './model.js'
 import { NodeTable } from './nodes.js'
-import { Poller, type Source } from './poller.js'
+import { Poller } from './poller.js'
+import { Tail } from './tail.js'
 import { TokenBox } from './token.js'
 
-/** The charts show the time since the page was opened, up to three minutes. */
-const span = { leastMs: 5000, mostMs: 180_000 }
-/** With more nodes than this, colours repeat too often for a legend. */
-const legendMax = 16
+/** The charts show the time since the page was opened. Their span grows in steps. */
+const span = { stepSeconds: 20, mostSeconds: 180 }
+const sampleMs = 1000
 const channelsMs = 2000
-/** Time limit for the list of channels. */
-const listMs = 15_000
 
 /** Base URL of the node that served this page. A proxy may add a path. */
 const home = (location.origin + location.pathname).replace(/\/+$/, '')
 
-const history = new History(span.mostMs)
-const colours = new Colours()
-const seen = new Map<string, number>()
-
 const token = new TokenBox(() => {
   poller.wake()
+  tail.stop()
   void channels.refresh()
-  void panel.reconnect()
 })
 const poller = new Poller(
   browserPorts(() => token.value),
   home,
   () => changed(),
 )
-const panel = new ChannelPanel(poller, token)
-
-const channels = new ChannelTable({
-  ask: async (path) => {
-    const answer = await poller.request(poller.listening.url + path, listMs).catch(() => undefined)
-    // Keep the current list. The next request goes to another node.
-    if (!answer || answer.status >= 500) return undefined
-    const body = await answer.json()
-    if (!answer.ok) throw new Error(`${answer.status} ${body.error.code}: ${body.error.message}`)
-    return body
-  },
-  choose: (database, channel) => panel.choose(database, channel),
-})
-
-const rate = { scale: 'linear', write: perSecond, tick: short, emptyText: 'no data yet' } as const
-const time = { scale: 'logarithmic', write: duration, tick: duration, combine: 'greatest' } as const
-const charts = [
-  new Chart({ ...rate, title: 'Published per second', measures: ['published'], combine: 'sum' }),
-  new Chart({ ...rate, title: 'Delivered per second', measures: ['delivered'], combine: 'sum' }),
-  new Chart({ ...time, title: 'Publish p99', measures: ['publish99', 'publish50'], emptyText: 'no publishes' }),
-  new Chart({ ...time, title: 'Delivery p99', measures: ['delivery99', 'delivery50'], emptyText: 'no deliveries' }),
-]
-elementById('charts').append(...charts.map(({ root }) => root))
-
+const tail = new Tail(poller, token)
+const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
 const picture = new ClusterGraph(elementById<SVGSVGElement>('picture'))
-const table = new NodeTable(elementById('node-rows'))
-const legend = new Keyed(elementById('legend'), (_: NodeModel) => el('li'))
-const choice = elementById<HTMLSelectElement>('seen-from')
-const options = new Keyed(choice, ({ url }: Source) => el('option', { value: url }))
-choice.addEventListener('change', () => poller.listenTo(choice.value))
+const table = new NodeTable()
 
 const headlineFor = ({ nodes }: Model): Sentence => {
   const { report, refused, silence } = poller.listening
@@ -74,12 +40,12 @@ const headlineFor = ({ nodes }: Model): Sentence => {
     const isLost = report !== undefined || silence !== undefined
     return isLost ? { text: 'No node responds. Retrying…', tone: 'bad' } : { text: 'Connecting…', tone: '' }
   }
-  if (!refusal) return sentence(nodes.map(({ label, standing }) => ({ name: label, standing })))
+  if (!refusal) return sentence(nodes.map((node) => ({ ...node, name: node.label })))
   const { address, reason } = refusal
   return { text: `This node is not ready. It cannot connect to the node at ${address}: ${reason}.`, tone: 'bad' }
 }
 
-const headline = (model: Model): void => {
+const showHeadline = (model: Model): void => {
   const { nodes } = model
   const { report, refused } = poller.listening
   const { text, tone } = headlineFor(model)
@@ -92,82 +58,73 @@ const headline = (model: Model): void => {
     : `${nodes.filter(({ standing }) => standing === 'ready').length}/${nodes.length} Carillon`
 }
 
-const whereFrom = (): void => {
-  const { report, url } = poller.listening
-  const answering = poller.sources.filter((source) => source.report || source === poller.listening)
-  options.show(
-    answering,
-    (source) => source.url,
-    (option, source) => setText(option, poller.nameOf(source.url)),
-  )
-  if (choice.value !== url) choice.value = url
-  const { log } = report?.status ?? {}
-  const isAway = log?.kind === 'jetstream' && log.state === 'away'
-  setMessage(elementById('jetstream'), report ? jetstreamState(report.status) : '', isAway ? 'bad' : '')
-  elementById('partial').hidden = report?.isPartial !== true
+/** Says which node reports the state, and which nodes the totals leave out. */
+const showSources = ({ nodes }: Model): void => {
+  const { report } = poller.listening
+  if (!report) return
+  const { name, log } = report.status
+  const isAway = log.kind === 'jetstream' && log.state === 'away'
+  setText(elementById('seen-from'), `as seen by ${name}`)
+  setMessage(elementById('jetstream'), jetstreamState(report.status), isAway ? 'bad' : '')
+  const ready = nodes.filter(({ standing }) => standing === 'ready')
+  const reached = ready.filter(({ own }) => own).length
+  const note = `Rates and latency cover ${reached} of ${ready.length} nodes: a proxy or CORS hides the others from this page.`
+  setText(elementById('coverage'), reached > 0 && ready.some(({ isHidden }) => isHidden) ? note : '')
 }
-
-const lines = ({ nodes }: Model): readonly Line[] =>
-  nodes.map(({ name, label, colour }) => ({ name: label, colour, points: history.points(name) }))
 
 const render = (): void => {
-  const nowMs = performance.now()
-  const model = modelOf(poller, history, colours, nowMs)
-  headline(model)
-  whereFrom()
+  const model = modelOf(poller)
+  showHeadline(model)
+  showSources(model)
   picture.draw(model)
   table.show(model.nodes)
-  const listed = model.nodes.length > legendMax ? [] : model.nodes
-  legend.show(
-    listed,
-    ({ name }) => name,
-    (item, { label, colour }) => {
-      if (item.textContent === label) return
-      item.replaceChildren(el('i', { class: `dot c${colour % 8}` }), el('bdi', {}, label))
-    },
-  )
-  const drawn = lines(model)
-  const firstMs = Math.min(nowMs, ...drawn.map(({ points }) => points[0]?.atMs ?? nowMs))
-  const spanMs = Math.min(span.mostMs, Math.max(span.leastMs, nowMs - firstMs))
-  setText(elementById('span'), `last ${Math.round(spanMs / 1000)} seconds`)
-  for (const chart of charts) chart.draw(drawn, nowMs, spanMs)
 }
 
-/** Stores new reports and redraws with the next animation frame. */
-let isDue = false
-let listening = home
+/** Redraws with the next animation frame. */
+let frame = 0
 const changed = (): void => {
-  if (poller.listening.url !== listening) {
-    listening = poller.listening.url
-    void channels.refresh()
-  }
-  const names = new Set(
-    [...(poller.listening.report?.status.members ?? []), ...poller.observers].map(({ name }) => name),
-  )
-  for (const { url, report } of poller.sources) {
-    if (!report || report.isPartial || seen.get(url) === report.atMs) continue
-    seen.set(url, report.atMs)
-    history.add(report.status.name, report.status, report.atMs)
-  }
-  if (names.size > 0) history.keep(names)
   const { refused } = poller.listening
   const advice = token.value === '' ? '' : '. Try another token.'
   if (refused) token.ask(`${refused.status} ${refused.code}: ${refused.message}${advice}`)
-  if (isDue || document.hidden) return
-  isDue = true
-  requestAnimationFrame(() => {
-    isDue = false
-    render()
-  })
+  cancelAnimationFrame(frame)
+  frame = requestAnimationFrame(render)
 }
 
-const refreshChannels = (): void => {
-  if (!document.hidden && !channels.isRefreshing) void channels.refresh()
+const charts = [
+  { key: 'subscribers', title: 'Subscribers', format: short },
+  { key: 'published', title: 'Published per second', format: short },
+  { key: 'delivered', title: 'Delivered per second', format: short },
+  { key: 'delivery99', title: 'Delivery latency, p99', format: duration },
+] as const
+
+const make: Make<Element> = (name, attributes, ...children) =>
+  name === 'svg' || name === 'path' ? svg(name, attributes, ...children) : el(name as 'div', attributes, ...children)
+
+let samples: readonly (Totals & { readonly at: number })[] = []
+
+/** Adds the current totals to the charts. */
+const sample = (): void => {
+  const now = performance.now() / 1000
+  const totals = totalsOf(poller.isDisconnected ? [] : modelOf(poller).nodes)
+  samples = [...samples.filter(({ at }) => now - at <= span.mostSeconds), { ...totals, at: now }]
+  const seconds = Math.min(span.mostSeconds, Math.ceil(now / span.stepSeconds) * span.stepSeconds)
+  const times = [`−${seconds} s`, `−${seconds / 2} s`, 'now']
+  const cards = charts.map(({ key, ...chart }) => {
+    const dots = samples.map((each) => ({ x: 1 - (now - each.at) / seconds, value: each[key] }))
+    return chartOf(make, { ...chart, value: totals[key], dots, times })
+  })
+  elementById('charts').replaceChildren(...cards)
+}
+
+const refreshChannels = async (): Promise<void> => {
+  if (!document.hidden) await channels.refresh()
   setTimeout(refreshChannels, channelsMs)
 }
 
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) poller.wake()
 })
-new ResizeObserver(() => changed()).observe(elementById('picture'))
-refreshChannels()
+new ResizeObserver(changed).observe(elementById('picture'))
+sample()
+setInterval(sample, sampleMs)
+void refreshChannels()

@@ -1,4 +1,5 @@
 import type { Status } from '../../core/protocol.js'
+import { type Point, pointOf } from './rates.js'
 
 /** The limited response of `/cluster` for clients that are no admins. */
 interface Directory {
@@ -22,11 +23,12 @@ interface Refused {
   readonly message: string
 }
 
-interface Report {
-  readonly status: Status
+export interface Report {
+  readonly status: Status & { readonly version?: string }
   /** True for the limited response. */
   readonly isPartial: boolean
   readonly atMs: number
+  readonly point?: Point | undefined
 }
 
 /** A node that is polled, with its base URL. */
@@ -57,8 +59,13 @@ const hiddenMs = 15_000
 const timeoutMs = 2000
 /** The page switches to another node after this time without a report. */
 const staleMs = 4000
+/** After a shorter interval, rates would be noise. */
+const rateMs = 500
 /** Maximum other nodes that are polled. */
 const othersMax = 15
+
+/** The silence of a node whose request failed: it is down, or the browser may not ask it. */
+export const unreachable = 'no response'
 
 const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
 
@@ -112,6 +119,8 @@ export class Poller {
   readonly #ports: PollerPorts
   readonly #changed: () => void
   readonly #sources = new Map<string, Source>()
+  /** By the name of the node. A proxy may pass each request to another node. */
+  readonly #reports = new Map<string, Report>()
   #listening: Source
   #wakers = new Set<() => void>()
 
@@ -130,13 +139,9 @@ export class Poller {
     return [...this.#sources.values()]
   }
 
-  /** Returns the latest report of this node about itself. */
+  /** Returns the latest report of this node about itself, unless it is stale. */
   own(name: string): Report | undefined {
-    const reports = this.sources.flatMap(({ report }) =>
-      report?.status.name === name && !report.isPartial ? [report] : [],
-    )
-    const newest = reports.sort((a, b) => b.atMs - a.atMs)[0]
-    return newest && this.#isFresh(newest) ? newest : undefined
+    return this.#reports.get(name)
   }
 
   /** The observers of all responding nodes. Workers have the URL of their node, and are left out. */
@@ -167,14 +172,6 @@ export class Poller {
   /** True if no node has responded recently. */
   get isDisconnected(): boolean {
     return !this.#listening.report || !this.#isFresh(this.#listening.report)
-  }
-
-  listenTo(url: string): void {
-    const source = this.#sources.get(url)
-    if (!source?.report) return
-    this.#listening = source
-    this.#learn(source)
-    this.#changed()
   }
 
   /** Polls all nodes now. */
@@ -232,8 +229,9 @@ export class Poller {
       else this.#missed(source, response.error.message)
     } catch (error) {
       const isLate = error instanceof Error && error.name === 'TimeoutError'
-      this.#missed(source, isLate ? `no response within ${timeoutMs / 1000} s` : 'no response')
+      this.#missed(source, isLate ? `no response within ${timeoutMs / 1000} s` : unreachable)
     }
+    for (const [name, report] of this.#reports) if (!this.#isFresh(report)) this.#reports.delete(name)
     this.#changed()
   }
 
@@ -244,10 +242,17 @@ export class Poller {
       isPartial,
       atMs: this.#ports.now(),
     }
+    if (!isPartial) this.#keep(source.report)
     source.silence = undefined
     source.refused = undefined
     if (this.isDisconnected) this.#listening = source
     if (this.#listening === source) this.#learn(source)
+  }
+
+  #keep(report: Report): void {
+    const last = this.#reports.get(report.status.name)
+    if (last && report.atMs - last.atMs < rateMs) return
+    this.#reports.set(report.status.name, { ...report, point: last && pointOf(last, report) })
   }
 
   #refused(source: Source, refused: Refused): void {

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { pathsOf, topOf } from '../../../src/admin/page/chart.js'
 import {
   bytes,
   duration,
@@ -12,10 +13,9 @@ import {
   tallyOf,
   visible,
 } from '../../../src/admin/page/format.js'
-import { History, isConnected, quantile } from '../../../src/admin/page/history.js'
 import { between, layout } from '../../../src/admin/page/layout.js'
 import { labelsOf } from '../../../src/admin/page/model.js'
-import { linear, logarithmic } from '../../../src/admin/page/plot.js'
+import { pointOf, quantile, type Sample } from '../../../src/admin/page/rates.js'
 import { Histogram } from '../../../src/core/results.js'
 
 const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['data']> => {
@@ -34,45 +34,18 @@ test('below which value a share of the times lies', (t) => {
   t.end()
 })
 
-const status = (published: number, id = 'n1'): Parameters<History['add']>[1] => ({
+const status = (published: number, id = 'n1'): Sample['status'] => ({
   id: id as never,
   counters: { published, committed: 2 * published, delivered: 0 },
-  times: { publish: histogramOf(...Array(published).fill(7)), delivery: histogramOf() },
+  times: { publish: histogramOf(), delivery: histogramOf(...Array(published).fill(7)) },
 })
 
-test('a chart draws no line across a restart or a long silence', (t) => {
-  const history = new History(100_000)
-  for (const atMs of [0, 1000, 2000]) history.add('a', status(0), atMs)
-  for (const atMs of [10_000, 11_000, 12_000, 60_000]) history.add('a', status(0, 'n2'), atMs)
-  t.same(
-    history.points('a').map((point, i, all) => isConnected(all[i - 1], point)),
-    [false, true, false, true, false],
-  )
-  t.end()
-})
-
-test('rates between one look and the next', (t) => {
-  const history = new History(10_000)
-  history.add('a', status(0), 0)
-  t.same(history.points('a'), [])
-  history.add('a', status(10), 2000)
-  history.add('a', status(11), 2100)
-  t.equal(history.points('a').length, 1, 'too soon')
-  t.match(history.latest('a', 3000), { atMs: 2000, published: 5, committed: 10, delivered: 0, publish50: 7.5 })
-  t.equal(history.latest('a', 3000)?.delivery50, undefined)
-  t.equal(history.latest('a', 9000), undefined, 'old by now')
-  history.add('a', status(3, 'n2'), 4000)
-  t.equal(history.points('a').length, 1, 'another life counts from nothing')
-  history.add('a', status(5, 'n2'), 5000)
-  t.match(history.points('a')[1], { published: 2 })
-  history.add('a', status(5, 'n2'), 13_000)
-  t.same(
-    history.points('a').map(({ atMs }) => atMs),
-    [5000, 13_000],
-    'and what is too old goes',
-  )
-  history.keep(new Set(['b']))
-  t.same(history.points('a'), [])
+test('rates between one report and the next', (t) => {
+  const first = { status: status(0), atMs: 0 }
+  const point = pointOf(first, { status: status(10), atMs: 2000 })
+  t.same(point, { published: 5, committed: 10, delivered: 0, delivery99: 9.95 })
+  t.equal(pointOf(first, { status: status(0), atMs: 2000 })?.delivery99, undefined)
+  t.equal(pointOf(first, { status: status(3, 'n2'), atMs: 2000 }), undefined, 'none across a restart')
   t.end()
 })
 
@@ -80,7 +53,7 @@ test('numbers in words', (t) => {
   t.same([undefined, 0, 2, 0.25, 99.94, 1234.5].map(perSecond), ['–', '0', '2', '0.3', '99.9', '1,235'])
   const times = [undefined, 0.26, 2, 47.6, 1500, 20_000, 120_000, 7_200_000]
   t.same(times.map(duration), ['–', '0.3 ms', '2 ms', '48 ms', '1.5 s', '20 s', '2 min', '2 h'])
-  t.same([5, 2000, 2 ** 20].map(bytes), ['5 bytes', '2.0 KiB', '1.0 MiB'])
+  t.same([5, 2000, 2 ** 20].map(bytes), ['5 bytes', '2 KiB', '1 MiB'])
   t.same([shortened('127.0.0.1:7500', 9), shortened('node-1', 9)], ['127.…7500', 'node-1'])
   t.equal([...shortened('🔔'.repeat(20), 5)].length, 5)
   t.equal(visible('a\u202eb\u2028c\u200dd\u{e0001}é'), 'a\\u202eb\\u2028c\u200dd\\udb40\\udc01é')
@@ -112,6 +85,8 @@ test('how a node is, and how the cluster is', (t) => {
     sentence(all.map((standing, i) => ({ name: `n${i + 1}`, standing }))).text
   t.equal(told('ready'), 'The node is ready.')
   t.equal(told('ready', 'ready', 'ready'), 'All 3 nodes are ready.')
+  const observed = [false, false, true].map((isObserver) => ({ name: 'a', standing: 'ready', isObserver }) as const)
+  t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
   t.equal(told('ready', 'down', 'joining'), 'n3 is joining; n2 is down.')
   t.equal(told('apart', 'ready', 'apart', 'apart'), 'n1, n3 and n4 are separated from the others.')
   t.equal(told(...Array<Standing>(9).fill('draining')), '9 nodes are stopping.')
@@ -172,14 +147,12 @@ test('the example compares what both people received with what was sent', (t) =>
   t.end()
 })
 
-test('scales begin and end with something round', (t) => {
-  t.same(linear(0).ticks, [0, 0.5, 1])
-  t.same(linear(37).ticks, [0, 25, 50])
-  t.equal(linear(37).at(25), 0.5)
-  t.same(linear(200).ticks, [0, 100, 200])
-  t.same(logarithmic(3, 40).ticks, [1, 10, 100])
-  t.equal(logarithmic(3, 40).at(10), 0.5)
-  t.same(logarithmic(10, 10).ticks, [10, 100])
-  t.equal(logarithmic(1, 10).at(0), 0)
+test('a chart has a round scale, and no line where values are unknown', (t) => {
+  t.same([0, 2, 3, 37, 200, 201, 999].map(topOf), [2, 2, 4, 40, 200, 400, 1000])
+  const dots = [1, 2, undefined, 0].map((value, i) => ({ x: i / 4, value }))
+  t.same(pathsOf(dots, 2), {
+    line: 'M0.0 50.0h0.01L25.0 0.0M75.0 100.0h0.01',
+    area: 'M0.0 100V50.0L25.0 0.0V100ZM75.0 100V100.0V100Z',
+  })
   t.end()
 })

@@ -1,6 +1,5 @@
 import { test } from 'tap'
-import { History } from '../../../src/admin/page/history.js'
-import { Colours, modelOf } from '../../../src/admin/page/model.js'
+import { modelOf, totalsOf } from '../../../src/admin/page/model.js'
 import { Poller } from '../../../src/admin/page/poller.js'
 import type { MemberStatus, Status } from '../../../src/core/protocol.js'
 import { until } from '../../support/until.js'
@@ -99,10 +98,6 @@ test('discovers the other nodes and uses one of them', async (t) => {
   await world.pass(4000)
   t.ok(world.asked.filter((url) => url === urlOf('a')).length > before, 'it is asked again')
   t.not(watch.listening.url, urlOf('a'), 'and it stays where it is')
-  watch.listenTo(urlOf('a'))
-  t.equal(watch.listening.url, urlOf('a'))
-  watch.listenTo('http://nobody')
-  t.equal(watch.listening.url, urlOf('a'))
 })
 
 test('continues when one of the nodes is back', async (t) => {
@@ -166,10 +161,10 @@ test('refusals, tokens and limited access', async (t) => {
   t.equal(watch.listening.refused, undefined)
   t.equal(watch.listening.report?.isPartial, true)
   t.equal(watch.own('a:1'), undefined)
-  const { nodes } = modelOf(watch, new History(1000), new Colours(), 0)
+  const { nodes } = modelOf(watch)
   t.match(nodes, [
-    { name: 'a:1', isHeard: true, standing: 'ready' },
-    { name: 'b:1', isHeard: false },
+    { name: 'a:1', standing: 'ready' },
+    { name: 'b:1', standing: 'ready' },
   ])
   world.answers.set(urlOf('a'), {
     status: 503,
@@ -177,6 +172,25 @@ test('refusals, tokens and limited access', async (t) => {
   })
   await world.pass(2000)
   t.equal(watch.listening.silence, 'the node is starting')
+})
+
+test('behind a proxy, totals cover the nodes that its requests reach', async (t) => {
+  const world = new World()
+  const proxy = urlOf('proxy')
+  const watch = world.watch(proxy)
+  const answerFrom = async (names: string): Promise<void> => {
+    for (const name of names) {
+      const counters = { published: world.nowMs / 100 }
+      world.answers.set(proxy, { body: { ...statusOf(name, ['a', 'b']), counters } })
+      await world.pass(1000)
+    }
+  }
+  await answerFrom('abababab')
+  t.match(modelOf(watch).nodes, Array(2).fill({ standing: 'ready', isHidden: false }))
+  t.equal(totalsOf(modelOf(watch).nodes).published, 20)
+  await answerFrom('aaaaaaaa')
+  t.match(modelOf(watch).nodes, [{ isHidden: false }, { standing: 'ready', isHidden: true }])
+  t.equal(totalsOf(modelOf(watch).nodes).published, 10)
 })
 
 test('the drawn state', async (t) => {
@@ -189,17 +203,11 @@ test('the drawn state', async (t) => {
   world.answers.set(urlOf('n1'), { body: broken })
   const watch = world.watch(urlOf('n1'))
   await world.pass(500)
-  const colours = new Colours()
-  const { nodes, links } = modelOf(watch, new History(1000), colours, 0)
+  const { nodes, links } = modelOf(watch)
   t.same(
     nodes.map(({ name, standing }) => `${name} ${standing}`),
     ['n1 ready', 'n2 ready', 'n10 suspect', 'n11 down'],
   )
-  t.same(
-    nodes.map(({ colour }) => colour),
-    [0, 1, 2, 3],
-  )
-  t.equal(colours.of('n10'), 2, 'for good')
   t.same(
     links.map(({ from, to, state }) => `${from}-${to} ${state}`),
     ['0-1 broken', '0-2 doubtful', '1-2 doubtful'],
@@ -207,15 +215,15 @@ test('the drawn state', async (t) => {
   const elsewhere = { ...broken, log: { kind: 'jetstream', state: 'connected', streams: [] } }
   world.answers.set(urlOf('n1'), { body: elsewhere })
   await world.pass(1500)
-  t.same(modelOf(watch, new History(1000), colours, 0).links, [], 'on a log of others there are none')
+  t.same(modelOf(watch).links, [], 'on a log of others there are none')
   const { log: _, ...older } = broken
   const members = broken.members.map(({ unheard: _, ...member }) => member)
   world.answers.set(urlOf('n1'), { body: { ...older, members } })
   await world.pass(1500)
-  t.match(modelOf(watch, new History(1000), colours, 0).links[0], { state: 'up' }, 'an older node says less')
+  t.match(modelOf(watch).links[0], { state: 'up' }, 'an older node says less')
   const many = Array.from({ length: 20 }, (_, i) => `m${i}`)
   world.answers.set(urlOf('n1'), { body: { ...statusOf('n1', ['n1', ...many]) } })
   await world.pass(2000)
-  t.same(modelOf(watch, new History(1000), colours, 0).links, [], 'of many only what is wrong')
+  t.same(modelOf(watch).links, [], 'of many only what is wrong')
   t.equal(watch.sources.length, 16, 'and not all of many are asked')
 })

@@ -1,4 +1,5 @@
 import tap, { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
 import { mint, secret as signing } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { TestProcess } from '../../support/node-processes.js'
@@ -12,7 +13,7 @@ tap.setTimeout(120_000)
 const browser = await launch(tap)
 
 /** One node in a separate process, which can be killed, and two in this one. */
-const three = async (t: Test): Promise<TestProcess> => {
+const three = async (t: Test): Promise<{ node: TestProcess; other: string }> => {
   const others = [await startNode(t, { name: 'node-2', secret })]
   const join = others[0]?.address ?? ''
   others.push(await startNode(t, { name: 'node-3', secret, join: [join] }))
@@ -25,20 +26,20 @@ const three = async (t: Test): Promise<TestProcess> => {
   node.start()
   await until('one view of three', () => others.every((node) => namesInView(node).length === 3), 60_000)
   await until('it is ready', () => node.joined(3), 60_000)
-  return node
+  return { node, other: others[0]?.url ?? '' }
 }
 
-test('publish in the page and see it come; kill the node that served it, and the page goes on', async (t) => {
-  const node = await three(t)
+test('it follows a channel, and goes on when the node that served it is killed', async (t) => {
+  const { node, other } = await three(t)
+  const bus = connect({ servers: [other] })
+  t.teardown(() => bus.close())
   const view = await View.open(browser, node.url)
   await view.shows('#sentence', /^All 3 nodes are ready\.$/)
   t.equal(await view.page.locator('#picture g.node.ready').count(), 3)
   await until('all links', async () => (await view.page.locator('#picture g.link.up').count()) === 3)
-  await view.page.fill('#channel', 'bells')
-  await view.page.click('#follow')
+  await view.follow('bells')
   await view.shows('#follow-news', /^Connected to node-\d$/)
-  await view.publish('bells', '{"text":"before","n":12345678901234567890}')
-  await view.shows('#result', /^Published in \d+ ms; 3 nodes hold it\./)
+  await bus.publishText('bells', '{"text":"before","n":12345678901234567890}')
   await view.shows('#tail li', /\{"text":"before","n":12345678901234567890\}/)
   await view.shows('#channel-rows th', /^bells$/)
 
@@ -50,9 +51,8 @@ test('publish in the page and see it come; kill the node that served it, and the
     await view.page.emulateMedia({ colorScheme })
     t.same(await view.flaws(), [], colorScheme)
   }
-  t.match(await view.page.locator('#seen-from option:checked').textContent(), /^node-[23]$/, 'another one is asked')
-  await view.publish('bells', '{"text":"after"}')
-  await view.shows('#result', /2 nodes hold it\./)
+  t.match(await view.page.locator('#seen-from').textContent(), /node-[23]$/, 'another one is asked')
+  await bus.publish('bells', { text: 'after' })
   await view.shows('#tail li', /"after"/)
   t.equal(await view.page.locator('#tail li').count(), 2, 'each once')
 
@@ -60,7 +60,10 @@ test('publish in the page and see it come; kill the node that served it, and the
   await view.shows('#sentence', /^All 3 nodes are ready\.$/)
   await view.draws('node-1', 'ready')
   const row = view.page.locator('#node-rows tr', { hasText: 'node-1' })
-  await until('it has said so itself', async () => /^\d/.test((await row.locator('td').nth(1).textContent()) ?? ''))
+  await row.locator('[data-title=Memory]', { hasText: /^\d+ MiB$/ }).waitFor()
+  await row.locator('[data-title=Uptime]', { hasText: /^\d/ }).waitFor()
+  await row.locator('[data-title=Version]', { hasText: /^\d+\.\d+/ }).waitFor()
+  await view.shows('#charts figcaption', /^Subscribers1$/)
   t.same(view.errors, [])
   await view.close()
 })
@@ -73,7 +76,7 @@ test('pages of members and of observers show observers as ready', async (t) => {
   await until('the observers are ready', () => observer.ready && other.ready, 60_000)
   for (const { url } of [first, observer]) {
     const view = await View.open(browser, url)
-    await view.shows('#sentence', /^All 4 nodes are ready\.$/)
+    await view.shows('#sentence', /^All 2 nodes and 2 observers are ready\.$/)
     await view.shows('#node-rows tr', /web-2ready \(observer\)/)
     await until('one link for each observer', async () => (await view.page.locator('#picture g.link').count()) === 3)
     await view.close()
@@ -92,16 +95,14 @@ test('with tokens it says why something is refused, and takes a token', async (t
   }
   await use(await mint({ publish: ['other'], subscribe: ['a'], admin: true }))
   await view.shows('#sentence', /The node is ready\./)
-  await view.publish('a', 'hello')
-  await view.shows('#result', /403 forbidden: .*the token has no right to publish to "a"/)
-  await view.page.fill('#channel', 'b')
-  await view.page.click('#follow')
+  await view.follow('b')
   await view.shows('#follow-news', /403 forbidden: .*the token has no right to subscribe to "b"/)
   await use(await mint({ publish: ['a'], subscribe: ['a'], admin: true }))
-  await view.page.fill('#channel', 'a')
-  await view.page.click('#follow')
+  await view.follow('a')
   await view.shows('#follow-news', /^Connected to node-1$/)
-  await view.publish('a', 'hello')
+  const bus = connect({ servers: [node.url], token: await mint({ publish: ['a'] }) })
+  await bus.publish('a', { text: 'hello' })
+  await bus.close()
   await view.shows('#tail li', /\{"text":"hello"\}/)
   t.match(
     await view.page.evaluate('JSON.stringify([localStorage.length, document.cookie, location.href])'),
@@ -155,24 +156,19 @@ test('what clients call their channels and write into messages stays text', asyn
     const seen = name.replace('\u202e', '\\u202e')
     await view.page.locator('#channel-rows button', { hasText: seen }).click()
     await view.page.locator('#tail li', { hasText: '<script>alert(2)</script>' }).waitFor()
-    t.equal(await view.page.inputValue('#channel'), name)
+    t.equal(await view.page.textContent('#tail-head'), seen)
   }
   await publish(node, 'large', { text: 'x'.repeat(2 ** 20 - 100) })
-  await view.page.fill('#channel', 'large')
-  await view.page.selectOption('#from', 'earliest')
-  await view.page.click('#follow')
-  await view.shows('#tail li', /x{100} … \(1023\.9 KiB in total\)$/)
-  await view.page.fill('#channel', 'busy')
-  await view.page.click('#follow')
+  await view.follow('large')
+  await view.shows('#tail li', /x{100} … \(1024 KiB in total\)$/)
+  await view.follow('busy')
   await view.shows('#follow-news', /^Connected/)
   await Promise.all(Array.from({ length: 400 }, (_, n) => publish(node, 'busy', { n })))
-  await view.shows('#tail-count', /^400 so far, the last 200 shown$/)
+  await publish(node, 'busy', { n: 'last' })
+  await view.shows('#tail li', /"last"/)
   t.equal(await view.page.locator('#tail li').count(), 200)
   t.equal(await view.page.locator('img, iframe, body > script + script').count(), 0)
   t.equal(await view.overhang(), 0, 'and nothing sticks out')
-  await view.page.fill('#message', '{"text":')
-  await view.page.click('#publish')
-  await view.shows('#result', /^Not published: invalid JSON/)
   t.same(view.errors, [])
   await view.close()
 })
@@ -181,16 +177,13 @@ test('it follows a pattern from the newest message of each channel', async (t) =
   const node = await startNode(t)
   for (const n of [1, 2]) await publish(node, 'user:a', { n })
   const view = await View.open(browser, node.url)
-  await view.page.fill('#channel', 'user:*')
-  await view.page.selectOption('#match', 'pattern')
-  await view.page.selectOption('#from', 'last')
-  await view.page.click('#follow')
+  await view.follow('user:*')
   await view.shows('#tail li', /user:a +\{"n":2\}/)
   await publish(node, 'user:b', { n: 3 })
   await view.shows('#tail li', /user:b +\{"n":3\}/)
   t.equal(await view.page.locator('#tail li').count(), 2)
-  await view.page.click('#publish')
-  await view.shows('#result', /not a pattern/)
+  await view.page.click('#stop')
+  t.notOk(await view.page.isVisible('#tail'))
   t.same(view.errors, [])
   await view.close()
 })
@@ -205,20 +198,12 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
     await view.shows('#sentence', /The node is ready\./)
     const keys = view.page.keyboard
     await keys.press('Tab')
-    await keys.press('Enter')
     await keys.press('Tab')
-    t.equal(await view.page.evaluate('document.activeElement.id'), 'channel', 'past all the rest')
+    t.equal(await view.page.evaluate('document.activeElement.id'), 'channel')
     await keys.type(`keys-${colorScheme}`)
     await keys.press('Enter')
     await view.shows('#follow-news', /^Connected to node-1$/)
-    for (let i = 0; i < 9 && (await view.page.evaluate('document.activeElement.id')) !== 'message'; i++)
-      await keys.press('Tab')
-    await keys.press('Control+a')
-    await keys.type('{"text":"typed"}')
-    await keys.press('Tab')
-    t.equal(await view.page.evaluate('document.activeElement.id'), 'publish')
-    await keys.press('Enter')
-    await view.shows('#result', /1 node holds it/)
+    await publish(node, `keys-${colorScheme}`, { text: 'typed' })
     await view.shows('#tail li', /\{"text":"typed"\}/)
     await view.shows('#channel-rows th', new RegExp(`keys-${colorScheme}`))
     await view.page.click('#token-button')
@@ -238,8 +223,8 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await view.shows('#sentence', /The node is ready\./)
   await publish(node, 'a', {})
   await view.shows('#channel-rows th', /^a$/)
-  await view.publish('a', '{}')
-  await view.shows('#result', new RegExp(`open the page at ${node.url} for this`))
+  await view.follow('a')
+  await view.shows('#follow-news', new RegExp(`open the page at ${node.url} for this`))
   t.same(
     view.errors.filter((error) => !/blocked by CORS policy/.test(error)),
     [],
@@ -247,16 +232,13 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await view.close()
 })
 
-test('a page that is open finds the nodes that come later, and whom it listens to can be chosen', async (t) => {
+test('a page that is open finds the nodes that come later', async (t) => {
   const founder = await startNode(t, { name: 'node-1', secret })
   const port = new URL(founder.url).port
   const view = await View.open(browser, `http://localhost:${port}`)
   await view.shows('#sentence', /The node is ready/)
   await startNode(t, { name: 'node-2', secret, join: [founder.address] })
   await view.shows('#sentence', /^All 2 nodes are ready\.$/)
-  await until('both can be chosen', async () => (await view.page.locator('#seen-from option').count()) === 2)
-  await view.page.selectOption('#seen-from', { label: 'node-2' })
-  await view.page.locator('#picture g.node.heard', { hasText: 'node-2' }).waitFor()
   t.same(view.errors, [])
   await view.close()
 })

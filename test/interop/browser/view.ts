@@ -69,10 +69,9 @@ export class View {
     await this.page.locator(`#picture g.node.${standing}`, { hasText: name }).waitFor()
   }
 
-  async publish(channel: string, message: string): Promise<void> {
-    await this.page.fill('#channel', channel)
-    await this.page.fill('#message', message)
-    await this.page.click('#publish')
+  async follow(name: string): Promise<void> {
+    await this.page.fill('#channel', name)
+    await this.page.click('#follow')
   }
 
   /** By how many pixels the page is wider than the window. */

@@ -43,8 +43,8 @@ for (const proxy of ['nginx', 'haproxy'] as const) {
 
     const status = await View.open(browser, `${base}/`)
     await status.shows('#sentence', /./)
-    await status.publish('a', '{"n":1}')
-    await status.shows('#result', /1 node holds it/)
+    await status.follow('chat')
+    await status.shows('#tail li', /hello/)
     t.same(withoutCors(status), [], 'the status page')
   })
 }

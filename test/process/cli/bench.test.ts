@@ -5,7 +5,7 @@ import { signToken } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
 import { startNode } from '../../support/test-nodes.js'
 
-// Nodes and workers as processes, on a machine that may be busy.
+// Nodes and generators as processes, on a machine that may be busy.
 tap.setTimeout(300_000)
 
 interface Output {
@@ -28,9 +28,9 @@ const brief = ['--duration', '0.5', '--warmup', '0.2', '--subscribers', '6', '--
 
 const names = ['fan-out', 'catch-up', 'mixed']
 
-test('on two nodes and with two workers, loses nothing', async (t) => {
+test('on two nodes and with two generators, loses nothing', async (t) => {
   const page = join(t.testdir(), 'report.html')
-  const args = ['bench', ...names, '--nodes', '2', '--workers', '2', ...brief, '--json', '--html', page]
+  const args = ['bench', ...names, '--nodes', '2', '--generators', '2', ...brief, '--json', '--html', page]
   const { code, stdout, stderr } = await run(args)
   t.equal(code, 0, stderr)
   const { machine, results }: Output = JSON.parse(stdout)
@@ -46,15 +46,17 @@ test('on two nodes and with two workers, loses nothing', async (t) => {
   }
   const html = await readFile(page, 'utf8')
   t.match(html, /<svg .*<path [^>]*d="M[\d. ]+/)
+  t.match(html, /<h1>.*No message was lost/)
   t.notMatch(html, /(src|href)=/, 'it needs nothing else')
 })
 
-test('at a rate, through the route of Tryton’s clients, several times', async (t) => {
-  const how = ['--rate', '200', '--transport', 'bus', '--repeat', '2', '--workers', '1', '--warmup', '0']
-  const args = ['bench', 'channels', ...brief, ...how]
+test('at a rate, through the route of Tryton’s clients, with workers, several times', async (t) => {
+  const how = ['--rate', '200', '--transport', 'bus', '--repeat', '2', '--generators', '1', '--warmup', '0']
+  const args = ['bench', 'channels', '--workers', '2', ...brief, ...how]
   const { code, stdout, stderr } = await run(args)
   t.equal(code, 0, stderr)
-  t.match(stdout, /^channels +1 +2 /m)
+  t.match(stdout, /^channels: median of 2 runs/m)
+  t.notMatch(stdout + stderr, /.{81}/, 'it fits a terminal')
   t.match(stdout, /by second: \d/)
 })
 
@@ -62,7 +64,7 @@ test('on clusters of several sizes, published through one node, read from stream
   const sizes = { sse: [1, 2], ws: [2] }
   for (const [transport, counts] of Object.entries(sizes)) {
     const args = ['bench', 'mixed', '--nodes', `${counts}`, '--through', '1', ...brief, '--rate', '100', '--json']
-    const { code, stdout, stderr } = await run([...args, '--transport', transport, '--workers', '1'])
+    const { code, stdout, stderr } = await run([...args, '--transport', transport, '--generators', '1'])
     t.equal(code, 0, stderr)
     const { results }: Output = JSON.parse(stdout)
     t.same(

@@ -71,6 +71,7 @@ test('a running cluster, without disturbing its users', async (t) => {
   })
   t.equal(code, 0, stderr)
   t.match(stdout, /seed 5/)
+  t.notMatch(stdout, /.{81}/, 'it fits a terminal')
   t.match(stdout, /^stuck +0 /m)
   t.match(await start([command, 'verify', '--server', node.url, ...brief]), { code: 1, stderr: /refused: / })
   const refused = await start([command, 'verify', '--server', node.url, '--faults', 'kill'])

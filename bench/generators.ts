@@ -4,7 +4,7 @@ import { SupervisedProcess } from '../src/runtime/supervised-process.js'
 import { addFaults, type Faults, noFaults } from './message.js'
 import type { Job } from './plan.js'
 
-/** Messages from the command to a worker. */
+/** Messages from the command to a generator. */
 export type Instruction =
   | { readonly type: 'prepare'; readonly job: Job }
   | { readonly type: 'run' }
@@ -20,30 +20,30 @@ export interface Counts {
   /** Encoded histograms of the time from planned sending to delivery and to the acknowledgement. */
   readonly delivery: string
   readonly publish: string
-  /** Load of the worker's event loop, from 0 to 1. */
+  /** Load of the generator's event loop, from 0 to 1. */
   readonly busy: number
 }
 
-/** Messages from a worker to the command. */
+/** Messages from a generator to the command. */
 export type Reply =
   | { readonly type: 'prepared' }
   | { readonly type: 'counts'; readonly counts: Counts }
   | { readonly type: 'stopped'; readonly last: readonly (readonly [key: string, last: number])[] }
   | { readonly type: 'finished'; readonly faults: Faults }
 
-/** Interval between the reports of a worker. */
+/** Interval between the reports of a generator. */
 export const reportMs = 250
 
-/** The program of a worker. It is found from the root of the package, because this module is also bundled. */
-const program = join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/bench/worker.js')
+/** The program of a generator. It is found from the root of the package, because this module is also bundled. */
+const program = join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/bench/generator.js')
 
-/** Controls the worker processes. Each step begins when all have finished the previous one. */
-export class Workers {
+/** Controls the generator processes. Each step begins when all have finished the previous one. */
+export class Generators {
   readonly #processes: readonly SupervisedProcess[]
   readonly #onCounts: (counts: Counts) => void
   #waiting: ((reply: Reply) => void) | undefined
   #fail: (error: Error) => void = () => {}
-  /** Rejects if a worker ends by itself. */
+  /** Rejects if a generator ends by itself. */
   readonly #failed = new Promise<never>((_, reject) => {
     this.#fail = reject
   })
@@ -51,7 +51,12 @@ export class Workers {
   constructor(jobs: readonly Job[], onCounts: (counts: Counts) => void) {
     this.#onCounts = onCounts
     this.#failed.catch(() => {})
-    const plan = { name: 'worker', command: process.execPath, args: [...process.execArgv, program], env: process.env }
+    const plan = {
+      name: 'generator',
+      command: process.execPath,
+      args: [...process.execArgv, program],
+      env: process.env,
+    }
     this.#processes = jobs.map(
       () =>
         new SupervisedProcess(plan, {
@@ -62,15 +67,15 @@ export class Workers {
   }
 
   async prepare(jobs: readonly Job[]): Promise<void> {
-    await Promise.all(this.#processes.map((worker) => worker.start()))
+    await Promise.all(this.#processes.map((generator) => generator.start()))
     await this.#all('prepared', (i) => ({ type: 'prepare', job: jobs[i] as Job }))
   }
 
   run(): void {
-    for (const worker of this.#processes) worker.send({ type: 'run' } satisfies Instruction)
+    for (const generator of this.#processes) generator.send({ type: 'run' } satisfies Instruction)
   }
 
-  /** Stops the load and returns the errors of all workers. */
+  /** Stops the load and returns the errors of all generators. */
   async finish(): Promise<Faults> {
     const stopped = await this.#all('stopped', () => ({ type: 'stop' }))
     const last = stopped.flatMap((reply) => reply.last)
@@ -81,7 +86,7 @@ export class Workers {
   }
 
   end(): void {
-    for (const worker of this.#processes) void worker.kill()
+    for (const generator of this.#processes) void generator.kill()
   }
 
   #received(reply: Reply): void {
@@ -89,10 +94,10 @@ export class Workers {
     else this.#waiting?.(reply)
   }
 
-  /** Sends a command to each worker and collects the responses. */
+  /** Sends a command to each generator and collects the responses. */
   #all<Type extends Reply['type']>(
     type: Type,
-    instruction: (worker: number) => Instruction,
+    instruction: (generator: number) => Instruction,
   ): Promise<readonly Extract<Reply, { type: Type }>[]> {
     type Answer = Extract<Reply, { type: Type }>
     const isAnswer = (reply: Reply): reply is Answer => reply.type === type
@@ -102,7 +107,7 @@ export class Workers {
         if (isAnswer(reply)) answers.push(reply)
         if (answers.length === this.#processes.length) resolve(answers)
       }
-      for (const [i, worker] of this.#processes.entries()) worker.send(instruction(i))
+      for (const [i, generator] of this.#processes.entries()) generator.send(instruction(i))
     })
     return Promise.race([all, this.#failed])
   }

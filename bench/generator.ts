@@ -1,12 +1,12 @@
-// A process that generates load. `Workers` starts and controls it.
+// A process that generates load. `Generators` starts and controls it.
 
+import { type Instruction, type Reply, reportMs } from './generators.js'
 import { histogram, pack, record } from './histogram.js'
 import { HttpClient } from './http-client.js'
 import { addFaults, clock, type Mark, noFaults, write } from './message.js'
 import type { Job, Subscription } from './plan.js'
 import { Publisher } from './publisher.js'
 import { createSubscriber, type Subscriber } from './subscriber.js'
-import { type Instruction, type Reply, reportMs } from './workers.js'
 
 const batch = 100
 
@@ -44,7 +44,7 @@ const send = (reply: Reply): void => {
 const noCounts = () => ({ published: 0, delivered: 0, delivery: histogram(), publish: histogram() })
 
 /** Publishes and subscribes. */
-class Worker {
+class LoadGenerator {
   readonly #subscribers: Subscriber[]
   readonly #publishers: readonly Publisher[]
   readonly #byId: ReadonlyMap<number, Publisher>
@@ -72,7 +72,7 @@ class Worker {
   async prepare(): Promise<void> {
     const { subscriptions, retained } = this.job
     const [first] = subscriptions
-    // For `catch-up`, each worker reads its own channels.
+    // For `catch-up`, each generator reads its own channels.
     if (first && retained > 0) await fill(this.job, first.url, first.channels, retained)
     for (let i = 0; i < this.#subscribers.length; i += openingMax)
       await Promise.all(this.#subscribers.slice(i, i + openingMax).map((each) => each.place()))
@@ -159,16 +159,16 @@ class Worker {
   }
 }
 
-let worker: Worker | undefined
+let generator: LoadGenerator | undefined
 
 const carryOut = async (instruction: Instruction): Promise<void> => {
   if (instruction.type === 'prepare') {
-    worker = new Worker(instruction.job)
-    await worker.prepare()
+    generator = new LoadGenerator(instruction.job)
+    await generator.prepare()
     send({ type: 'prepared' })
-  } else if (instruction.type === 'run') worker?.run()
-  else if (instruction.type === 'stop') send({ type: 'stopped', last: (await worker?.stop()) ?? [] })
-  else await worker?.finish(instruction.last)
+  } else if (instruction.type === 'run') generator?.run()
+  else if (instruction.type === 'stop') send({ type: 'stopped', last: (await generator?.stop()) ?? [] })
+  else await generator?.finish(instruction.last)
 }
 
 process.on('message', (instruction: Instruction) => void carryOut(instruction))

@@ -1,0 +1,48 @@
+import type { HistogramData, Status } from '../../core/protocol.js'
+
+/** What a node did between two of its reports: messages per second, and a latency in milliseconds. */
+export interface Point {
+  readonly published: number | undefined
+  readonly committed: number
+  readonly delivered: number
+  readonly delivery99: number | undefined
+}
+
+export interface Sample {
+  readonly atMs: number
+  readonly status: Pick<Status, 'id' | 'counters' | 'times' | 'observer'>
+}
+
+/**
+ * Returns the quantile of the values counted between `before` and `now`, interpolated within its bucket.
+ * Undefined if nothing was counted. Values above the last bound count as that bound.
+ */
+export const quantile = (share: number, now: HistogramData, before: HistogramData): number | undefined => {
+  const counts = now.counts.map((count, i) => count - (before.counts[i] ?? 0))
+  const total = counts.reduce((sum, count) => sum + count, 0)
+  if (total <= 0 || counts.some((count) => count < 0)) return undefined
+  let below = 0
+  for (const [i, count] of counts.entries()) {
+    if (below + count >= share * total) {
+      const low = now.bounds[i - 1] ?? 0
+      const high = now.bounds[i] ?? low
+      return low + (high - low) * Math.min(1, Math.max(0, (share * total - below) / count))
+    }
+    below += count
+  }
+  return now.bounds.at(-1)
+}
+
+/** Undefined across a restart: the node has a new id then, and its counters begin at zero. */
+export const pointOf = (last: Sample, { status, atMs }: Sample): Point | undefined => {
+  if (last.status.id !== status.id) return undefined
+  const rate = (name: string): number =>
+    (Math.max(0, (status.counters[name] ?? 0) - (last.status.counters[name] ?? 0)) * 1000) / (atMs - last.atMs)
+  return {
+    // Members count the publishes that observers pass on.
+    published: status.observer ? undefined : rate('published'),
+    committed: rate('committed'),
+    delivered: rate('delivered'),
+    delivery99: quantile(0.99, status.times.delivery, last.status.times.delivery),
+  }
+}

@@ -1,0 +1,112 @@
+import { type Client, connect, RefusedError } from '../../client/browser.js'
+import type { Event, Status } from '../../client/public.js'
+import { el, elementById, setMessage, setText } from './dom.js'
+import { bytes, visible } from './format.js'
+import type { Poller } from './poller.js'
+import type { TokenBox } from './token.js'
+
+/** Maximum lines, and maximum characters of a line. */
+const linesMax = 200
+const lettersMax = 2000
+/** Interval between updates of the list. */
+const showMs = 150
+
+export interface Followed {
+  readonly database: string
+  readonly name: string
+  readonly isPattern: boolean
+}
+
+const cut = (text: string): string =>
+  text.length <= lettersMax ? text : `${text.slice(0, lettersMax)} … (${bytes(text.length)} in total)`
+
+/** Removes the message id, which is long and of no use here. */
+const contentOf = (text: string, id: string): string =>
+  text
+    .replace(`"message_id":"${id}"`, '')
+    .replace(/^\{\s*,/, '{')
+    .replace(/,\s*\}$/, '}')
+
+const lineOf = (event: Event, withChannel: boolean): HTMLElement => {
+  if (event.type === 'gap') return el('li', { class: 'warn' }, `Messages are missing here (${event.reason}).`)
+  const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
+  const text = visible(cut(`${names}${contentOf(event.text ?? '', event.id)}`))
+  const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
+  return el('li', {}, time, el('bdi', { dir: 'ltr' }, event.late ? `${text} (late)` : text))
+}
+
+/** Follows a channel or a pattern, and shows its messages, newest first. The client library does the failover. */
+export class Tail {
+  readonly #card = elementById('tail-card')
+  readonly #list = elementById('tail')
+  readonly #news = elementById('follow-news')
+  #client: Client | undefined
+  #waiting: Event[] = []
+
+  constructor(
+    private readonly poller: Poller,
+    private readonly token: TokenBox,
+  ) {
+    elementById('stop').addEventListener('click', () => this.stop())
+  }
+
+  /** Begins with recent messages of a channel, or with the newest one of each channel of a pattern. */
+  follow({ database, name, isPattern }: Followed): void {
+    this.stop()
+    this.#card.hidden = false
+    this.#card.scrollIntoView({ block: 'nearest' })
+    setText(elementById('tail-head'), visible(name))
+    setMessage(this.#news, 'Connecting…')
+    const token = this.token.value
+    try {
+      this.#client = connect({ servers: this.poller.responding, database, checkMs: 5000, ...(token && { token }) })
+      this.#client.subscribe(isPattern ? { patterns: name } : name, (event) => this.#add(event, isPattern), {
+        from: isPattern ? 'last' : 'last:20',
+        text: true,
+        onError: (error) => this.#fail(error),
+        onStatus: (status) => this.#showStatus(status),
+      })
+    } catch (error) {
+      this.#fail(error)
+    }
+  }
+
+  stop(): void {
+    void this.#client?.close()
+    this.#client = undefined
+    this.#waiting = []
+    this.#list.replaceChildren()
+    this.#card.hidden = true
+  }
+
+  #add(event: Event, withChannel: boolean): void {
+    if (this.#waiting.length === 0) setTimeout(() => this.#show(withChannel), showMs)
+    if (this.#waiting.push(event) > linesMax) this.#waiting.shift()
+  }
+
+  #show(withChannel: boolean): void {
+    const lines = this.#waiting.splice(0).map((event) => lineOf(event, withChannel))
+    this.#list.prepend(...lines.reverse())
+    while (this.#list.children.length > linesMax) this.#list.lastElementChild?.remove()
+  }
+
+  #showStatus(status: Status): void {
+    if (status.type === 'connected') setMessage(this.#news, `Connected to ${this.poller.nameOf(status.server)}`, 'good')
+    else if (status.type === 'waiting') setMessage(this.#news, `${status.why}; trying another node`, 'warn')
+  }
+
+  #fail(error: unknown): void {
+    const why = this.#reasonOf(error)
+    setMessage(this.#news, `Stopped: ${why}`, 'bad')
+    if (error instanceof RefusedError && (error.status === 401 || error.status === 403)) this.token.ask(why)
+  }
+
+  #reasonOf(error: unknown): string {
+    if (!(error instanceof RefusedError)) return error instanceof Error ? error.message : String(error)
+    if (error.code !== 'not_found') return `${error.status} ${error.code}: ${error.message}`
+    // The port of --admin-listen has no bus.
+    const { report, url } = this.poller.listening
+    const bus = report?.status.members.find(({ self }) => self)?.url ?? url
+    return `this address only shows the status; open the page at ${bus} for this.`
+  }
+}
