@@ -86,14 +86,14 @@ export const columns: { readonly [title: string]: (runs: readonly Result[]) => s
   'delivered/s': medianOf(({ delivered }) => delivered),
   'p50 ms': medianOf((result) => latencyOf(result)?.p50),
   'p99 ms': medianOf((result) => latencyOf(result)?.p99),
-  'CPU us': medianOf(({ cpuPerMessage }) => cpuPerMessage),
+  'CPU µs': medianOf(({ cpuPerMessage }) => cpuPerMessage),
   MiB: medianOf(({ memoryMiB }) => memoryMiB),
 }
 
 /** Says how much repeated runs differ. */
 const spreadOf = ([title, runs]: readonly [string, readonly Result[]]): readonly string[] => {
   const costs = runs.flatMap(({ cpuPerMessage }) => cpuPerMessage ?? [])
-  const range = costs.length > 0 ? `; CPU us from ${figure(Math.min(...costs))} to ${figure(Math.max(...costs))}` : ''
+  const range = costs.length > 0 ? `; CPU µs from ${figure(Math.min(...costs))} to ${figure(Math.max(...costs))}` : ''
   return runs.length > 1 ? [`${title}: median of ${runs.length} runs${range}`] : []
 }
 
@@ -114,7 +114,7 @@ export const costBySecond = ({ workload, nodes, moments }: Result): string => {
     const costs = within.map(({ cpuPerMessage = 0 }, i) => cpuPerMessage * (messages[i] ?? 0))
     return sum(messages) === 0 ? '-' : (sum(costs) / sum(messages)).toFixed(0)
   })
-  return `${titleOf(workload, nodes)}, CPU us by second: ${seconds.join(' ')}`
+  return `${titleOf(workload, nodes)}, CPU µs by second: ${seconds.join(' ')}`
 }
 
 /** True if the rate was not reached. Counts of one interval may be missing at both ends. */

@@ -21,7 +21,7 @@ test('live, ready, cluster, page', async (t) => {
   })
   const page = await stage.ask('GET', '/')
   t.match(page.headers.get('content-type'), /^text\/html/)
-  t.match(page.body, /<table>/)
+  t.match(page.body, /<table /)
 })
 
 test('every node serves the client library to pages of all origins', async (t) => {

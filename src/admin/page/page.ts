@@ -124,7 +124,7 @@ const refreshChannels = async (): Promise<void> => {
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) poller.wake()
 })
-new ResizeObserver(changed).observe(elementById('picture'))
+new ResizeObserver(() => requestAnimationFrame(render)).observe(elementById('picture'))
 sample()
 setInterval(sample, sampleMs)
 void refreshChannels()

@@ -221,9 +221,12 @@ export class Poller {
   }
 
   async #ask(source: Source): Promise<void> {
+    const token = this.#ports.token()
     try {
       const answer = await this.request(`${source.url}/cluster`, timeoutMs)
       const response = (await answer.json()) as (Status | Directory) & { readonly error: Omit<Refused, 'status'> }
+      // A refusal of the previous token must not count against a new one.
+      if (token !== this.#ports.token()) return await this.#ask(source)
       if (answer.ok) this.#received(source, response)
       else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
       else this.#missed(source, response.error.message)

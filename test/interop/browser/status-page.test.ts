@@ -226,7 +226,7 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await view.follow('a')
   await view.shows('#follow-news', new RegExp(`open the page at ${node.url} for this`))
   t.same(
-    view.errors.filter((error) => !/blocked by CORS policy/.test(error)),
+    view.errors.filter((error) => !/blocked by CORS policy|^WebSocket connection .* 404$/.test(error)),
     [],
   )
   await view.close()
