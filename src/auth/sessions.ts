@@ -3,13 +3,13 @@ import { BusError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
 import { messageOf } from '../runtime/error-message.js'
-import { foreignCookie, invalidToken, tokenNeeded, withOwnCookies } from './bearer.js'
+import { bearerOf, foreignCookie, invalidToken, tokenNeeded, withOwnCookies } from './bearer.js'
 import { Permissions } from './permissions.js'
 import type { TokenClaims } from './sign-token.js'
 
 /** What the program knows of a client when it looks up its session. */
 export interface SessionRequest {
-  /** Without `cookie` if a page of another origin made the request. */
+  /** Without `cookie` if a page of another origin made the request. A WebSocket's token is in `authorization`, too. */
   readonly headers: IncomingHttpHeaders
   /** Address of the client, as reported by the proxies in `trustProxy`. */
   readonly address: string
@@ -59,7 +59,9 @@ export class SessionAuthenticator implements Authenticator {
 
   async #lookUp(caller: AuthRequest): Promise<Identity> {
     const headers = withOwnCookies(caller, this.#isTls)
-    const claims = await this.#ask({ headers, address: caller.clientAddress })
+    const token = headers.authorization === undefined && bearerOf(headers)
+    const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
+    const claims = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!claims) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
     const session = new Session(claims)
     // The client connects again, and then gets the channels that it may still have.

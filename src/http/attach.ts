@@ -84,7 +84,7 @@ const ownListeners = new WeakSet<object>()
 
 /**
  * Serves the routes of the client port below a path of another server, until the returned function is called. The
- * listeners of that server never see these requests, whenever they are added.
+ * listeners of that server never see these requests, whenever they are added. Closing the server ends them.
  */
 export const attach = (port: HttpServer, server: Server, prefix: string): (() => void) => {
   let isAttached = true
@@ -109,12 +109,25 @@ export const attach = (port: HttpServer, server: Server, prefix: string): (() =>
     if (all[0] === listener && all.every((each) => ownListeners.has(each))) ignoreUpgrade(...given)
   }
   ownListeners.add(listener)
+  // A closing server waits for its connections, and a subscriber never leaves by itself.
+  const outputs = new Map<Socket, Socket | ServerResponse>()
+  let wasClosed = false
+  const close = server.close.bind(server)
+  server.close = (callback) => {
+    wasClosed = true
+    for (const [socket, output] of outputs) if (!output.writableEnded) socket.destroy()
+    return close(callback)
+  }
   const emit: (event: string, ...given: unknown[]) => boolean = server.emit.bind(server)
   server.on('upgrade', listener).emit = (event: string, ...given: unknown[]): boolean => {
     const incoming = given[0] as IncomingMessage
     const path = event === 'request' || event === 'upgrade' ? pathOf(incoming) : undefined
     if (path === undefined) return emit(event, ...given)
-    if (event === 'request') forward(port, incoming, given[1] as ServerResponse, path)
+    const { socket } = incoming
+    if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))
+    outputs.set(socket, given[1] as Socket | ServerResponse)
+    if (wasClosed && !server.listening) socket.destroy()
+    else if (event === 'request') forward(port, incoming, given[1] as ServerResponse, path)
     else upgrade(incoming, given[1] as Socket, given[2] as Buffer, path)
     return true
   }

@@ -226,3 +226,17 @@ test('no request of a client ends or blocks the program', async (t) => {
   t.match(await headOf('/own', 'Connection: Upgrade', 'Upgrade: h2c'), 'the program', 'with two paths')
   t.match(await headOf('/push/main/bus/events?channel=a'), '503', 'authenticate has a time limit')
 })
+
+test('authenticate sees the token on every transport, and subscribers do not keep a server from closing', async (t) => {
+  const { server, host } = await serve(t)
+  const node = await embed(t, {
+    authenticate: ({ headers }) => (headers.authorization === 'Bearer ann' ? { subscribe: 'news' } : undefined),
+  })
+  node.attach(server)
+  for (const transport of ['ws', 'sse', 'poll'] as const) {
+    const bus = open(t, { servers: [`http://${host}/push`], token: 'ann', transport })
+    t.match(await new Promise((onStatus) => bus.subscribe('news', { onStatus })), { type: 'connected', transport })
+  }
+  await once(server.close(), 'close')
+  t.match(await node.publish('news', {}), { copies: 1 }, 'the node goes on')
+})
