@@ -1,162 +1,139 @@
-import { execFileSync, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { createServer } from 'node:net'
+import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
-import { connect } from '../../../src/client/index.js'
-import { signToken } from '../../../src/index.js'
-import { freePort } from '../../support/free-port.js'
-import { TestProcesses } from '../../support/node-processes.js'
-import { readText } from '../../support/paths.js'
-import { startNode } from '../../support/test-nodes.js'
+import { freePort, host } from '../../support/free-port.js'
 import { until } from '../../support/until.js'
-import { launch } from '../browser/view.js'
-import { Site } from '../tryton/site.js'
-import { blockWith } from './markdown.js'
-import { projectWith } from './project.js'
+import { launch, View } from '../browser/view.js'
+import { codeBlocks, read } from './markdown.js'
+import { exampleFiles, exampleProject } from './project.js'
 
-// The recipes for tokens and React as one application: Express, Vite, and three nodes behind one nginx with HTTP/1.1.
+// The application of docs/examples, and the tutorial that builds it.
 
-tap.setTimeout(400_000)
+tap.setTimeout(240_000)
 
-const secret = 'a secret that is long enough to sign tokens\n'
-const recipe = (text: string): string => blockWith('docs/recipes.md', text)
-const runMs = 60_000
-const channels = 50
+const patienceMs = 60_000
 
-/** Of ten requests for a token, one gets an error and one gets no response. */
-const backend = `
-  import express from 'express'
-  import { tokens } from './tokens.js'
-  let requests = 0
-  const server = express()
-    .use('/api', (_request, response, next) => {
-      response.locals.user = { id: 'ann' }
-      if (++requests % 10 === 4) response.sendStatus(502)
-      else if (requests % 10 !== 8) next()
-    })
-    .use(tokens, express.static('dist'))
-    .listen(0, '127.0.0.1', () => console.log(server.address().port))`
-
-const main = `
-  import { StrictMode } from 'react'
-  import { createRoot } from 'react-dom/client'
-  import { bus } from './bus.js'
-  import { Notifications } from './hook.tsx'
-  import { Online } from './online.tsx'
-  createRoot(document.body.appendChild(document.createElement('div'))).render(<StrictMode><Notifications userId="ann" /><Online room="all" userId="ann" /></StrictMode>)
-
-  const seen = Array.from({ length: ${channels} }, () => [])
-  const results = []
-  const transports = new Set()
-  const onStatus = ({ type, transport }) => type !== 'waiting' && transports.add(transport ?? type)
-  const all = seen.map((list, i) => bus.subscribe('room:' + i, ({ type, message }) => list.push(message?.n ?? type), { onStatus }))
-  Object.assign(window, { seen, results, transports, ready: Promise.all(all.map(({ ready }) => ready)) })
-  window.publish = (n) => bus.publish('from' + location.hash, { n }).then(() => results.push(n), (error) => results.push(String(error)))`
-
-const startApplication = async (t: Test): Promise<{ readonly url: string; readonly cluster: TestProcesses }> => {
-  const folder = projectWith(t, {
-    'jwt-secret': secret,
-    'backend.js': backend,
-    'tokens.js': recipe('express.Router')
-      .replace('600', '3')
-      .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
-    'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
-    'hook.tsx': recipe('useChannel'),
-    'online.tsx': recipe('useRoom'),
-    'main.jsx': main,
-    'index.html': '<!doctype html><body><script type="module" src="./main.jsx"></script>',
-  })
-  // StrictMode acts only in development.
-  const env = { ...process.env, NODE_ENV: 'development' }
-  execFileSync(process.execPath, ['node_modules/vite/bin/vite.js', 'build'], { cwd: folder, env, stdio: 'pipe' })
-  const express = spawn(process.execPath, ['backend.js'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] })
-  t.teardown(() => express.kill())
-  const port = String(await once(express.stdout, 'data')).trim()
-  const flags = ['--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwt-secret'), '--jwt-leeway', '0']
-  const cluster = await TestProcesses.launch(3, flags)
-  t.teardown(() => cluster.stop())
-  const configuration = readText('test/interop/proxies/nginx.conf')
-    .replace('location / {', 'location /push/ {')
-    .replaceAll(/location [^@\n]*\{\n/g, (line) => `${line}${blockWith('docs/proxies.md', 'rewrite ^/push')}`)
-    // Its workers may not write to the folder of the test.
-    .replace('proxy_buffering', 'client_body_buffer_size 1m;\nproxy_buffering')
-    .replace('location /push/', (line) => `location / { proxy_pass http://127.0.0.1:${port}; }\n${line}`)
-  return { url: await Site.bare(t).nginx(cluster.urls, cluster.urls[0] ?? '', configuration), cluster }
-}
-
-test('the proxy of Vite passes a WebSocket on', async (t) => {
-  const { url } = await startNode(t)
-  const folder = projectWith(t, { 'vite.config.js': recipe('ws: true').replace('http://127.0.0.1:7400', url) })
-  const port = await freePort()
-  const args = ['node_modules/vite/bin/vite.js', '--host', '127.0.0.1', '--port', `${port}`]
-  const vite = spawn(process.execPath, args, { cwd: folder, stdio: 'ignore' })
-  t.teardown(() => vite.kill())
-  const bus = connect({ servers: [`http://127.0.0.1:${port}/push`] })
-  t.teardown(() => bus.close())
-  await bus.publish('a', {})
-  t.match(await new Promise((onStatus) => bus.subscribe('a', { onStatus })), { transport: 'ws' })
+test('the tutorial shows the files of the application', (t) => {
+  const tutorial = read('docs/tutorial.md')
+  const shown = codeBlocks(tutorial).filter(({ language }) => language !== 'sh')
+  const copied = exampleFiles.filter((file) => tutorial.includes(`](examples/${file})`))
+  const paths = shown.map(({ notRun = '' }) => notRun.replace('the file docs/examples/', ''))
+  t.same([...paths, ...copied].sort(), [...exampleFiles].sort())
+  for (const [i, { code }] of shown.entries()) t.equal(code, read(`docs/examples/${paths[i]}`), `${paths[i]}`)
+  t.end()
 })
 
-test('pages with 50 subscriptions and tokens of 3 s get every message once, while nodes are killed', async (t) => {
-  const { url, cluster } = await startApplication(t)
-  const browser = await launch(t)
-  const problems: string[] = []
-  const open = async (transport: string) => {
-    const page = await browser.newPage()
-    page.on('pageerror', (error) => problems.push(error.message))
-    page.on('request', (request) => request.url().startsWith(url) || problems.push(request.url()))
-    page.on('response', async (response) => {
-      const text = response.url().includes('/cluster') ? await response.text().catch(() => '') : ''
-      if (text.includes('127.0.0.1')) problems.push(text)
-    })
-    await page.goto(`${url}/#${transport}`)
-    await page.evaluate('window.ready')
-    return { transport, page }
-  }
-  const tabs = await Promise.all(['ws', 'sse', 'poll'].map(open))
-  const token = () => signToken({ sub: 'backend', publish: '*', subscribe: '*' }, secret)
-  const bus = connect({ servers: cluster.urls, token })
-  t.teardown(() => bus.close())
-  await bus.publish('user:ann', { title: 'once' })
+test('the application names the packed Carillon, and the versions that the tests use', (t) => {
+  const { dependencies, devDependencies } = JSON.parse(read('docs/examples/package.json'))
+  const { packages } = JSON.parse(read('test/interop/client-programs/package-lock.json'))
+  const { carillon, ...others } = { ...dependencies, ...devDependencies }
+  t.equal(carillon, `file:carillon-${JSON.parse(read('package.json')).version}.tgz`)
+  for (const [name, version] of Object.entries(others)) t.equal(version, packages[`node_modules/${name}`].version, name)
+  t.end()
+})
 
-  const endMs = performance.now() + runMs
-  const killNodes = async (): Promise<void> => {
-    for (let i = 0; performance.now() < endMs; i++) {
-      const node = cluster.nodes[i % 3]
-      await sleep(3000)
-      await node?.kill()
-      await sleep(1000)
-      node?.start()
-      await cluster.joined()
+const isFree = (port: number): Promise<boolean> =>
+  new Promise((resolve) => {
+    const server = createServer().on('error', () => resolve(false))
+    server.listen(port, host, () => server.close(() => resolve(true)))
+  })
+
+/** Runs the command of `npm start`, with tokens that are valid for 3 s. */
+const startApplication = async (t: Test) => {
+  const port = await until('four free ports in a row', async () => {
+    const first = await freePort()
+    return (await Promise.all([1, 2, 3].map((i) => isFree(first + i)))).every(Boolean) && first
+  })
+  const folder = exampleProject(t)
+  const settings = { PORT: `${port}`, FIRST_NODE_PORT: `${port + 1}`, TOKEN_SECONDS: '3' }
+  // The log tells the ids of the processes.
+  const env = { ...process.env, ...settings, CARILLON_JWT_LEEWAY: '0', CARILLON_LOG_LEVEL: 'info' }
+  const child = spawn(process.execPath, ['start.js'], { cwd: folder, env })
+  const closed = once(child, 'close')
+  t.teardown(() => child.kill() && closed)
+  let output = ''
+  for (const stream of [child.stdout, child.stderr])
+    stream.setEncoding('utf8').on('data', (text) => {
+      output += text
+    })
+  const hasStarted = () => output.includes('The application is at') && output.includes('ready: node-1')
+  await until('the application starts', hasStarted, patienceMs).catch((cause) => {
+    throw new Error(output, { cause })
+  })
+  const killNodeAt = (address: string): void => {
+    const name = `node-${Number(address.split(':')[1]) - port}`
+    const [, pid] = new RegExp(`^${name} \\| .* started .*pid=(\\d+)`, 'm').exec(output) ?? []
+    process.kill(Number(pid), 'SIGKILL')
+  }
+  return { url: `http://${host}:${port}`, folder, killNodeAt }
+}
+
+const textsOf = (page: Page, selector: string): Promise<string[]> => page.locator(selector).allTextContents()
+
+const say = async (page: Page, text: string): Promise<void> => {
+  await page.fill('input', text)
+  await Promise.all([page.waitForResponse('**/api/chat'), page.press('input', 'Enter')])
+}
+
+test('two users get everything once, while tokens expire and a node is killed', async (t) => {
+  const { url, folder, killNodeAt } = await startApplication(t)
+  const browser = await launch(t)
+  const logIn = async (name: string): Promise<View> => {
+    const view = await View.open(browser, url, { viewport: { width: 390, height: 800 } })
+    view.page.setDefaultTimeout(patienceMs)
+    await view.page.fill('input', name)
+    await view.page.click('button')
+    await view.shows('.members', new RegExp(name))
+    return view
+  }
+  const ann = await logIn('Ann')
+  const bo = await logIn('Bo')
+  await bo.page.fill('input', 'h')
+  await ann.shows('.typing', /^Bo is typing…$/)
+  await ann.page.waitForSelector('.typing:empty', { state: 'attached' })
+  t.pass('a signal appears and ends')
+
+  let tokens = 0
+  ann.page.on('response', (response) => {
+    if (response.url().endsWith('/api/token')) tokens++
+  })
+  const said: string[] = []
+  const talkUntilTwoRefreshes = async (): Promise<void> => {
+    for (const goal = tokens + 2; tokens < goal; await bo.page.waitForTimeout(400)) {
+      const text = `message ${said.length}`
+      said.push(text)
+      await say((said.length % 2 ? ann : bo).page, text)
     }
   }
-  const killing = killNodes()
-  const all: number[] = []
-  for (let n = 0; performance.now() < endMs; n++) {
-    all.push(n)
-    await Promise.all(Array.from({ length: channels }, (_, i) => bus.publish(`room:${i}`, { n })))
-    for (const { page } of tabs) await page.evaluate(`void publish(${n})`)
-    await sleep(300)
-  }
-  await killing
+  await talkUntilTwoRefreshes()
+  killNodeAt(await ann.shows('output.live', /:\d+$/))
+  await talkUntilTwoRefreshes()
+  said.push('look, @Ann')
+  await say(bo.page, 'look, @Ann')
 
-  for (const { transport, page } of tabs) {
-    const isDone = `[results, ...seen].every(({ length }) => length >= ${all.length})`
-    await until(`${transport} has all`, () => page.evaluate<boolean>(isDone), 60_000)
-    t.same(
-      await page.evaluate('seen'),
-      Array(channels).fill(all),
-      `${transport}: ${all.length} messages of each channel`,
-    )
-    t.same(await page.evaluate('results'), all, 'all its publishes have succeeded')
-    t.same(await page.locator('li').allTextContents(), ['once'], 'the hook survives StrictMode')
-    t.equal(await page.textContent('p'), '1 online: ann', 'all pages are one member')
-    t.match(await page.evaluate('[...transports].join()'), new RegExp(`^${transport}(,poll)?$`))
-    const stored: number[] = []
-    for await (const { message } of bus.subscribe(`from#${transport}`, { from: 'earliest' }))
-      if (stored.push(message?.['n']) === all.length) break
-    t.same(stored, all, 'and are stored once')
+  const check = async (view: View, name: string, notifications: readonly string[]): Promise<void> => {
+    await view.shows('.posts', /look/)
+    await view.shows('.members', /Ann.*Bo|Bo.*Ann/)
+    await view.shows('.dashboard', /Open carts\d.*Orders\d.*Visitors\d/)
+    if (notifications.length > 0) await view.shows('.notifications', /look/)
+    t.same(await textsOf(view.page, '.posts li p'), said.slice(-50), `${name} has each message once and in order`)
+    t.same((await textsOf(view.page, '.members span')).sort(), ['Ann', 'Bo'])
+    t.same(await textsOf(view.page, '.notifications li p'), notifications)
+    t.same(view.errors, [])
   }
-  t.same(problems, [])
+  await check(ann, 'Ann', ['look, @Ann'])
+  await check(bo, 'Bo', [])
+  await ann.page.reload()
+  await check(ann, 'a page that opens late', ['look, @Ann'])
+  t.equal(await ann.overhang(), 0)
+  t.same(await ann.flaws(), [])
+
+  await bo.page.click('text=Log out')
+  await bo.shows('button', /Log in/)
+  const { request } = bo.page
+  t.equal((await request.get(`${url}/api/token`)).status(), 401, 'a user who has logged out gets no token')
+  t.equal((await request.post(`${url}/login`, { form: { name: '*' } })).status(), 400, 'a name is not a pattern')
+  t.equal((await request.get(`${url}/@fs${folder}/jwt-secret`)).status(), 403, 'Vite does not serve the secret')
 })

@@ -1,13 +1,9 @@
-import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
-import { run } from '../../support/cli.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
@@ -68,33 +64,4 @@ test('the parts of pages in the documents receive messages', async (t) => {
     })
     t.pass(channel)
   }
-})
-
-test('the tutorial works with tokens', async (t) => {
-  const folder = t.testdir({ 'jwt-secret': 'a secret that is long enough to sign tokens\n' })
-  const secret = join(folder, 'jwt-secret')
-  const { urls } = await TestCluster.start(t, 1, undefined, ['--auth', 'jwt', '--jwt-secret-file', secret])
-  const block = blocksOf('docs/tutorial.md', urls)
-  const lineWith = async (placeholder: string, right: string): Promise<string> => {
-    const { stdout } = await run(['token', '--secret-file', secret, right, 'list'])
-    return block(placeholder).replace(placeholder, stdout.trim())
-  }
-  const script = block('createServer')
-    .replace(/const headers.*/, await lineWith('TOKEN-THAT-MAY-PUBLISH', '--publish'))
-    .replace("listen(8000, '127.0.0.1')", "listen(0, '127.0.0.1', function () { console.log(this.address().port) })")
-  const html = block('<form>').replace(/const bus.*/, await lineWith('TOKEN-THAT-MAY-READ', '--subscribe'))
-  writeFileSync(join(folder, 'server.mjs'), script)
-  writeFileSync(join(folder, 'index.html'), html)
-  const backend = spawn(process.execPath, ['server.mjs'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] })
-  t.teardown(() => backend.kill())
-  const url = `http://127.0.0.1:${String(await once(backend.stdout, 'data')).trim()}`
-  const page = await newPage(t)
-  // The loaded list stays empty, so only a message can add an item.
-  await page.route('**/items', (route) => route.fulfill({ json: [] }))
-  await page.goto(url)
-  await until('the page shows an item', async () => {
-    await fetch(url, { method: 'POST', body: 'milk' })
-    return (await page.locator('li').count()) > 0
-  })
-  t.equal(await page.locator('li').first().textContent(), 'milk')
 })

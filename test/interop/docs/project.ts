@@ -17,3 +17,19 @@ export const projectWith = (t: Test, files: { readonly [name: string]: string })
   for (const name of readdirSync(packages)) symlinkSync(join(packages, name), join(folder, 'node_modules', name))
   return folder
 }
+
+const example = fromRoot('docs/examples')
+
+/** The files of the application in docs/examples, without what an installation adds. */
+export const exampleFiles: readonly string[] = ['.', 'server', 'web'].flatMap((folder) =>
+  readdirSync(join(example, folder))
+    .filter((name) => /\.(tsx?|js|json|toml|html|css)$/.test(name) && name !== 'package-lock.json')
+    .map((name) => join(folder, name)),
+)
+
+/** Makes a project with a copy of that application. */
+export const exampleProject = (t: Test): string => {
+  const folder = projectWith(t, {})
+  for (const file of exampleFiles) cpSync(join(example, file), join(folder, file))
+  return folder
+}

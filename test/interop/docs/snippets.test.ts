@@ -175,38 +175,3 @@ test('the pages in the documents update', async (t) => {
     await page.close()
   }
 })
-
-test('the tutorial works, also when nodes are down', async (t) => {
-  const { urls } = await TestCluster.start(t, 1)
-  const [script, page] = codeBlocks(read('docs/tutorial.md'))
-  const folder = t.testdir({
-    'server.mjs': withPorts(script?.code ?? '', [nowhere, ...urls]).replace(
-      "listen(8000, '127.0.0.1')",
-      "listen(0, '127.0.0.1', function () { console.log(this.address().port) })",
-    ),
-    'index.html': withPorts(page?.code ?? '', urls),
-  })
-  const backend = spawn(process.execPath, ['server.mjs'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] })
-  t.teardown(() => backend.kill())
-  const port = await new Promise<string>((resolve) =>
-    backend.stdout.once('data', (text) => resolve(String(text).trim())),
-  )
-  const browser = await launch(t)
-  const [writer, reader] = [await browser.newPage(), await browser.newPage()]
-  for (const tab of [writer, reader]) await tab.goto(`http://127.0.0.1:${port}`)
-  for (const item of ['milk', 'bread']) {
-    await writer.fill('input', item)
-    await writer.click('button')
-    for (const tab of [writer, reader]) await tab.waitForSelector(`li:text-is("${item}")`)
-  }
-  await reader.reload()
-  await reader.waitForSelector('li:text-is("bread")')
-  t.same(await reader.locator('li').allTextContents(), ['milk', 'bread'])
-
-  writeFileSync(join(folder, 'index.html'), withPorts(page?.code ?? '', [nowhere]))
-  await writer.reload()
-  await writer.waitForSelector('li:text-is("bread")')
-  await writer.fill('input', 'eggs')
-  await writer.click('button')
-  for (const tab of [writer, reader]) await tab.waitForSelector('li:text-is("eggs")')
-})

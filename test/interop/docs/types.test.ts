@@ -1,4 +1,4 @@
-import { execFile, execFileSync } from 'node:child_process'
+import { execFile, execFileSync, spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -7,7 +7,7 @@ import tap, { test } from 'tap'
 import ts from 'typescript'
 import { startNode } from '../../support/test-nodes.js'
 import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
-import { projectWith } from './project.js'
+import { exampleProject, projectWith } from './project.js'
 
 tap.setTimeout(180_000)
 
@@ -19,20 +19,23 @@ const completed = (code: string): string => {
   return `${connecting}${code.includes('connect(') ? '' : 'const bus = connect({ servers: [] })\n'}${code}`
 }
 
-const snippets = documents.flatMap((document) =>
-  codeBlocks(read(document)).flatMap(({ language, code, line }) => {
-    const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
-    const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
-    return isScript
-      ? [
-          [
-            `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
-            completed(script ?? ''),
-          ] as const,
-        ]
-      : []
-  }),
-)
+// The blocks of the tutorial are files of a project, which is checked as a whole.
+const snippets = documents
+  .filter((document) => document !== 'docs/tutorial.md')
+  .flatMap((document) =>
+    codeBlocks(read(document)).flatMap(({ language, code, line }) => {
+      const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
+      const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
+      return isScript
+        ? [
+            [
+              `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
+              completed(script ?? ''),
+            ] as const,
+          ]
+        : []
+    }),
+  )
 
 const mistakes = `${connecting}
 interface Order { id: number }
@@ -52,8 +55,18 @@ connect({ servers: [], transport: 'websocket' })
 connect({ servers: [] }).publish('orders', { id: 1 } as Order)
 `
 
-test('every snippet compiles under strict, and mistakes do not', (t) => {
+tap.before(() => {
   execFileSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { cwd: root })
+})
+
+test('the application of the tutorial compiles', (t) => {
+  const options = { cwd: exampleProject(t), encoding: 'utf8' } as const
+  const { status, stdout } = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc'], options)
+  t.same({ status, stdout }, { status: 0, stdout: '' })
+  t.end()
+})
+
+test('every snippet compiles under strict, and mistakes do not', (t) => {
   const files = { ...Object.fromEntries(snippets), 'mistakes.ts': mistakes }
   const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/recipes.md', "['/push']") })
   const settings = {

@@ -1,7 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import type { Test } from 'tap'
 import { manifest, root } from './repository.js'
 
@@ -28,6 +28,9 @@ const papers = [
   'docs',
 ]
 
+/** The example application writes such files when it is installed, run and built. The package must not have them. */
+const leftovers = ['node_modules/a/a.js', 'web/dist/index.html', 'carillon.tgz', 'package-lock.json', 'jwt-secret']
+
 export interface Packed {
   /** The copy of the repository that was built. */
   readonly checkout: string
@@ -38,7 +41,12 @@ export interface Packed {
 /** The contents of the published package, built from a copy. Other tests may use `dist`. */
 export const pack = (t: Test): Packed => {
   const folder = emptyFolder(t)
-  for (const path of [...sources, ...papers]) cpSync(join(root, path), join(folder, path), { recursive: true })
+  const options = { recursive: true, filter: (path: string) => basename(path) !== 'node_modules' }
+  for (const path of [...sources, ...papers]) cpSync(join(root, path), join(folder, path), options)
+  for (const path of leftovers.map((name) => join(folder, 'docs/examples', name))) {
+    mkdirSync(dirname(path), { recursive: true })
+    writeFileSync(path, '')
+  }
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
   execFileSync('git', ['init', '--quiet'], { cwd: folder })
   execFileSync('git', ['remote', 'add', 'origin', 'https://user:password@git.example.org/team/carillon.git'], {

@@ -25,6 +25,8 @@ const allowed = [
   /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
   /^docs\/[\w-]+\.(md|yaml)$/,
+  /^docs\/examples\/(package\.json|tsconfig\.json|carillon\.toml|start\.js|messages\.ts)$/,
+  /^docs\/examples\/(server|web)\/\w+\.(tsx?|html|css)$/,
   /^docs\/images\/[\w-]+\.png$/,
   /^(Dockerfile|compose\.yaml)$/,
   /^(LICENSE|package\.json)$/,

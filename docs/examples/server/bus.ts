@@ -1,0 +1,17 @@
+import { readFileSync } from 'node:fs'
+import { signToken } from 'carillon'
+import { connect } from 'carillon/client'
+import type { User } from '../messages.js'
+
+const secret = readFileSync('jwt-secret', 'utf8')
+const expiresIn = Number(process.env.TOKEN_SECONDS ?? 600)
+
+export const servers = (process.env.CARILLON_SERVER ?? 'http://127.0.0.1:7400').split(',')
+
+export const bus = connect({ servers, token: () => signToken({ sub: 'app:backend', publish: '*' }, secret) })
+
+export function tokenFor({ id, name }: User) {
+  const subscribe = ['chat', 'presence:chat', 'typing:*', 'metric:*', `user:${id}`]
+  const publish = ['presence:chat', `typing:${id}`]
+  return signToken({ sub: id, info: { name }, subscribe, publish, patterns: true }, secret, { expiresIn })
+}

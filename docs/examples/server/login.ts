@@ -1,0 +1,30 @@
+import { randomUUID } from 'node:crypto'
+import express, { type Request } from 'express'
+import type { User } from '../messages.js'
+
+const sessions = new Map<string, User>()
+const sessionOf = (request: Request) => /(?:^|; )session=([\w-]+)/.exec(request.headers.cookie ?? '')?.[1] ?? ''
+
+/** Replace this with your own login: it asks for no password. */
+export const login = express.Router()
+
+login.post('/login', express.urlencoded(), (request, response) => {
+  const name = String(request.body?.name ?? '')
+  // The name becomes part of a token, where a * would grant the channels of other users.
+  if (!/^\w{1,20}$/.test(name)) return response.sendStatus(400)
+  const session = randomUUID()
+  sessions.set(session, { id: name.toLowerCase(), name })
+  response.cookie('session', session, { httpOnly: true, sameSite: 'lax' }).redirect('/')
+})
+
+login.post('/logout', (request, response) => {
+  sessions.delete(sessionOf(request))
+  response.clearCookie('session').redirect('/')
+})
+
+login.use('/api', (request, response, next) => {
+  response.locals.user = sessions.get(sessionOf(request))
+  response.set('Cache-Control', 'no-store')
+  if (response.locals.user) next()
+  else response.sendStatus(401)
+})

@@ -1,0 +1,93 @@
+import type { Bus } from 'carillon/client'
+import { type SubmitEvent, useRef, useState } from 'react'
+import type { Post, Typing, User } from '../messages.js'
+import { useLatest, useRecent } from './hooks.js'
+
+const typingMs = 4000
+
+export function Chat({ bus, user }: { bus: Bus; user: User }) {
+  const posts = useRecent<Post>(bus, 'chat', 50)
+  const typists = useLatest<Typing>(bus, 'typing:*', typingMs)
+    .filter(({ name, isTyping }) => isTyping && name !== user.name)
+    .map(({ name }) => name)
+  return (
+    <section className="card chat">
+      <h2>Chat</h2>
+      <div className="posts" role="log" tabIndex={0}>
+        {posts.length === 0 && <p className="hint">No messages yet. Say hello.</p>}
+        <ol>
+          {posts.map(({ id, message }) => (
+            <li key={id}>{message ? <Entry {...message} /> : <p className="hint">Some messages are missing.</p>}</li>
+          ))}
+        </ol>
+      </div>
+      <p className="hint typing">{typists.map((name) => `${name} is typing…`).join(' ')}</p>
+      <Composer bus={bus} user={user} />
+    </section>
+  )
+}
+
+function Composer({ bus, user }: { bus: Bus; user: User }) {
+  const [text, setText] = useState('')
+  const [hasFailed, setFailed] = useState(false)
+  const signalledAt = useRef(0)
+
+  function signal(isTyping: boolean) {
+    if (isTyping && Date.now() < signalledAt.current + typingMs / 2) return
+    signalledAt.current = isTyping ? Date.now() : 0
+    const typing: Typing = { name: user.name, isTyping }
+    // A lost signal does no harm.
+    bus.publish(`typing:${user.id}`, typing, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
+  }
+
+  function edit(value: string) {
+    setText(value)
+    signal(value !== '')
+  }
+
+  async function send(event: SubmitEvent) {
+    event.preventDefault()
+    edit('')
+    const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ text }) }
+    const response = await fetch('/api/chat', request).catch(() => undefined)
+    setFailed(!response?.ok)
+    if (!response?.ok) setText((newer) => newer || text)
+  }
+
+  return (
+    <form onSubmit={send}>
+      <input
+        aria-label="Message"
+        placeholder="Message, or @name"
+        maxLength={500}
+        value={text}
+        onChange={(event) => edit(event.target.value)}
+      />
+      <button type="submit" disabled={!text.trim()}>
+        Send
+      </button>
+      {hasFailed && <p role="alert">The server did not confirm your message.</p>}
+    </form>
+  )
+}
+
+function Entry({ author, text, sentAt }: Post) {
+  return (
+    <>
+      <Avatar id={author.id} />
+      <div>
+        <b>{author.name}</b> <time>{new Date(sentAt).toLocaleTimeString([], { timeStyle: 'short' })}</time>
+        <p>{text}</p>
+      </div>
+    </>
+  )
+}
+
+export function Avatar({ id }: { id: string }) {
+  const hue = 150 + ([...id].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % 210)
+  return (
+    <i className="avatar" style={{ background: `oklch(0.5 0.12 ${hue})` }} aria-hidden="true">
+      {id[0]}
+    </i>
+  )
+}

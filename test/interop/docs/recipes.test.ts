@@ -1,0 +1,162 @@
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import tap, { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { signToken } from '../../../src/index.js'
+import { freePort } from '../../support/free-port.js'
+import { TestProcesses } from '../../support/node-processes.js'
+import { readText } from '../../support/paths.js'
+import { startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { launch } from '../browser/view.js'
+import { Site } from '../tryton/site.js'
+import { blockWith } from './markdown.js'
+import { projectWith } from './project.js'
+
+// The recipes for tokens and React as one application: Express, Vite, and three nodes behind one nginx with HTTP/1.1.
+
+tap.setTimeout(400_000)
+
+const secret = 'a secret that is long enough to sign tokens\n'
+const recipe = (text: string): string => blockWith('docs/recipes.md', text)
+const channels = 50
+
+/** Of ten requests for a token, one gets an error and one gets no response. */
+const backend = `
+  import express from 'express'
+  import { tokens } from './tokens.js'
+  let requests = 0
+  const server = express()
+    .use('/api', (_request, response, next) => {
+      response.locals.user = { id: 'ann' }
+      if (++requests % 10 === 4) response.sendStatus(502)
+      else if (requests % 10 !== 8) next()
+    })
+    .use(tokens, express.static('dist'))
+    .listen(0, '127.0.0.1', () => console.log(server.address().port))`
+
+const main = `
+  import { StrictMode } from 'react'
+  import { createRoot } from 'react-dom/client'
+  import { bus } from './bus.js'
+  import { Notifications } from './hook.tsx'
+  import { Online } from './online.tsx'
+  createRoot(document.body.appendChild(document.createElement('div'))).render(<StrictMode><Notifications userId="ann" /><Online room="all" userId="ann" /></StrictMode>)
+
+  const seen = Array.from({ length: ${channels} }, () => [])
+  const results = []
+  const transports = new Set()
+  const onStatus = ({ type, transport }) => type !== 'waiting' && transports.add(transport ?? type)
+  const all = seen.map((list, i) => bus.subscribe('room:' + i, ({ type, message }) => list.push(message?.n ?? type), { onStatus }))
+  Object.assign(window, { seen, results, transports, ready: Promise.all(all.map(({ ready }) => ready)) })
+  window.publish = (n) => bus.publish('from' + location.hash, { n }).then(() => results.push(n), (error) => results.push(String(error)))`
+
+const startApplication = async (t: Test): Promise<{ readonly url: string; readonly cluster: TestProcesses }> => {
+  const folder = projectWith(t, {
+    'jwt-secret': secret,
+    'backend.js': backend,
+    'tokens.js': recipe('express.Router')
+      .replace('600', '3')
+      .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
+    'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
+    'hook.tsx': recipe('useChannel'),
+    'online.tsx': recipe('useRoom'),
+    'main.jsx': main,
+    'index.html': '<!doctype html><body><script type="module" src="./main.jsx"></script>',
+  })
+  // StrictMode acts only in development.
+  const env = { ...process.env, NODE_ENV: 'development' }
+  execFileSync(process.execPath, ['node_modules/vite/bin/vite.js', 'build'], { cwd: folder, env, stdio: 'pipe' })
+  const express = spawn(process.execPath, ['backend.js'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] })
+  t.teardown(() => express.kill())
+  const port = String(await once(express.stdout, 'data')).trim()
+  const flags = ['--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwt-secret'), '--jwt-leeway', '0']
+  const cluster = await TestProcesses.launch(3, flags)
+  t.teardown(() => cluster.stop())
+  const configuration = readText('test/interop/proxies/nginx.conf')
+    .replace('location / {', 'location /push/ {')
+    .replaceAll(/location [^@\n]*\{\n/g, (line) => `${line}${blockWith('docs/proxies.md', 'rewrite ^/push')}`)
+    // Its workers may not write to the folder of the test.
+    .replace('proxy_buffering', 'client_body_buffer_size 1m;\nproxy_buffering')
+    .replace('location /push/', (line) => `location / { proxy_pass http://127.0.0.1:${port}; }\n${line}`)
+  return { url: await Site.bare(t).nginx(cluster.urls, cluster.urls[0] ?? '', configuration), cluster }
+}
+
+test('the proxy of Vite passes a WebSocket on', async (t) => {
+  const { url } = await startNode(t)
+  const folder = projectWith(t, { 'vite.config.js': recipe('ws: true').replace('http://127.0.0.1:7400', url) })
+  const port = await freePort()
+  const args = ['node_modules/vite/bin/vite.js', '--host', '127.0.0.1', '--port', `${port}`]
+  const vite = spawn(process.execPath, args, { cwd: folder, stdio: 'ignore' })
+  t.teardown(() => vite.kill())
+  const bus = connect({ servers: [`http://127.0.0.1:${port}/push`] })
+  t.teardown(() => bus.close())
+  await bus.publish('a', {})
+  t.match(await new Promise((onStatus) => bus.subscribe('a', { onStatus })), { transport: 'ws' })
+})
+
+test('pages with 50 subscriptions and tokens of 3 s get every message once, while each node is killed', async (t) => {
+  const { url, cluster } = await startApplication(t)
+  const browser = await launch(t)
+  const problems: string[] = []
+  const open = async (transport: string) => {
+    const page = await browser.newPage()
+    page.on('pageerror', (error) => problems.push(error.message))
+    page.on('request', (request) => request.url().startsWith(url) || problems.push(request.url()))
+    page.on('response', async (response) => {
+      const text = response.url().includes('/cluster') ? await response.text().catch(() => '') : ''
+      if (text.includes('127.0.0.1')) problems.push(text)
+    })
+    await page.goto(`${url}/#${transport}`)
+    await page.evaluate('window.ready')
+    return { transport, page }
+  }
+  const tabs = await Promise.all(['ws', 'sse', 'poll'].map(open))
+  const token = () => signToken({ sub: 'backend', publish: '*', subscribe: '*' }, secret)
+  const bus = connect({ servers: cluster.urls, token })
+  t.teardown(() => bus.close())
+  await bus.publish('user:ann', { title: 'once' })
+
+  let isKilling = true
+  const killNodes = async (): Promise<void> => {
+    for (const node of cluster.nodes) {
+      await sleep(3000)
+      await node.kill()
+      await sleep(1000)
+      node.start()
+      await cluster.joined()
+    }
+  }
+  const killing = killNodes().finally(() => {
+    isKilling = false
+  })
+  const all: number[] = []
+  for (let n = 0; isKilling; n++) {
+    all.push(n)
+    await Promise.all(Array.from({ length: channels }, (_, i) => bus.publish(`room:${i}`, { n })))
+    for (const { page } of tabs) await page.evaluate(`void publish(${n})`)
+    await sleep(300)
+  }
+  await killing
+
+  for (const { transport, page } of tabs) {
+    const isDone = `[results, ...seen].every(({ length }) => length >= ${all.length})`
+    await until(`${transport} has all`, () => page.evaluate<boolean>(isDone), 60_000)
+    t.same(
+      await page.evaluate('seen'),
+      Array(channels).fill(all),
+      `${transport}: ${all.length} messages of each channel`,
+    )
+    t.same(await page.evaluate('results'), all, 'all its publishes have succeeded')
+    t.same(await page.locator('li').allTextContents(), ['once'], 'the hook survives StrictMode')
+    t.equal(await page.textContent('p'), '1 online: ann', 'all pages are one member')
+    t.match(await page.evaluate('[...transports].join()'), new RegExp(`^${transport}(,poll)?$`))
+    const stored: number[] = []
+    for await (const { message } of bus.subscribe(`from#${transport}`, { from: 'earliest' }))
+      if (stored.push(message?.['n']) === all.length) break
+    t.same(stored, all, 'and are stored once')
+  }
+  t.same(problems, [])
+})
