@@ -90,6 +90,18 @@ test('an observer needs no port, and knows the members', async (t) => {
   await until('both members', () => observer.members.join() === 'node-1,node-2')
 })
 
+test('nodes join after a message on very many channels was evicted', async (t) => {
+  const [first] = await embedCluster(t, 1, { retentionCount: 1 })
+  const channels = Array.from({ length: 1000 }, (_, i) => `user:${i}`)
+  for (const n of [1, 2]) await first?.publish(channels, { n })
+  const addresses = [first?.address ?? '']
+  for (const options of [{ observe: addresses }, { join: addresses, peerListen: '127.0.0.1:0' }]) {
+    const node = await embed(t, options)
+    await until('it is ready', () => node.ready)
+    t.match(await node.history('user:999'), { gap: { reason: 'evicted' }, messages: [{ message: { n: 2 } }] })
+  }
+})
+
 test('invalid options are explained', async (t) => {
   const wrong: readonly (readonly [object, RegExp])[] = [
     [{ join: ['127.0.0.1:1'] }, /join needs peerListen/],

@@ -74,7 +74,8 @@ const frameOf = (
 ): FetchResponse => {
   const own = limits.floors.filter((floor) => floor.seq > after && floor.seq <= end)
   const records: ReplicatedRecord[] = []
-  let to = own.length > itemsMax ? (own[itemsMax]?.seq ?? end) - 1 : end
+  // The floors of one message go together, however many channels it had.
+  let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
   let bytes = 0
   for (let seq = Math.max(after + 1, origin.first); seq <= to; seq++) {
     const entry = origin.at(seq)
