@@ -322,8 +322,11 @@ export class Channels extends ChannelMap {
   }
 
   #discard(entry: Entry): void {
-    if (this.keys.holds(entry)) entry.strip()
-    else entry.origin.drop(entry.seq)
+    if (this.keys.holds(entry)) {
+      entry.strip()
+      // The names of many channels may take more memory than the content, and no limit counts them any longer.
+      if (isJoined(entry.channel)) entry.channelRef = { database: entry.database, name: '\0' }
+    } else entry.origin.drop(entry.seq)
   }
 
   /** Evicts old messages and releases old keys. */

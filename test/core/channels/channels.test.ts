@@ -1,5 +1,6 @@
 import t from 'tap'
 import { Channels } from '../../../src/core/channels/channels.js'
+import { joinNames } from '../../../src/core/channels/names.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { entryOf } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
@@ -27,5 +28,18 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
   t.equal(after?.ring.length, 2)
   t.equal(before.ring.length, 0)
   t.equal(channels.size, 1)
+  t.end()
+})
+
+t.test('an evicted message keeps its key, but not the names of its many channels', (t) => {
+  const orderedLog = new OrderedLog()
+  const origin = orderedLog.add(nodeId(1))
+  const channels = new Channels(orderedLog, { ...coreDefaults, retentionBytes: 0 })
+  const names = joinNames(Array.from({ length: 1000 }, (_, i) => `user:${i}`))
+  const entry = entryOf(origin, 1, 1, message(names, 1, { key: 'k', digest: 'd' }), 0)
+  origin.append(entry)
+  orderedLog.advance(entry)
+  channels.keep(entry, 0)
+  t.equal(channels.keys.get('main', 'k', 0)?.channel.length, 1)
   t.end()
 })
