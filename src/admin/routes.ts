@@ -9,37 +9,7 @@ import { bodyOf } from '../json/latin1.js'
 import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
 import { client, example, openapi, page, trialExample, type View } from './assets.js'
-import { Metrics, type Numbers, type Snapshot } from './metrics.js'
-
-interface Sample {
-  readonly atMs: number
-  readonly counts: Numbers
-}
-
-/**
- * Returns how fast counters grow for each second. The time span begins at the sample before the last one, so it is
- * never too short, and frequent requests do not change it.
- */
-export class Rates {
-  #before: Sample | undefined
-  #last: Sample | undefined
-
-  sample(sample: Sample): void {
-    this.#before = this.#last
-    this.#last = sample
-  }
-
-  /** Returns an empty object until there is a sample to compare with. */
-  until({ atMs, counts }: Sample): Numbers {
-    const since = this.#before ?? this.#last
-    if (!since || atMs <= since.atMs) return {}
-    const seconds = (atMs - since.atMs) / 1000
-    const rate = (name: string, count: number): number => (count - (since.counts[name] ?? 0)) / seconds
-    return Object.fromEntries(
-      Object.entries(counts).map(([name, count]) => [name, Math.max(0, Math.round(rate(name, count) * 10) / 10)]),
-    )
-  }
-}
+import { Metrics, type Snapshot } from './metrics.js'
 
 /** The information that client libraries need. */
 const directory = ({ ready, members, observers = [] }: Status): object => ({
@@ -135,7 +105,6 @@ export class Admin {
   /** Stops a node by its name. Only `carillon cluster` sets this. */
   stopNode: ((name: string) => void) | undefined
   readonly metrics: Metrics
-  readonly #rates = new Rates()
 
   /** `context` is that of the client port. `snapshot` returns the state of the node, which may consist of several processes. */
   constructor(
@@ -206,11 +175,6 @@ export class Admin {
     return false
   }
 
-  /** Takes a sample of all counters, from which `/cluster` gets their rates. Call it at regular intervals. */
-  sample(atMs: number): void {
-    this.#rates.sample({ atMs, counts: this.snapshot().status.counters })
-  }
-
   /** Why this process is not ready. Throws BusError while it is starting. */
   get unready(): Refusal | undefined {
     const { bus } = this.context
@@ -235,12 +199,11 @@ export class Admin {
     const { status } = this.snapshot()
     if (!isAdmin)
       return asJson(directory(knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }))
-    const rates = this.#rates.until({ atMs: performance.now(), counts: status.counters })
     const { connectionsMax, streamsMax } = this.context.options
     // Limits count in each worker.
     const processes = status.workers?.length || 1
     const limits = { connections: connectionsMax * processes, streams: streamsMax * processes }
-    return asJson({ ...status, version, limits, rates })
+    return asJson({ ...status, version, limits })
   }
 
   async #metrics(): Promise<View> {

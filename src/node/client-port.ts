@@ -1,7 +1,6 @@
 import type { Metrics, Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
 import type { InnerBus } from '../core/bus.js'
-import { BusError } from '../core/errors.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { HttpOptions } from '../http/limits.js'
 import { HttpServer } from '../http/server.js'
@@ -33,7 +32,6 @@ export class ClientPort {
   /** The number of the client port, also if the options ask for any free one. */
   port = 0
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
-  #timer: NodeJS.Timeout | undefined
 
   constructor({ bus, options, authenticator, adminListen, tls }: ClientPortOptions) {
     this.server = new HttpServer({ bus, options, authenticator, tls })
@@ -63,7 +61,6 @@ export class ClientPort {
       const { server, address } = this.#adminPort
       await server.listen(await addressesOf(address.host), { port: address.port })
     }
-    this.#timer = setInterval(() => this.#sample(), this.server.context.options.checkMs).unref()
     return { port: this.port }
   }
 
@@ -74,7 +71,6 @@ export class ClientPort {
 
   /** Accepts no more connections, and closes each one after its last response. After `graceMs` all are closed. */
   async close(graceMs: number): Promise<void> {
-    clearInterval(this.#timer)
     this.server.context.authenticator?.close()
     await Promise.all([this.server.close(graceMs), this.#adminPort?.server.close(0)])
   }
@@ -104,15 +100,6 @@ export class ClientPort {
         streams: byTransport('open'),
         delivered: byTransport('delivered'),
       },
-    }
-  }
-
-  #sample(): void {
-    try {
-      this.admin.sample(performance.now())
-    } catch (error) {
-      // A node that is starting has no status to give yet.
-      if (!(error instanceof BusError)) this.server.context.counters.internalError(error)
     }
   }
 }

@@ -1,5 +1,4 @@
 import { test } from 'tap'
-import { Rates } from '../../src/admin/routes.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { ClientPort } from '../../src/node/client-port.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
@@ -63,28 +62,6 @@ test('a refused origin is logged once, with the option that allows it', async (t
     { origin: 'null', advice: 'open the page over HTTP, not as a file' },
   ])
   t.equal(told.length, 4)
-})
-
-test('rates are over a span that is not too short', (t) => {
-  const rates = new Rates()
-  t.same(rates.until({ atMs: 0, counts: { committed: 5 } }), {}, 'nothing to compare with')
-  rates.sample({ atMs: 1000, counts: { committed: 5 } })
-  t.same(rates.until({ atMs: 1000, counts: { committed: 5 } }), {})
-  t.same(rates.until({ atMs: 3000, counts: { committed: 10, late: 1 } }), { committed: 2.5, late: 0.5 })
-  rates.sample({ atMs: 3000, counts: { committed: 10 } })
-  t.same(rates.until({ atMs: 3001, counts: { committed: 10 } }), { committed: 2.5 }, 'the last sample but one counts')
-  rates.sample({ atMs: 5000, counts: { committed: 10 } })
-  t.same(rates.until({ atMs: 6000, counts: { committed: 10 } }), { committed: 0 })
-  t.end()
-})
-
-test('rates come with the counters', async (t) => {
-  const stage = await TestServer.set(t, { checkMs: 1 })
-  const rates = await until('sampled', async () => {
-    const { rates } = jsonOf(await stage.ask('GET', '/cluster'))
-    return Object.keys(rates ?? {}).length > 0 && rates
-  })
-  t.match(rates, { published: 0, http_requests: Number })
 })
 
 test('alive, but not ready', async (t) => {
