@@ -114,8 +114,8 @@ export class AnswerBuilder {
     const page = this.#page(limit, bytes, options.scannedMax)
     if (start.recentMs !== undefined) return recent(channels, page.nowMs - start.recentMs, start, page)
     if (start.last === undefined) return unread(channels, start, page)
-    const all = this.context.channels.expand(channels)
-    return all.length > options.lastChannelsMax ? undefined : newest(all, start.last, start, page)
+    const all = this.context.channels.expand(channels, options.visitsPerMinute)
+    return !all || all.length > options.lastChannelsMax ? undefined : newest(all, start.last, start, page)
   }
 
   /** Returns the current lists of the presence channels among these, for a subscriber that starts at this cursor. */

@@ -79,13 +79,15 @@ export class ChannelMap {
     return most
   }
 
-  /** Returns the channels that have messages, with those of the patterns in their place. */
-  expand(channels: readonly Channel[]): readonly Channel[] {
+  /** Returns the channels that have messages, also those of the patterns. Undefined after too many visits. */
+  expand(channels: readonly Channel[], visitsMax: number): readonly Channel[] | undefined {
+    const until = this.visited + visitsMax
     const found = new Set<Channel>()
     const add = (channel: Channel): unknown => channel.ring.length > 0 && found.add(channel)
     for (const channel of channels)
       if (!(channel instanceof Pattern)) add(channel)
       else if (channel.channels) channel.channels.forEach(add)
+      else if (this.visited >= until) return undefined
       else this.#search(channel, add)
     return [...found]
   }

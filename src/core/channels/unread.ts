@@ -1,6 +1,6 @@
 import { byOrder, precedes } from '../log/lamport-order.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import { type Channel, channelsOf, type Ring } from './channel.js'
+import { type Channel, channelsOf, type Ring, SharedChannels } from './channel.js'
 import { Selection } from './names.js'
 import { Pattern } from './patterns.js'
 import type { ReadPosition } from './read-position.js'
@@ -25,6 +25,10 @@ const smallRing = 4
 const namedOriginsMax = 16_000
 
 const nothing: readonly Entry[] = []
+
+/** The names of several channels count, too. Each answer filters them, and may have to list them all. */
+const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
+  contentBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
 
 /** True if the subscriber has all messages of this node. */
 const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
@@ -105,7 +109,7 @@ const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page:
   for (let i = from; i < ring.length && !reading.hasMore; i++) {
     const entry = ring.at(i)
     if (!entry || !reading.wants(entry, page.nowMs)) continue
-    left -= entry.contentBytes
+    left -= bytesOf(entry)
     if (!found) found = [entry]
     else if (left >= 0 && found.length < page.limit) found.push(entry)
     else reading.hasMore = true
@@ -118,7 +122,7 @@ const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }
   const found: Entry[] = []
   let left = bytes
   for (const entry of entries) {
-    left -= entry.contentBytes
+    left -= bytesOf(entry)
     reading.hasMore = found.length >= limit || (left < 0 && found.length > 0)
     if (reading.hasMore) break
     found.push(entry)

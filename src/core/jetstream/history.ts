@@ -1,5 +1,5 @@
 import { onChannels } from '../channels/answer-builder.js'
-import { Selection } from '../channels/names.js'
+import { isJoined, Selection } from '../channels/names.js'
 import type { ReadPosition } from '../channels/read-position.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
@@ -290,7 +290,7 @@ class HistoryReader {
 
   /** Returns false if the answer has no room for the message. */
   #give({ channel, head, tail, traceparent }: OwnedMessage, channels: readonly string[], place: number): boolean {
-    const bytes = head.length + tail.length
+    const bytes = head.length + tail.length + (isJoined(channel) ? channel.length : 0)
     if (this.found.length > 0 && this.#bytes + bytes > this.#bytesMax) {
       this.done = true
       return false

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import { NameIndex } from '../../../src/core/channels/name-index.js'
-import { patternName } from '../../../src/core/channels/names.js'
+import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
 
@@ -89,6 +89,24 @@ test('each subject may search some names a minute', (t) => {
   t.equal(ask('bo', '*3'), 'answer')
   node.pass(60_000)
   t.equal(ask('ann', '*4'), 'answer')
+  t.end()
+})
+
+test('the names of several channels count towards the size of an answer', (t) => {
+  const node = new SingleNode({ answerBytes: 1000 })
+  const names = ['a', 'b'.repeat(250), 'c'.repeat(200)]
+  node.publish([1, 2, 3].map((n) => message(joinNames(names), n)))
+  for (const channels of [['a'], names])
+    t.match(node.poll('earliest', channels).answer, { messages: { length: 2 }, more: true })
+  t.end()
+})
+
+test('one last searches no more names than a minute allows', (t) => {
+  const node = new SingleNode({ visitsPerMinute: 5, patternChannelsMax: 0 })
+  const patterns = ['*1', '*2', '*3'].map(patternName)
+  readAll(node, 'now', patterns)
+  node.publish([1, 2, 3].map((n) => message(`a${n}`, n)))
+  t.equal(readAll(node, { last: 1 }, patterns), 'bad_request')
   t.end()
 })
 
