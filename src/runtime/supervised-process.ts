@@ -27,7 +27,7 @@ export interface ProcessEvents {
   onLine?(line: string): void
   /**
    * The process ended unasked, for example `by SIGKILL`. It starts again after `restartMs`. This is undefined if the
-   * process was never ready, because a restart would not help.
+   * process has failed by itself before it was ever ready, because a restart would not help.
    */
   onCrash(how: string, restartMs: number | undefined): void
 }
@@ -58,7 +58,8 @@ export class SupervisedProcess {
   #closed = Promise.resolve()
   #restart: NodeJS.Timeout | undefined
   #crashes = 0
-  #wasReady = false
+  /** False while an end means that it cannot start at all. A kill comes from outside, and says nothing about that. */
+  #mayRestart = false
   /** False after `kill` and `stop`. The end of the process is then no crash. */
   #shouldRun = false
   #isOver = false
@@ -93,13 +94,14 @@ export class SupervisedProcess {
       child.once('close', (code, signal) => {
         resolve()
         const how = signal ? `by ${signal}` : `with status ${code}`
+        this.#mayRestart ||= this.#shouldRun && signal === 'SIGKILL'
         if (this.#shouldRun) this.#crashed(failure || how, performance.now() - startedAt)
       })
     })
     const ready = new Promise<void>((resolve) => {
       child.on('message', (message) => {
         if (typeof message === 'object') return this.#events.onMessage?.(message)
-        this.#wasReady = true
+        this.#mayRestart = true
         this.#events.onReady?.()
         resolve()
       })
@@ -153,7 +155,7 @@ export class SupervisedProcess {
   #crashed(how: string, ranMs: number): void {
     this.#crashes = ranMs >= steadyMs ? 1 : this.#crashes + 1
     const pauseMs = Math.min(backoffMs.max, backoffMs.first * 2 ** (this.#crashes - 1))
-    if (this.#wasReady) this.#restart = setTimeout(() => void this.start(), pauseMs)
-    this.#events.onCrash(how, this.#wasReady ? pauseMs : undefined)
+    if (this.#mayRestart) this.#restart = setTimeout(() => void this.start(), pauseMs)
+    this.#events.onCrash(how, this.#mayRestart ? pauseMs : undefined)
   }
 }

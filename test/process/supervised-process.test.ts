@@ -46,3 +46,13 @@ test('a process that was never ready is not restarted', async (t) => {
   t.match(endings, ['with status 3', undefined, /^without starting \(.*ENOENT/, undefined])
   t.same(lines, ['no'])
 })
+
+test('a process that is killed while it starts is restarted', async (t) => {
+  const endings: unknown[] = []
+  const child = new SupervisedProcess(planFor("process.kill(process.pid, 'SIGKILL')"), {
+    onCrash: (how, restartMs) => endings.push(how, restartMs),
+  })
+  await child.start()
+  await child.stop()
+  t.same(endings, ['by SIGKILL', 500])
+})
