@@ -386,9 +386,9 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
       return encode(entry)
     } catch (cause) {
       this.#shared.onError(
-        new TypeError('socket.data cannot be written as JSON, so the client cannot recover', { cause }),
+        new TypeError('socket.data or a room cannot be written as JSON, so the client cannot recover', { cause }),
       )
-      return encode({ ...entry, state: 'ended', data: undefined })
+      return encode({ ...entry, state: 'ended', rooms: [], data: undefined })
     }
   }
 

@@ -172,6 +172,11 @@ const unrecoverable: { readonly [why: string]: Spoil } = {
     await visitor.cut()
     t.match(a.errors, [{ message: /socket.data/ }])
   },
+  'a room that is not JSON': async ({ visitor }) => {
+    // Programs often join the room that a client names.
+    void visitor.socket.join([JSON.parse('['.repeat(50_000) + ']'.repeat(50_000))])
+    await visitor.cut()
+  },
   'more events than a server keeps': afterCut(({ t, a }) => {
     withLimit(t, { size: 10_000 })
     a.io.to('nobody').emit('e', 'x'.repeat(10_000))
