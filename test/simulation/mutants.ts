@@ -366,6 +366,11 @@ export const mutants = {
     edits: [['this.log.isForeignTo(following)', 'false']],
     caughtBy: 'restartBeforeFirstCursorMoves',
   },
+  /** R10: a node that has lost the majority is ready again only in a new view. */
+  readyInNewView: {
+    edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
+    caughtBy: ['majority', 2845],
+  },
 
   // Patterns, retention rules and messages on several channels
 

@@ -88,10 +88,11 @@ export class ViewChange {
     const want = this.#targetView.now(this.view, () => new Map(reachOf(mesh)), this.#nowMs, mesh.isCaughtUp)
     const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
-    if (!differs && !divided && !this.pausedTooLong && !(want[0] === mesh.self && this.#mayForget())) {
+    // A node that was cut off may lack messages, even if all members seem to be back. Only a new view proves otherwise.
+    const wasAway = this.pausedTooLong || this.tooFew !== undefined
+    if (!differs && !divided && !wasAway && !(want[0] === mesh.self && this.#mayForget())) {
       this.#differsSinceMs = undefined
       this.#attempts = 0
-      this.tooFew = undefined
       return
     }
     this.#differsSinceMs ??= this.#nowMs
