@@ -57,6 +57,7 @@ export class Chain {
   gaps = 0
   answers = 0
   readonly seen = new Set<Attempt>()
+  #unknownGaps = 0
   readonly #facts: RunFacts
   readonly #channels: ReadonlySet<string>
   readonly #vector = new Map<NodeId, number>()
@@ -153,6 +154,7 @@ export class Chain {
    */
   #gap(reason: string, atMs: number, kept: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
+    if (reason === 'unknown_origin') this.#unknownGaps++
     this.#gapMs = atMs
     const { truth, mayLose, splitSince, isCrowdedOut } = this.#facts
     if (!this.#based) return
@@ -163,7 +165,7 @@ export class Chain {
     if (
       reason === 'unknown_origin' &&
       [...this.#vector.keys()].some((id) => this.#facts.former.has(id)) &&
-      this.gaps === 1
+      this.#unknownGaps === 1
     )
       return
     if (splitSince(this.#basedMs) && truth.stamped().some(isCrowdedOut)) return
