@@ -371,6 +371,11 @@ export const mutants = {
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
     caughtBy: ['majority', 2845],
   },
+  /** A node that was paused for too long proposes a view without waiting for older members. */
+  awayProposes: {
+    edits: [['wasAway && !differs ? 0 : ', '']],
+    caughtBy: ['majority', 10146],
+  },
 
   // Patterns, retention rules and messages on several channels
 

@@ -97,7 +97,9 @@ export class ViewChange {
     }
     this.#differsSinceMs ??= this.#nowMs
     const settle = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : settleMs
-    const patience = (differs ? settle : dividedMs) + want.indexOf(mesh.self) * rankMs * (1 + this.#attempts)
+    // Older members go first, unless only this node knows that a view is needed.
+    const rank = wasAway && !differs ? 0 : want.indexOf(mesh.self)
+    const patience = (differs ? settle : dividedMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
   }
