@@ -258,7 +258,7 @@ export const mutants = {
   },
   /** R10: what a node has accepted while it was cut off does not come late. */
   dropClosed: {
-    edits: [['dropClosed(orderedLog, sync, decisions)\n', '']],
+    edits: [['dropClosed(orderedLog, sync, decision))', 'decision)']],
     caughtBy: 'memberIsCutOff',
   },
   /** R10: records stay if a view that the majority does not know may have acknowledged them. */
@@ -371,10 +371,13 @@ export const mutants = {
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
     caughtBy: ['majority', 2845],
   },
-  /** A node that was paused for too long proposes a view without waiting for older members. */
-  awayProposes: {
-    edits: [['wasAway && !differs ? 0 : ', '']],
-    caughtBy: ['majority', 10146],
+  /** R10: a node without a majority excludes nobody for being stalled. */
+  noExclusionWithoutMajority: {
+    edits: [
+      ['this.frozen || this.tooFew !== undefined', 'this.frozen'],
+      ['wasAway && !differs ? 0 : ', ''],
+    ],
+    caughtBy: ['majority', 10754],
   },
 
   // Patterns, retention rules and messages on several channels

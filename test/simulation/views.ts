@@ -54,6 +54,11 @@ export class Views {
     if (life.host.isObserver) return
     this.#hasLostMember = true
     this.#dead.push(life.id)
+    // Two faults at once: the node that is left out may complete a majority without the latest messages.
+    const { members } = this.of(life)
+    const away = [...this.#holders].find(({ id }) => !members.includes(id))
+    if (away && this.#minMembers > 1 && this.#holders.has(life) && !this.#isApart)
+      this.#splits(`${life.host.name} dies while ${away.host.name} is left out`)
     this.#views.delete(life)
     this.#ready.delete(life)
     if (!this.#holders.delete(life) || this.#holders.size > 0) return

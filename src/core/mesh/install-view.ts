@@ -21,8 +21,10 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
-  dropClosed(orderedLog, sync, decisions)
-  merge(mesh, decisions)
+  // The holes of closed logs are passed last. Nodes know their times differently, so ids would differ otherwise.
+  const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
+  merge(mesh, open)
+  passEnds(orderedLog, decisions)
   catchUp.dropUncommitted(members)
   own.passed(mesh.origin.committed)
   catchUp.applyFloors()
@@ -53,12 +55,12 @@ export const adoptFetched = (mesh: InstallContext): void => {
   mesh.catchUp.applyFloors()
 }
 
-/** R10. The records leave holes, so no number is used twice. */
-const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decisions: readonly Decision[]): void => {
-  for (const { origin, seq } of closed) {
-    const { decided = 0, to = 0 } = decisions.find(({ id }) => id === origin) ?? {}
-    for (let next = Math.max(seq, decided) + 1; next <= to; next++) orderedLog.get(origin)?.drop(next)
-  }
+/** R10. The records leave holes, so no number is used twice. Returns the decision without them. */
+const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
+  const { id, decided, to } = decision
+  const end = Math.min(to, Math.max(closed.find(({ origin }) => origin === id)?.seq ?? to, decided))
+  for (let next = end + 1; next <= to; next++) orderedLog.get(id)?.drop(next)
+  return { ...decision, to: end }
 }
 
 /** I2: no member has committed more than the target, and all of the target is here. */
@@ -106,6 +108,10 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     confirm(entry, undefined)
   }
   for (const entry of entries) if (entry.positionSource === undefined) commit(entry)
+  passEnds(orderedLog, decisions)
+}
+
+const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void => {
   for (const { id, to } of decisions) {
     const origin = orderedLog.get(id)
     if (origin) orderedLog.advanceTo(origin, Math.min(to, origin.received))

@@ -288,7 +288,8 @@ export class ViewChange {
 
   /** Excludes living members for a while that are in this view and do not keep up (R9). */
   stalled(ids: readonly NodeId[]): void {
-    if (this.frozen) return
+    // Without enough members for a smaller view, an exclusion would only be renewed for ever.
+    if (this.frozen || this.tooFew !== undefined) return
     for (const id of ids) {
       const peer = this.#mesh.members.get(id)
       if (!peer?.mayJoin(this.#nowMs) || !this.#mesh.members.isAlive(peer, this.#nowMs)) continue
