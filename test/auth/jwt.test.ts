@@ -204,7 +204,7 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
     t.match(jsonOf(await poll(stage, secretly)).error?.message, /algorithm/)
   }
   t.throws(() => fileKeys('nothing', 'f'), /neither PEM nor/)
-  t.throws(() => fileKeys('{"keys":1}', 'f'), /not a JSON Web Key Set/)
+  t.throws(() => fileKeys('{"keys":1}', 'f'), /no JSON Web Key Set/)
   t.throws(() => fileKeys(pemOf(ec('P-384').publicKey), 'f'), /neither RSA of 2048 bits at least nor EC P-256/)
   const priv = ecPair.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
   t.throws(() => fileKeys(priv, 'f'), /nodes need the public one only/)
