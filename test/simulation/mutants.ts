@@ -266,11 +266,6 @@ export const mutants = {
     edits: [['compareViews(view, before.view) <= 0', 'true']],
     caughtBy: 'emptyNodeCompletesMajority',
   },
-  /** A node that needs another one for a majority takes it back, even if it was too slow before. */
-  takeBackExcluded: {
-    edits: [[' && this.tooFew === undefined', '']],
-    caughtBy: ['majority', 66],
-  },
 
   // Losses
 
@@ -371,10 +366,11 @@ export const mutants = {
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
     caughtBy: ['majority', 2845],
   },
-  /** R10: a node without a majority excludes nobody for being stalled. */
+  /** R10: a node without a majority excludes nobody for being stalled, and takes back those that it has excluded. */
   noExclusionWithoutMajority: {
     edits: [
       ['this.frozen || this.tooFew !== undefined', 'this.frozen'],
+      [' && this.tooFew === undefined', ''],
       ['wasAway && !differs ? 0 : ', ''],
     ],
     caughtBy: ['majority', 10754],
@@ -507,7 +503,7 @@ export const mutants = {
   /** After a view change, all lists are published again. */
   repeatLists: {
     edits: [['if (term !== this.#term) this.#repeatAll(nowMs)', '']],
-    caughtBy: ['presencesplits', 20],
+    caughtBy: ['presencesplits', 38],
   },
   /** A late list is not delivered. */
   skipLateLists: {

@@ -67,7 +67,8 @@ const pageScripts = {
       socket.onmessage = ({ data }) => {
         const told = JSON.parse(data)
         cursor = told.cursor ?? told.message.message_id
-        seen.push(told.type === 'message' ? told.message.n : 'position')
+        if (told.type === 'subscribed') seen.push('position')
+        if (told.type === 'message') seen.push(told.message.n)
       }
       socket.onclose = follow
     }

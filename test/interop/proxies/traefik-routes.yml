@@ -74,7 +74,7 @@ http:
   serversTransports:
     nodes:
       forwardingTimeouts:
-        # A node that is switched off delays a request by so much.
+        # A node that is switched off delays a request by this long.
         dialTimeout: 1s
         # A node closes idle connections after 65 s. Traefik must close them first.
         idleConnTimeout: 60s
