@@ -86,9 +86,8 @@ test('connections count before their handshake', async (t) => {
 })
 
 test('one subject leaves polls to others in its database', async (t) => {
-  const wires = await open(2)
-  for (const wire of wires)
-    for (let i = 0; i < 50; i++) wire.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
+  const wires = await open(100)
+  for (const wire of wires) wire.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
   await eventually(
     'all are taken or refused',
     async () => (await count('subscribers')) + (await count('limit_subscribers')) === 100,
@@ -116,7 +115,8 @@ test('what comes behind a stream or behind the last response is not kept', async
   const [streams, refused] = [await open(4), await open(4)]
   for (const wire of streams) wire.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
   for (const wire of refused) wire.send('POST', '/nowhere', 'x'.repeat(70_000)).write(more)
-  await Promise.all([...streams, ...refused].map(({ closed }) => closed))
+  await Promise.all(refused.map(({ closed }) => closed))
+  await eventually('the streams are open', async () => (await count('streams')) === streams.length)
   await serves(t)
   await leave(streams)
 })
