@@ -35,7 +35,7 @@ const workerBackend =
     return new Mesh({ ...mesh, listen: undefined, join: [], observe: [member] }, { ...parts, tls })
   }
 
-/** Starts a node with checked options. An empty address stands for no port. */
+/** Starts a node with checked options. An empty address opens no port. */
 export const startWith = async (
   options: Options,
   parts: Pick<NodeParts, 'role' | 'logger' | 'authenticate'>,

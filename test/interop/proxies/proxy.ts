@@ -34,7 +34,7 @@ export const startProxy = (
 /** True if docs/tryton.md has a configuration of its own for this proxy. */
 export const hasTrytonFile = (proxy: ProxyName): proxy is keyof typeof files => proxy in files
 
-/** The same as `startProxy`, as docs/tryton.md configures it. The first node also stands for trytond. */
+/** The same as `startProxy`, as docs/tryton.md configures it. The first node also acts as trytond. */
 export const startTrytonProxy = (
   site: Site,
   proxy: keyof typeof files,
