@@ -43,33 +43,41 @@ const serves = async (t: Test): Promise<void> => {
   t.same([published.status, read.status], [200, 200], 'others are served')
 }
 
-const open = async (t: Test): Promise<RawConnection> => {
-  const wire = await RawConnection.open(port)
-  t.teardown(() => wire.close())
-  return wire
+/** Each thousand come from another address, because one address may have only a part of all connections. */
+const open = async (t: Test, count: number): Promise<RawConnection[]> => {
+  const wires: RawConnection[] = []
+  t.teardown(() => {
+    for (const wire of wires) wire.close()
+  })
+  while (wires.length < count)
+    wires.push(await RawConnection.open(port, `127.0.0.${2 + Math.floor(wires.length / 1000)}`))
+  return wires
 }
 
 const pollOf = (channels: readonly string[], timeout = 60): string => JSON.stringify({ channels, timeout })
 const names = (count: number, of = ''): readonly string[] => Array.from({ length: count }, (_, i) => `${of} ${i}`)
 
 test('what comes behind an event stream is not kept', async (t) => {
-  const wire = await open(t)
-  wire.send('GET', '/main/bus/events?channel=a')
+  const wire = await RawConnection.open(port)
+  wire.send('GET', '/main/bus/events?channel=behind')
   await eventually('it begins', async () => wire.rest.includes('position'))
-  wire.write(Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'))
+  const requests = Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
+  const before = await gauge('resident_bytes')
+  for (let i = 0; i < 32; i++) await new Promise((written) => wire.socket.write(requests, written))
+  t.ok((await gauge('resident_bytes')) < before + 8 * requests.length)
   await serves(t)
-  await wire.closed
-  t.equal(await refusals('stream_input'), 1)
+  t.equal((await send('/main/bus/publish', { channel: 'behind', message: { comes: 'afterwards' } })).status, 200)
+  await eventually('the stream goes on', async () => wire.rest.includes('afterwards'))
+  wire.close()
   await eventually('it is gone', async () => (await gauge('streams')) === 0)
 })
 
-test('subscriptions: readers on many channels are refused, and a message to all of them costs little', async (t) => {
-  const wires = await Promise.all(names(25).map(() => open(t)))
+test('subscriptions: polls on many channels are refused, and a message to all of them costs little', async (t) => {
+  const wires = await open(t, 125)
   for (const [i, wire] of wires.entries())
-    for (const of of ['a', 'b', 'c', 'd', 'e'])
-      wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, (i % 5) + of)]))
+    wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, `${i % 25}`)]))
   const taken = async (): Promise<number> => (await gauge('subscribers')) + (await refusals('subscriptions'))
-  await eventually('all are taken or refused', async () => (await taken()) === 5 * wires.length)
+  await eventually('all are taken or refused', async () => (await taken()) === wires.length)
   t.ok((await refusals('subscriptions')) > 0)
   t.ok((await gauge('subscriptions')) <= 100_000)
   await serves(t)
@@ -78,11 +86,10 @@ test('subscriptions: readers on many channels are refused, and a message to all 
   t.equal((await send('/main/bus/poll', { channels: ['a'], timeout: 0 })).status, 200)
 })
 
-test('a batch for readers with different channels keeps nobody else waiting', async (t) => {
-  const wires = await Promise.all(names(9).map(() => open(t)))
+test('a batch for subscribers with different channels keeps nobody else waiting', async (t) => {
+  const wires = await open(t, 90)
   const all = names(1000)
-  for (const [i, wire] of wires.entries())
-    for (let j = 0; j < 10; j++) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== 10 * i + j)))
+  for (const [i, wire] of wires.entries()) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
   await eventually('all wait', async () => (await gauge('subscribers')) === 90)
   const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
   await serves(t)
@@ -95,17 +102,17 @@ test('a batch for readers with different channels keeps nobody else waiting', as
 test('polls that end in the same moment are taken up to a limit, and all are answered', async (t) => {
   const [refused, bytes] = [await refusals('subscriptions'), await gauge('memory_bytes')]
   const channels = names(12)
+  const wires = await open(t, 10_000)
   // On a slow machine, the moment may come before the limit is reached. The next round then has more time.
   for (let ms = 2000; (await refusals('subscriptions')) === refused; ms *= 2) {
-    const wires = await Promise.all(names(40).map(() => open(t)))
     const endMs = performance.now() + ms
     for (const wire of wires) {
       const poll = pollOf(channels, Math.max(0, Math.round(endMs - performance.now())) / 1000)
-      for (let i = 0; i < 250; i++) wire.send('POST', '/crowd/bus/poll', poll)
+      wire.send('POST', '/crowd/bus/poll', poll)
     }
     await serves(t)
     await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('subscribers')) === 0)
-    for (const wire of wires) for (let i = 0; i < 250; i++) await wire.reply()
+    for (const wire of wires) await wire.reply()
   }
   await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
 })
@@ -122,10 +129,11 @@ test('channels: one database leaves room for others', async (t) => {
   await serves(t)
 })
 
-test('memory: readers, channels and keys are refused before the heap is full, and then taken again', async (t) => {
-  const wires = await Promise.all(names(170).map(() => open(t)))
-  const poll = pollOf(['a'])
-  for (const wire of wires) for (let i = 0; i < 250; i++) wire.send('POST', '/main/bus/poll', poll)
+test('memory: subscribers, channels and keys are refused before the heap is full, and then taken again', async (t) => {
+  const wires = await open(t, 15_000)
+  // A subscriber keeps its head. With this one, the memory is full before the connections are used up.
+  const cookie = `Cookie: a=${'x'.repeat(3500)}`
+  for (const wire of wires) wire.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
   await eventually('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
   t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have room')
