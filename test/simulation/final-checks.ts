@@ -97,6 +97,17 @@ const sameRings = (run: Run): void => {
           throw new Violation('C7', `${one.name} keeps ${attempt}, ${other.name} does not`)
 }
 
+/** A message has one id. After a split, the id that a subscriber gets also covers what it has read before. */
+const sameIds = (run: Run): void => {
+  if (run.views.splitSince(0)) return
+  const ids = new Map<Attempt, string>()
+  for (const { attempt, id } of run.world.lives.flatMap((life) => run.kept(life))) {
+    const other = ids.get(attempt) ?? id
+    if (id !== other) throw new Violation('ids', `${attempt} has the ids ${id} and ${other}`)
+    ids.set(attempt, id)
+  }
+}
+
 const inOrder = (name: string, kept: readonly Attempt[]): void => {
   for (let i = 1; i < kept.length; i++) {
     const [a, b] = [kept[i - 1], kept[i]]
@@ -152,6 +163,7 @@ const wholeBatches = (run: Run): void => {
 export const keptByAll = (run: Run): readonly Attempt[] => {
   for (const life of run.world.lives) run.world.audit(life)
   sameRings(run)
+  sameIds(run)
   nothingLost(run)
   wholeBatches(run)
   return stillKept(run)
