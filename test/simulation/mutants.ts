@@ -261,6 +261,11 @@ export const mutants = {
     edits: [['dropClosed(orderedLog, sync, decision))', 'decision)']],
     caughtBy: 'memberIsCutOff',
   },
+  /** R10: the holes of a closed log are passed after all messages of the view change, so these have one id. */
+  holesComeLast: {
+    edits: [['merge(mesh, open)', 'merge(mesh, decisions)']],
+    caughtBy: 'memberReturnsDuringPublish',
+  },
   /** R10: records stay if a view that the majority does not know may have acknowledged them. */
   keepOtherViews: {
     edits: [['compareViews(view, before.view) <= 0', 'true']],
@@ -355,6 +360,11 @@ export const mutants = {
   forgetAfterMessage: {
     edits: [['origin.received === 0 || this.#hasLater(origin)', 'true']],
     caughtBy: ['observers', 11044],
+  },
+  /** An origin is not forgotten while an observer may serve that has not heard of its end. */
+  forgetAfterLag: {
+    edits: [['!isNews(origin) &&', '']],
+    caughtBy: 'observerMissesRestart',
   },
   /** An observer drops all that it has when its source is of another cluster. */
   startOver: {

@@ -80,12 +80,16 @@ export class Tombstones {
     const mayForget = !members.mayLiveOutside(proposed, nowMs)
     // Observers forget an origin later than members. Until then, a later record shows them that a cursor has read it.
     const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
+    // An observer that lags may not know of the death yet, and serves for this long.
+    const isNews = ({ id }: OriginLog): boolean =>
+      (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.observerLagMs
     const isOver = (origin: OriginLog): boolean =>
       crowding.has(origin)
         ? this.#hasLater(origin) || !missed(origin)
         : mayForget &&
           origin.touchedMs < atMs &&
           !origin.oldest() &&
+          !isNews(origin) &&
           (this.#isGapRevealed(origin, nowMs) || isRead(origin))
     return dead.filter(isOver).map(({ id, time }) => [id, time])
   }

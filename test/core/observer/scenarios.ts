@@ -137,6 +137,24 @@ export const cursorVisitsOldObserver: Scenario = () => {
   return 'a message is missing without a gap'
 }
 
+/** A member restarts long after its last message. Its observer is cut off, and serves until it lags too much. */
+export const observerMissesRestart: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const options = { retentionMs: 1000 }
+  const [a, b] = net.start(['a', 'b'], options) as Three
+  const observer = net.observe('o', [b], options)
+  b.publish(message('a', 'old'))
+  net.pass(10_000)
+  net.kill(b)
+  net.until(() => a.view === 'a')
+  a.publish(message('b', 'later'))
+  net.pass(100)
+  net.link(a, net.add('b', { ...options, founder: false }))
+  for (; observer.engine.ready; net.pass(100)) if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
+  net.pass(2 * observerLagMs)
+  return tipOf(a).includes(b.id) ? 'the dead node is never forgotten' : undefined
+}
+
 const majority = { minMembers: 2 }
 
 export const memberIsCutOff: Scenario = () => {
@@ -159,6 +177,24 @@ export const memberIsCutOff: Scenario = () => {
   if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false)) return 'it has acknowledged alone'
   const after = [a, b, c, observer].map((node) => node.answers.get(node.poll({ cursor }, ['a'])))
   return after.every((answer) => answer && !answer.gap && answer.messages.length === 0) ? undefined : 'late, or a gap'
+}
+
+/** A member returns with a record that is dropped. Of the others, only one has delivered a later message so far. */
+export const memberReturnsDuringPublish: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const members = net.start(['a', 'b', 'c'], majority)
+  const [a, b, c] = members as Three
+  isolate(net, c, [a, b])
+  c.publish(message('a', 'alone'))
+  net.pass(suspectMs + 1500)
+  net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch'
+  a.publish(message('a', 'majority'))
+  net.until(() => b.texts().length === 1)
+  for (const other of [a, b]) net.mend(c, other)
+  net.until(() => members.every(({ view }) => view === 'abc'))
+  net.pass(100)
+  const ids = members.map((node) => node.answers.get(node.poll('earliest', ['a']))?.messages[0]?.id)
+  return ids.every((id) => id && id === ids[0]) ? undefined : `one message has the ids ${ids.join(', ')}`
 }
 
 /** The exception of the guarantees. The other side's messages come late, but none is lost. */
