@@ -27,6 +27,8 @@ const sources = ['src', 'bin', 'bench'].flatMap((folder) =>
     .map((name) => sourceOf(posix.join(folder, ...name.split(sep)))),
 )
 
+const frontEnds = new Set(sources.flatMap(({ file }) => /^src\/protocols\/[^/]+\//.exec(file) ?? []))
+
 /** A place may import itself and the places of later rows. Places of one row do not import each other. */
 const layers = [
   ['bench/compare/'],
@@ -37,7 +39,7 @@ const layers = [
   ['src/index.ts', 'src/socket-io/'],
   ['src/node/'],
   ['src/config/'],
-  ['src/protocols/native/', 'src/protocols/tryton/', 'src/admin/'],
+  [...frontEnds, 'src/admin/'],
   ['src/protocols/', 'src/auth/'],
   ['src/http/', 'src/backend/'],
   ['src/runtime/', 'src/admin/page/'],

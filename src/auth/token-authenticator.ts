@@ -90,7 +90,7 @@ export class TokenAuthenticator implements Authenticator {
 
   ticketFor(identity: Identity): Promise<Ticket> {
     if (!(identity instanceof TokenPermissions))
-      throw insufficient('a ticket replaces a token, and the request has none')
+      return Promise.reject(insufficient('a ticket replaces a token, and the request has none'))
     return Promise.resolve(this.#tickets.issue(identity, Date.now()))
   }
 

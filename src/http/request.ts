@@ -167,6 +167,7 @@ export abstract class BusRequest implements ResultHandler {
       checkAccess(identity, wanted)
       this.identity = identity
       Object.assign(this.headers, headers)
+      this.reportAccess(right)
     } catch (error) {
       this.deny(right, error)
     }
@@ -272,7 +273,7 @@ const allMethods = 'GET, HEAD, POST, OPTIONS'
 
 const noBody = Buffer.alloc(0)
 
-/** The reader of a connection's requests. */
+/** What reads the requests of a connection. */
 interface Session {
   readonly connection: Connection
   /** The system has taken the response, and the whole request has arrived. */
@@ -290,7 +291,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   /** The response from the status line on, until it is written. */
   reply: Body | undefined
   /** What waits for messages on behalf of this request: a stream, or a poll for many subscriptions. */
-  stream: { close(): void } | undefined
+  stream: { close(): void; stopWaiting?(): void } | undefined
   #target: Target<Route> | undefined
   #body: RequestBody | undefined
   #isAuthenticating = false
@@ -324,7 +325,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   get isPolling(): boolean {
-    return this.#poll !== undefined
+    return this.#poll !== undefined || (this.stream?.stopWaiting !== undefined && !this.answered)
   }
 
   /**
@@ -389,6 +390,12 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#handleIfDue()
     }
     pending.then(admitted, (error) => this.fail(error))
+  }
+
+  /** Throws or rejects with a BusError if the client of a stream no longer has the right of its route. */
+  authenticateAgain(): Promise<void> | undefined {
+    const right = this.#target?.route.right
+    return right && this.authenticate(right, { known: this.identity })
   }
 
   /** Handles a poll whose bytes equal those of an earlier one. */
@@ -494,6 +501,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   /** Answers a waiting poll now, as its timeout would, so that the requests behind it get their turn. */
   stopWaiting(): void {
+    this.stream?.stopWaiting?.()
     const command = this.#poll
     if (!command?.waitMs) return
     this.#cancelPoll()

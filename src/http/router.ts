@@ -2,7 +2,7 @@ import { checkDatabase, refuse } from '../json/fields.js'
 import type { HttpOptions } from './limits.js'
 
 export interface Routable {
-  /** A path such as `/livez`, or one that begins with `/{database}`. */
+  /** A path such as `/livez`, or one that begins with `/{database}`. There are no other parameters. */
   readonly path: string
   /** Other spellings of the path. The first group is the database. */
   readonly alias?: RegExp

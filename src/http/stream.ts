@@ -38,8 +38,6 @@ export interface StreamTransport {
   /** The client has all messages up to the present. A stream from `now` has them at its start, without this call. */
   caughtUp(cursor: string): void
   end(why: End): void
-  /** Checks the client again. Throws or rejects with a BusError if it may not stay. */
-  recheck?(): Promise<void> | undefined
   /** Checks whether the client is still connected. */
   checkClient?(): void
 }
@@ -329,7 +327,7 @@ type StreamsContext = Pick<
   'bus' | 'options' | 'connections' | 'counters' | 'workQueue' | 'authenticator'
 >
 
-const expired = errorResponseOf('unauthorized', 'the token has expired')
+const expired = new BusError('unauthorized', 'the token has expired')
 
 /** Streams that are checked or ended without a pause. Thousands of tokens may expire in the same second. */
 const checkedMax = 32
@@ -432,8 +430,10 @@ export class Streams {
     const current: Stream[] = []
     for (const stream of streams) {
       if (stream.isClosed) continue
-      if (this.#hasExpired(stream)) stream.owner.end(expired)
-      else if (this.#isStale(stream)) this.#recheck(stream)
+      if (this.#hasExpired(stream)) {
+        stream.request.reportAccess('connected', undefined, expired)
+        stream.owner.end(errorResponseFor(expired))
+      } else if (this.#isStale(stream)) this.#recheck(stream)
       else if (this.#isIdle(stream)) {
         stream.probedMs &&= this.nowMs
         stream.owner.checkClient?.()
@@ -486,9 +486,9 @@ export class Streams {
     return (probedMs ?? writtenMs) <= this.nowMs - this.options.heartbeatMs + this.options.streamCheckMs
   }
 
-  #isStale({ checkedMs }: Stream): boolean {
+  #isStale({ parent, checkedMs }: Stream): boolean {
     const { authenticator } = this.context
-    return authenticator !== undefined && this.nowMs - checkedMs >= authenticator.validMs
+    return !parent && authenticator !== undefined && this.nowMs - checkedMs >= authenticator.validMs
   }
 
   #recheck(stream: Stream): void {
@@ -497,7 +497,7 @@ export class Streams {
       if (!stream.isClosed) stream.owner.end(errorResponseFor(error))
     }
     try {
-      stream.owner.recheck?.()?.catch(fail)
+      stream.request.authenticateAgain()?.catch(fail)
     } catch (error) {
       fail(error)
     }

@@ -85,6 +85,24 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   )
 })
 
+test('a new token, its expiry and a refused ticket are recorded', async (t) => {
+  const key = 'k'.repeat(32)
+  const tokenFile = join(t.testdir({ keys: key }), 'keys')
+  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
+  const lines = watchAccess(t, stage.node)
+  await fetch(`${stage.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } })
+  const claims = { sub: 'ann', subscribe: ['a'] }
+  const socket = stage.socket('', { headers: { authorization: `Bearer ${await mint(claims)}` } })
+  await socket.send({ type: 'authenticate', id: 1, token: await mint(claims, { expires: 3 }) })
+  await socket.closed
+  await until('the lines are there', () => lines.length >= 3)
+  t.match(lines, [
+    { action: 'ticket', subject: 'api-key', allowed: false },
+    { action: 'connect', subject: 'ann', allowed: true },
+    { action: 'connected', subject: 'ann', allowed: false, reason: 'the token has expired' },
+  ])
+})
+
 test('requests for the state of the node at --admin-listen are recorded, and health checks are not', async (t) => {
   const port = await freePort()
   const { node } = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, adminListen: `${host}:${port}` })

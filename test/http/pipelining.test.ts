@@ -10,6 +10,7 @@ import { until } from '../support/until.js'
 import { message, post, waits } from './compare-paths.js'
 
 const poll = post('/main/bus/poll', waits)
+const pollOfMany = post('/main/bus/poll', '{"subscriptions":[{"subscription":1,"channels":["a"]}],"timeout":60}')
 const publish = post('/main/bus/publish', message)
 const chunked = post(
   '/main/bus/publish',
@@ -52,8 +53,8 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
 
   test(`a client that closes its sending side gets all responses, and its polls end at once: ${way}`, async (t) => {
     const wire = await (await TestServer.set(t, options)).open()
-    wire.write(poll + publish + poll + chunked).socket.end()
-    for (let i = 0; i < 4; i++) t.equal((await wire.reply()).status, 200)
+    wire.write(poll + publish + poll + pollOfMany + chunked).socket.end()
+    for (let i = 0; i < 5; i++) t.equal((await wire.reply()).status, 200)
     await wire.closed
   })
 

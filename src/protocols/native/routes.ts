@@ -12,7 +12,7 @@ const issueTicket = async (request: HttpRequest): Promise<void> => {
   const { authenticator } = request.context
   if (!authenticator?.ticketFor) throw new BusError('not_found', 'this node takes no tokens, so it has no tickets')
   await request.authenticate('ticket')
-  const ticket = await authenticator.ticketFor(request.identity)
+  const ticket = await authenticator.ticketFor(request.identity).catch((error) => request.deny('ticket', error))
   request.reportAccess('ticket')
   request.respond(200, json, JSON.stringify(ticket))
 }

@@ -330,6 +330,10 @@ export class PollOfMany implements Framing {
       addFrame(this, this.#body, frameStart('heartbeat', subscription), textOfJson({ cursor, more }))
     }
     this.#respondIfDue()
+    this.stopWaiting()
+  }
+
+  stopWaiting(): void {
     if (this.#isEnding) return
     this.#isEnding = true
     this.request.context.workQueue.later(() => {

@@ -207,10 +207,6 @@ class WebSocketSession implements StreamTransport, FrameListener {
     this.#endWith(this.request.refusalOf(error))
   }
 
-  recheck(): Promise<void> | undefined {
-    return this.request.authenticate('connect', { known: this.request.identity })
-  }
-
   /** Closes the WebSocket if nothing has arrived since the last ping, and sends the next one. */
   checkClient(): void {
     if (!this.#isResponsive) this.ws.terminate()
