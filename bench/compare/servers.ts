@@ -1,12 +1,14 @@
 // Measures the CPU time of a message in Carillon and in other servers. It needs Linux and the Debian packages
 // libnginx-mod-nchan, nats-server and redis-server. The clients are plain sockets, so that all servers get equal load.
 import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
 import { Argument, Command } from 'commander'
 import { secondsFrom } from '../../src/cli/flags.js'
 import { host, startCluster } from '../../src/cli/local-nodes.js'
@@ -14,6 +16,7 @@ import { tableOf } from '../../src/cli/terminal.js'
 import { freePort } from '../../src/runtime/listening.js'
 import { about, machine } from '../report.js'
 import { cpuMsOf } from '../run.js'
+import { tokenFor } from '../subscriber.js'
 
 interface Running {
   /** The port for clients. */
@@ -33,7 +36,7 @@ interface Server {
   /** Matches a complete acknowledgement. After a refusal, the run ends with an error. */
   readonly acknowledgement: RegExp
   /** Returns the request of a subscriber. A long poll continues after the `last` response. */
-  subscribe?(channel: string, transport: Transport, last: string): string
+  subscribe?(channel: string, transport: Transport, last: string, token: string): string
 }
 
 interface Load {
@@ -43,6 +46,8 @@ interface Load {
   readonly subscribers: number
   readonly transport: Transport
   readonly size: number
+  /** After each message, a new user takes the place of its subscriber. So this measures connecting. */
+  readonly reconnects?: true
 }
 
 /** Each message ends with this text. */
@@ -50,8 +55,8 @@ const ending = '"last":true'
 
 const get = (path: string, headers = ''): string => `GET ${path} HTTP/1.1\r\nHost: ${host}\r\n${headers}\r\n`
 
-const post = (path: string, body: string): string =>
-  `POST ${path} HTTP/1.1\r\nHost: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+const post = (path: string, body: string, headers = ''): string =>
+  `POST ${path} HTTP/1.1\r\nHost: ${host}\r\n${headers}Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
 
 const streamHeaders = {
   sse: 'Accept: text/event-stream\r\n',
@@ -83,23 +88,42 @@ const spawnAll = async (program: string, args: string[][], port: number, ready: 
 
 const threePorts = (): Promise<[number, number, number]> => Promise.all([freePort(0), freePort(0), freePort(0)])
 
-const carillon = (name: string, nodes: number, workers = 0): Server => ({
+const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(32).toString('hex')]
+const bearer = (token: string, auth: string): string => (auth === 'jwt' ? `Authorization: Bearer ${token}\r\n` : '')
+
+const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): Server => ({
   name,
   async start() {
-    const cluster = await startCluster({ nodes }, { workers })
+    const credentials = { CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey }
+    for (const [name, value] of Object.entries(credentials)) process.env[name] = auth === 'jwt' ? value : ''
+    const cluster = await startCluster({ nodes }, { workers, auth })
     return { port: Number(new URL(cluster.urls[0] ?? '').port), pids: cluster.pids, stop: () => cluster.stop() }
   },
-  publish: (channel, message) => post('/main/bus/publish', `{"channel":"${channel}","message":${message}}`),
+  publish: (channel, message) =>
+    post('/main/bus/publish', `{"channel":"${channel}","message":${message}}`, bearer(apiKey, auth)),
   acknowledgement: /^HTTP\/1\.1 200.*\}$/s,
-  subscribe(channel, transport, last) {
+  subscribe(channel, transport, last, token) {
     const id = /"message_id":"([^"]+)"/.exec(last)?.[1]
-    const query = `?channel=${channel}&from=${id ?? 'earliest'}`
-    if (transport === 'sse') return get(`/main/bus/events${query}`, streamHeaders.sse)
+    const user = bearer(token, auth)
+    const query = `?channel=${channel}&from=${id ?? 'last'}`
+    if (transport === 'sse') return get(`/main/bus/events${query}`, user + streamHeaders.sse)
     if (transport === 'ws')
-      return get(`/main/bus/socket${query}`, `${streamHeaders.ws}Sec-WebSocket-Protocol: carillon.v1\r\n`)
-    return post('/main/bus', `{"channels":["${channel}"],"last_message":${JSON.stringify(id ?? null)}}`)
+      return get(`/main/bus/socket${query}`, `${user}${streamHeaders.ws}Sec-WebSocket-Protocol: carillon.v1\r\n`)
+    return post('/main/bus', `{"channels":["${channel}"],"last_message":${JSON.stringify(id ?? null)}}`, user)
   },
 })
+
+const withTokens = carillon('Carillon with tokens', 1, 0, 'jwt')
+
+const ws: Server = {
+  ...withTokens,
+  name: 'ws with tokens',
+  async start() {
+    const port = await freePort(0)
+    const args = [fileURLToPath(new URL('ws-server.js', import.meta.url)), `${port}`, secret, apiKey]
+    return spawnAll(process.execPath, [args], port, () => untilAnswer(port, get('/'), /^HTTP/))
+  },
+}
 
 const nchan: Server = {
   name: 'nchan',
@@ -174,7 +198,7 @@ const redis: Server = {
 const generate = (server: Server, port: number, load: Load) => {
   const { publishers, channels, subscribers, transport, size } = load
   const message = `{"text":"${'x'.repeat(size - 23)}",${ending}}`
-  const sockets: Socket[] = []
+  const sockets = new Set<Socket>()
   const counts = { published: 0, delivered: 0 }
   const open = (first: string, isComplete: (text: string) => boolean, onResponse: (text: string) => string): Socket => {
     const socket = connect({ port, host, noDelay: true }).setEncoding('latin1')
@@ -187,7 +211,7 @@ const generate = (server: Server, port: number, load: Load) => {
       if (next !== '') socket.write(next)
     })
     socket.write(first)
-    sockets.push(socket)
+    sockets.add(socket.on('close', () => sockets.delete(socket)))
     return socket
   }
   /** Each function counts one response for its publisher. */
@@ -209,12 +233,16 @@ const generate = (server: Server, port: number, load: Load) => {
   let isRunning = true
   const subscribe = (channel: number, before = ''): void => {
     let last = before
-    const request = (): string => server.subscribe?.(`c${channel}`, transport, last) ?? ''
+    const token = tokenFor([`c${channel}`], secret)
+    const request = (): string => server.subscribe?.(`c${channel}`, transport, last, token) ?? ''
     const isComplete = (text: string): boolean => text.includes(ending) && (transport !== 'poll' || text.endsWith('}'))
     const socket = open(request(), isComplete, (text) => {
       last = text
       counts.delivered++
-      responded[channel % publishers]?.()
+      if (load.reconnects) {
+        socket.resetAndDestroy()
+        subscribe(channel)
+      } else responded[channel % publishers]?.()
       return transport === 'poll' ? request() : ''
     })
     // A worker with more clients than the others closes some connections.
@@ -233,13 +261,14 @@ interface Seconds {
   readonly duration: number
 }
 
-/** Returns the CPU time of all processes in microseconds for a delivery, or for a publish without subscribers. */
+/** Returns the CPU time of all processes in microseconds for a delivery, or for a publish without subscribers. Without publishers, it is the time of the start. */
 const measure = async (server: Server, load: Load, { warmup, duration }: Seconds): Promise<number> => {
   const folder = mkdtempSync(join(tmpdir(), 'compare-'))
   const { port, pids, stop } = await server.start(folder)
   const { count, end } = generate(server, port, load)
   try {
     const cpuMs = (): number => cpuMsOf(pids) ?? Number.NaN
+    if (load.publishers === 0) return cpuMs() * 1000
     await sleep(warmup * 1000)
     const before = { cpuMs: cpuMs(), count: count() }
     await sleep(duration * 1000)
@@ -255,18 +284,36 @@ const measure = async (server: Server, load: Load, { warmup, duration }: Seconds
 const fanOut = { publishers: 1, channels: 1, subscribers: 1000, transport: 'poll', size: 200 } as const
 const publish = { ...fanOut, name: 'publish, 200 bytes, 32 connections', publishers: 32, channels: 100, subscribers: 0 }
 const events = { ...fanOut, name: 'server-sent events, 1,000 clients', transport: 'sse' } as const
+const toOne = {
+  ...fanOut,
+  name: '1,000 channels with one client each, with the publish',
+  publishers: 32,
+  channels: 1000,
+}
+const sockets = { ...fanOut, name: 'WebSocket, 1,000 clients', transport: 'ws' } as const
+const toAll = { ...fanOut, name: 'long polls, 1,000 clients on one channel, 200 bytes' }
 
 const comparisons = {
   nchan: {
     servers: [nchan, carillon('Carillon', 1)],
     loads: [
-      { ...fanOut, name: 'long polls, 1,000 clients on one channel, 200 bytes' },
+      toAll,
       { ...fanOut, name: 'the same with 16 KiB', size: 16_384 },
-      { ...fanOut, name: '1,000 channels with one client each, with the publish', publishers: 32, channels: 1000 },
+      toOne,
       publish,
       { ...publish, name: 'publish, 16 KiB, 64 connections', publishers: 64, size: 16_384 },
       events,
-      { ...fanOut, name: 'WebSocket, 1,000 clients', transport: 'ws' as const },
+      sockets,
+    ],
+  },
+  tokens: { servers: [carillon('Carillon', 1), withTokens], loads: [toAll, toOne] },
+  ws: {
+    servers: [ws, withTokens],
+    loads: [
+      { ...sockets, name: 'a user connects and gets the last message', subscribers: 32, reconnects: true } as const,
+      { ...toOne, transport: 'ws' as const },
+      sockets,
+      { ...sockets, name: 'the start of the server', publishers: 0, subscribers: 0 },
     ],
   },
   copies: { servers: [nats, carillon('Carillon', 3), redis], loads: [publish] },
