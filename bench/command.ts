@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
-import { writeFile } from 'node:fs/promises'
+import { access, constants, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
+import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
 import { failureFor, tokenOfUser } from '../src/cli/client.js'
 import {
@@ -137,6 +138,10 @@ const checkAccess = async (servers: readonly string[], database: string, secret?
  */
 const bench = async (given: readonly string[], flags: BenchFlags): Promise<void> => {
   const names = wanted(given)
+  if (flags.html !== undefined)
+    await access(dirname(flags.html), constants.W_OK).catch(() => {
+      throw new Failure(2, `--html needs a folder that exists and can be written: ${flags.html}`)
+    })
   let nodes: LocalCluster | undefined
   const { signal } = aborting(() => nodes)
   const results: Result[] = []

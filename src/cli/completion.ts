@@ -11,6 +11,8 @@ interface Words {
   readonly names: readonly string[]
   readonly description: string
   readonly options: readonly string[]
+  /** What its arguments may be, if they have fixed values. */
+  readonly choices: readonly string[]
 }
 
 const wordsOf = (root: Command): readonly Words[] =>
@@ -23,13 +25,14 @@ const wordsOf = (root: Command): readonly Words[] =>
         .split('. ')[0]
         ?.replace(/['`.:]/g, '') ?? '',
     options: [...command.options.filter(({ hidden }) => !hidden).map(({ long }) => long ?? ''), '--help'],
+    choices: command.registeredArguments.flatMap(({ argChoices = [] }) => argChoices),
   }))
 
 const bash = (commands: readonly Words[]): string => `_carillon() {
   local word=\${COMP_WORDS[COMP_CWORD]} words
   case "$COMP_CWORD:\${COMP_WORDS[1]}" in
     1:*) words='${commands.map(({ name }) => name).join(' ')}' ;;
-${commands.map(({ names, options }) => `    *:${names.join('|*:')}) words='${options.join(' ')}' ;;`).join('\n')}
+${commands.map(({ names, options, choices }) => `    *:${names.join('|*:')}) words='${[...choices, ...options].join(' ')}' ;;`).join('\n')}
   esac
   COMPREPLY=($(compgen -W "$words" -- "$word"))
   [ \${#COMPREPLY[@]} -gt 0 ] || COMPREPLY=($(compgen -f -- "$word"))
@@ -42,9 +45,9 @@ const fish = (commands: readonly Words[]): string =>
     ...commands.map(
       ({ name, description }) => `complete -c carillon -n __fish_use_subcommand -a ${name} -d '${description}'`,
     ),
-    ...commands.flatMap(({ names, options }) =>
-      options.map(
-        (option) => `complete -c carillon -n '__fish_seen_subcommand_from ${names.join(' ')}' -l ${option.slice(2)}`,
+    ...commands.flatMap(({ names, options, choices }) =>
+      [...choices.map((choice) => `-a ${choice}`), ...options.map((option) => `-l ${option.slice(2)}`)].map(
+        (word) => `complete -c carillon -n '__fish_seen_subcommand_from ${names.join(' ')}' ${word}`,
       ),
     ),
   ].join('\n')

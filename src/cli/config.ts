@@ -118,7 +118,14 @@ const isOpen = (address: string): boolean => {
 /** True for a URL without TLS on another machine. */
 const isPlainRemote = (url: string): boolean => url.startsWith('http://') && !isLoopback(new URL(url).hostname)
 
-const secretFiles = ['secretFile', 'jwtSecretFile', 'tokenFile', 'tlsKey'] as const
+const secretFiles = [
+  'secretFile',
+  'jwtSecretFile',
+  'tokenFile',
+  'tlsKey',
+  'jetstreamCredentials',
+  'jetstreamTokenFile',
+] as const
 
 const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & 0o004) !== 0
 

@@ -1,31 +1,18 @@
 import type { Command } from 'commander'
+import { messagesFor, type Notification } from '../protocols/tryton/notification.js'
 import { clientFor, outcomeOf } from './client.js'
 import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
-interface NotifyFlags extends ServerFlags {
-  readonly body?: string
-  readonly priority: number
-  readonly user?: string
-  readonly client?: string
-}
-
-/**
- * Shows a notification to a user or in one client.
- * Clients until version 7.4 show messages on `user:ID`. Since 7.8 they show those on `notification:ID`.
- */
-const notify = async (title: string, flags: NotifyFlags): Promise<void> => {
-  const { body, priority, user, client: to, timeout, database, server: servers } = flags
-  if ((user === undefined) === (to === undefined)) throw new Failure(2, 'give either --user ID or --client ID')
+/** Shows a notification to a user or in one client. */
+const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
+  const { timeout, database, server: servers } = flags
+  if (!flags.user === !flags.client) throw new Failure(2, 'give either --user ID or --client ID')
   const client = clientFor({ servers, database, discover: false })
-  const terms = { timeoutMs: timeout * 1000 }
-  const notification = { type: 'notification', title, body: body ?? null, priority }
-  const sent = await outcomeOf(client.publish(to === undefined ? `user:${user}` : `client:${to}`, notification, terms))
-  if (user !== undefined) {
-    const message = { type: 'user-notification', count: 1, content: [body ? `${title}\n${body}` : title] }
-    await outcomeOf(client.publish(`notification:${user}`, message, terms))
-  }
-  await print(sent.message_id)
+  const ids: string[] = []
+  for (const [channel, message] of messagesFor(title, flags))
+    ids.push((await outcomeOf(client.publish(channel, message, { timeoutMs: timeout * 1000 }))).message_id)
+  await print(ids[0] ?? '')
 }
 
 export const command = (): Command =>

@@ -58,7 +58,7 @@ export class SupervisedProcess {
   #closed = Promise.resolve()
   #restart: NodeJS.Timeout | undefined
   #crashes = 0
-  /** False while an end means that it cannot start at all. A kill comes from outside, and says nothing about that. */
+  /** False while an end means that it cannot start at all. SIGKILL and SIGHUP come from outside, and do not say that. */
   #mayRestart = false
   /** False after `kill` and `stop`. The end of the process is then no crash. */
   #shouldRun = false
@@ -94,7 +94,7 @@ export class SupervisedProcess {
       child.once('close', (code, signal) => {
         resolve()
         const how = signal ? `by ${signal}` : `with status ${code}`
-        this.#mayRestart ||= this.#shouldRun && signal === 'SIGKILL'
+        this.#mayRestart ||= this.#shouldRun && (signal === 'SIGKILL' || signal === 'SIGHUP')
         if (this.#shouldRun) this.#crashed(failure || how, performance.now() - startedAt)
       })
     })

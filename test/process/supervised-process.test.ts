@@ -48,11 +48,13 @@ test('a process that was never ready is not restarted', async (t) => {
 })
 
 test('a process that is killed while it starts is restarted', async (t) => {
-  const endings: unknown[] = []
-  const child = new SupervisedProcess(planFor("process.kill(process.pid, 'SIGKILL')"), {
-    onCrash: (how, restartMs) => endings.push(how, restartMs),
-  })
-  await child.start()
-  await child.stop()
-  t.same(endings, ['by SIGKILL', 500])
+  for (const signal of ['SIGKILL', 'SIGHUP']) {
+    const endings: unknown[] = []
+    const child = new SupervisedProcess(planFor(`process.kill(process.pid, '${signal}')`), {
+      onCrash: (how, restartMs) => endings.push(how, restartMs),
+    })
+    await child.start()
+    await child.stop()
+    t.same(endings, [`by ${signal}`, 500])
+  }
 })

@@ -154,6 +154,8 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
     [{ corsOrigin: ['*'] }, '--cors-origin'],
     [{ tokenFile: join(folder, 'open') }, 'chmod 640'],
+    [{ jetstreamTokenFile: join(folder, 'open') }, 'chmod 640'],
+    [{ jetstreamCredentials: join(folder, 'open') }, 'chmod 640'],
   ]
   for (const [options, remedy] of cases) {
     t.match(remediesFor(options), remedy)

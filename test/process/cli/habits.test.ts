@@ -29,5 +29,7 @@ test('the shell completes options after the short name of a command', async (t) 
   }
   t.equal(complete('pub --min'), '--min-copies')
   t.equal(complete('sub --fr'), '--from')
+  t.equal(complete('config ch'), 'check')
+  t.match(fish.stdout, "'__fish_seen_subcommand_from config' -a check")
   t.match(fish.stdout, "'__fish_seen_subcommand_from publish pub' -l min-copies")
 })
