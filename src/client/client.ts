@@ -105,7 +105,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#openIo = open
     this.#owner = {
       step: (input) => this.#step(input),
-      report: (error, onError, isTold) => this.#report(error, onError, isTold),
+      report: (error, onError, isHandled) => this.#report(error, onError, isHandled),
       closeMs: options.attemptMs,
     }
     given.signal?.addEventListener('abort', this.#abort)
@@ -323,10 +323,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       )
   }
 
-  #report(error: CarillonError, onError: SubscribeOptions['onError'] = this.#options.onError, isTold = false): void {
+  #report(error: CarillonError, onError: SubscribeOptions['onError'] = this.#options.onError, isHandled = false): void {
     const log = (what: unknown): void => console.error('carillon:', what)
     if (onError) Promise.resolve(error).then(onError).catch(log)
-    else if (!isTold) log(error)
+    else if (!isHandled) log(error)
   }
 }
 

@@ -42,8 +42,8 @@ export type Handler<Events = Event> = (event: Events) => unknown
 /** What a subscription needs of its client. */
 export interface Owner {
   step(input: Input): void
-  /** Passes the error to `onError`, or else to that of the client. `isTold`: the console need not have it. */
-  report(error: CarillonError, onError: SubscribeOptions['onError'], isTold?: boolean): void
+  /** Passes the error to `onError`, or else to that of the client. `isHandled`: the console need not have it. */
+  report(error: CarillonError, onError: SubscribeOptions['onError'], isHandled?: boolean): void
   /** How long `close` waits for the event that is being processed. */
   readonly closeMs: number
 }

@@ -1,4 +1,4 @@
-/** Error codes of the client API. `api/error-response.ts` gives each its HTTP status. */
+/** Error codes of the client API. `http/errors.ts` gives each its HTTP status. */
 export type Code =
   | 'bad_request'
   | 'bad_json'

@@ -76,7 +76,7 @@ export class Chain {
   /** When it was last told of a gap. */
   #gapMs = Number.NEGATIVE_INFINITY
   /** A gap has told it of the losses up to here, and its cursor remembers that. */
-  #told: Vector = new Map()
+  #reported: Vector = new Map()
   /** Origins that are no longer in its cursor. */
   readonly #leftOut = new Set<NodeId>()
   /** Skipped, as they repeat a key: then the one that has it must come. */
@@ -96,8 +96,8 @@ export class Chain {
   /** Starts at a cursor, or where the node is. */
   base(cursor: string, atMs: number): void {
     this.#issuedMs = atMs
-    const { vector, time, told } = vectorOf(cursor)
-    this.#told = told
+    const { vector, time, reported } = vectorOf(cursor)
+    this.#reported = reported
     this.#reach(time, atMs)
     this.#vector.clear()
     for (const [origin, seq] of vector) this.#vector.set(origin, seq)
@@ -108,9 +108,9 @@ export class Chain {
 
   accept(answer: Answer, { taken, cursor, by, atMs, kept }: Taken): void {
     this.answers++
-    const { vector, time, told } = vectorOf(cursor)
-    for (const [origin, seq] of told)
-      if (this.#based && !answer.gap && seq > (this.#told.get(origin) ?? 0))
+    const { vector, time, reported } = vectorOf(cursor)
+    for (const [origin, seq] of reported)
+      if (this.#based && !answer.gap && seq > (this.#reported.get(origin) ?? 0))
         this.#fail('gap', `passes losses of ${origin} without a gap`)
     const given = answer.messages.slice(0, taken).map((shown) => ({ shown, attempt: this.#facts.truth.of(shown) }))
     if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)
@@ -123,7 +123,7 @@ export class Chain {
     }
     this.#grow(vector, fresh, answer.gap !== undefined)
     if (this.#based && !answer.gap && answer.messages.length === 0 && !answer.more) this.#forgotten(vector, by, atMs)
-    this.#told = told
+    this.#reported = reported
     this.cursor = cursor
     this.#issuedMs = atMs
     this.#reach(time, atMs)
@@ -215,7 +215,7 @@ export class Chain {
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
         // An observer may have come from the other side of a split, or all members have restarted.
         if (attempt.isForwarded && this.#facts.mayLose(cause.sentMs)) continue
-        if (i <= (this.#told.get(origin) ?? 0)) continue
+        if (i <= (this.#reported.get(origin) ?? 0)) continue
         if (!this.#excused(cause) && !this.#mayForget(origin, i) && !this.#isDropped(cause))
           this.#fail('C4', `is given ${attempt} before ${cause}, which caused it`)
       }
@@ -284,7 +284,7 @@ export class Chain {
       if (this.#gapMs > attempt.sentMs && this.#mayReturn(attempt, origin)) continue
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
-      if (seq <= (this.#told.get(origin) ?? 0)) this.#evicted.add(attempt)
+      if (seq <= (this.#reported.get(origin) ?? 0)) this.#evicted.add(attempt)
       else if (this.#excused(attempt)) this.#repeats.push(attempt)
       else if (!this.#isDropped(attempt)) this.#fail('C2', `has lost ${attempt} without a word`)
     }

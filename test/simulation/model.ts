@@ -12,12 +12,12 @@ export type Vector = ReadonlyMap<NodeId, number>
 /** Cursors here may name every life there was. */
 const originsMax = 1000
 
-export const vectorOf = (cursor: string): { vector: Vector; time: number; told: Vector } => {
+export const vectorOf = (cursor: string): { vector: Vector; time: number; reported: Vector } => {
   const parsed = parseCursor(cursor, originsMax)
   if (!parsed) throw new Violation('C5', `not a cursor: ${cursor}`)
   const toVector = (position?: Position): Vector =>
     new Map(position?.origins.map((origin, i) => [origin, position.seqs[i] ?? 0]))
-  return { vector: toVector(parsed), time: parsed.time, told: toVector(parsed.told) }
+  return { vector: toVector(parsed), time: parsed.time, reported: toVector(parsed.reported) }
 }
 
 /** An idempotency key, with everything that was ever published under it. */

@@ -455,7 +455,7 @@ export const mutants = {
   },
   /** A gap is told once. */
   gapOnce: {
-    edits: [["if ('told' in cursor) reading.told = cursor.told", '']],
+    edits: [["if ('reported' in cursor) reading.reported = cursor.reported", '']],
     caughtBy: 'busyBesideQuiet',
   },
 

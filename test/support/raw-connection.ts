@@ -8,12 +8,12 @@ export interface Reply {
   readonly body: string
 }
 
-interface Told {
+interface JsonBody {
   readonly error?: { readonly code: string; readonly message: string }
   readonly [name: string]: unknown
 }
 
-export const jsonOf = (reply: Reply): Told => JSON.parse(reply.body)
+export const jsonOf = (reply: Reply): JsonBody => JSON.parse(reply.body)
 
 export const codeOf = (reply: Reply): string | undefined => jsonOf(reply).error?.code
 

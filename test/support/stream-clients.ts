@@ -1,7 +1,7 @@
 import { connect, type Socket } from 'node:net'
 import { WebSocket } from 'ws'
 
-export interface Told {
+export interface JsonFrame {
   readonly type: string
   readonly [member: string]: unknown
 }
@@ -142,7 +142,7 @@ export class EventReader {
 /** A plain WebSocket client. */
 export class SocketReader {
   readonly ws: WebSocket
-  readonly frames = new Inbox<Told>()
+  readonly frames = new Inbox<JsonFrame>()
   readonly opened: Promise<void>
   readonly closed: Promise<{ readonly code: number; readonly reason: string }>
   /** The status that refused the upgrade, if any. */

@@ -1,4 +1,4 @@
-import { type Cursor, idOf, parseCursor, withTold } from '../log/cursor.js'
+import { type Cursor, idOf, parseCursor, withReported } from '../log/cursor.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -185,8 +185,12 @@ export class AnswerBuilder {
     if (!reading.hasMore) return answer
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
     const hasNothingToMiss = reading.isEarliest || reading.last !== undefined
-    if (gap || reading.told || hasNothingToMiss) reading.told = lossesAhead(channels, reading)
-    return { ...answer, cursor: reading.told ? withTold(answer.cursor, reading.told) : answer.cursor, more: true }
+    if (gap || reading.reported || hasNothingToMiss) reading.reported = lossesAhead(channels, reading)
+    return {
+      ...answer,
+      cursor: reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor,
+      more: true,
+    }
   }
 }
 
@@ -203,7 +207,7 @@ export const gapOf = (channels: readonly Channel[], reading: ReadPosition): GapR
     return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : undefined
   if (reading.hasNewGap) return 'unknown_origin'
   if (reading.missed) return reading.missed
-  if (Math.max(reading.time, reading.told?.time ?? 0) < orderedLog.horizon) return 'evicted'
+  if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
   for (const origin of orderedLog.origins) if (reading.lacks(origin, origin.evictedUpTo)) return 'evicted'
   for (const { losses } of channels) {
     // Most channels have no floors, and asking for the size is faster than starting a loop.

@@ -34,7 +34,7 @@ export class ReadPosition {
   /** The channels of its poll. Some of them may not exist. */
   names: readonly string[] | undefined
   /** See `Cursor`. */
-  told: Position | undefined
+  reported: Position | undefined
   /** The record at which a search of the log has stopped. */
   scanned: Entry | undefined
   /** True if messages may be left after those that were found last. */
@@ -54,7 +54,7 @@ export class ReadPosition {
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
-    if ('told' in cursor) reading.told = cursor.told
+    if ('reported' in cursor) reading.reported = cursor.reported
     if (isOurs) return reading
     // Unknown origins beside known ones belong to the other side of a split, and nothing is missing.
     let isRelated = false
@@ -109,8 +109,8 @@ export class ReadPosition {
 
   /** True if the subscriber has neither read this origin up to `seq`, nor heard that it is lost. */
   lacks({ id, slot }: OriginLog, seq: number): boolean {
-    const { seqs, told } = this
-    return (seqs[slot] ?? 0) < seq && (told?.seqs[told.origins.indexOf(id)] ?? 0) < seq
+    const { seqs, reported } = this
+    return (seqs[slot] ?? 0) < seq && (reported?.seqs[reported.origins.indexOf(id)] ?? 0) < seq
   }
 
   /** True if the subscriber is ahead of this node in some way. */

@@ -18,7 +18,7 @@ const subscribersMax = 1000
 interface Page {
   readonly number: number
   readonly from: number
-  readonly readers: HistoryReader[]
+  readonly subscribers: HistorySubscriber[]
   /** Infinite until the page is requested. */
   untilMs: number
 }
@@ -35,7 +35,7 @@ export const unreadable = (reason: string): Refusal => ({
 export class History {
   fetches = 0
   readonly #pages = new Map<number, Page>()
-  readonly #subscribers = new Map<Subscriber, HistoryReader>()
+  readonly #subscribers = new Map<Subscriber, HistorySubscriber>()
   #number = 0
 
   constructor(readonly database: DatabaseContext) {}
@@ -56,24 +56,24 @@ export class History {
       context.results.refuse(poll, overloaded('history', 'too many clients read old messages from JetStream'))
       return
     }
-    const reader = new HistoryReader(poll, start, order, context)
-    this.#subscribers.set(poll.subscriber, reader)
-    this.#want(reader)
+    const subscriber = new HistorySubscriber(poll, start, order, context)
+    this.#subscribers.set(poll.subscriber, subscriber)
+    this.#want(subscriber)
   }
 
   cancel(subscriber: Subscriber): void {
     this.#subscribers.delete(subscriber)
   }
 
-  #want(reader: HistoryReader): void {
-    const from = reader.loadFrom
+  #want(subscriber: HistorySubscriber): void {
+    const from = subscriber.loadFrom
     for (const page of this.#pages.values())
       if (page.from === from) {
-        page.readers.push(reader)
+        page.subscribers.push(subscriber)
         return
       }
     const number = ++this.#number
-    this.#pages.set(number, { number, from, readers: [reader], untilMs: Number.POSITIVE_INFINITY })
+    this.#pages.set(number, { number, from, subscribers: [subscriber], untilMs: Number.POSITIVE_INFINITY })
     this.#fetch()
   }
 
@@ -98,23 +98,23 @@ export class History {
     this.#pages.delete(page.number)
     if (event.is === 'unfetched') this.#fail(page, event.reason)
     else if (event.stream !== this.database.order.origin.id) this.#fail(page, 'the stream was created again')
-    else for (const reader of page.readers) this.#read(reader, event.packets, event.ends)
+    else for (const subscriber of page.subscribers) this.#read(subscriber, event.packets, event.ends)
     this.#fetch()
   }
 
-  #fail({ readers }: Page, reason: string): void {
-    for (const { poll } of readers)
+  #fail({ subscribers }: Page, reason: string): void {
+    for (const { poll } of subscribers)
       if (this.#subscribers.delete(poll.subscriber)) this.database.context.results.refuse(poll, unreadable(reason))
   }
 
-  #read(reader: HistoryReader, packets: readonly StreamMessage[], ends: boolean): void {
-    const { poll, found } = reader
+  #read(subscriber: HistorySubscriber, packets: readonly StreamMessage[], ends: boolean): void {
+    const { poll, found } = subscriber
     const { results } = this.database.context
-    if (this.#subscribers.get(poll.subscriber) !== reader) return
-    reader.read(packets, ends)
-    const { gap, cursor } = reader
-    if (found.length === 0 && !gap && !reader.isThrough) {
-      this.#want(reader)
+    if (this.#subscribers.get(poll.subscriber) !== subscriber) return
+    subscriber.read(packets, ends)
+    const { gap, cursor } = subscriber
+    if (found.length === 0 && !gap && !subscriber.isThrough) {
+      this.#want(subscriber)
       return
     }
     this.#subscribers.delete(poll.subscriber)
@@ -123,7 +123,7 @@ export class History {
       results.answer([poll.subscriber], { ...answer, more: true }, poll.isStream)
       return
     }
-    const waitMs = Math.max(0, reader.untilMs - results.nowMs)
+    const waitMs = Math.max(0, subscriber.untilMs - results.nowMs)
     // The subscribers report the gap together with the messages that are kept.
     const from = gap ? poll.from : { cursor }
     this.database.order.store.subscribers.poll({ ...poll, from, waitMs })
@@ -153,7 +153,7 @@ const backMax = 1000
  * Collects the answer for one subscriber from pages of old messages. Keys count as in the order: a message is a
  * repetition if its key was used after the last message that its sender had read.
  */
-class HistoryReader {
+class HistorySubscriber {
   readonly found: DeliveredMessage[] = []
   place: number
   gap: GapReason | undefined

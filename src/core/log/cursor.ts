@@ -6,12 +6,12 @@ import { type Entry, PositionRun } from './record-store.js'
  * A cursor is a position as text: `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
  * checksum. Numbers are in base 64. Without the checksum, a truncated cursor would name an earlier position. `~` marks
  * before an origin say what the subscriber knows of it, see `OriginMark`. A cursor contains no secret (R7).
- * After a gap, `..` and a second position may follow: see `told`.
+ * After a gap, `..` and a second position may follow: see `reported`.
  */
 export interface Cursor extends Position {
   readonly marks: readonly OriginMark[]
   /** The subscriber has heard of the losses up to this position, which it has yet to reach. */
-  readonly told?: Position
+  readonly reported?: Position
 }
 
 /**
@@ -128,20 +128,21 @@ const markAt = (text: string, at: number): OriginMark => {
 const originAt = (text: string, from: number, expected: NodeId | undefined): NodeId | undefined =>
   expected !== undefined && text.startsWith(expected, from) ? expected : parseNodeId(text.slice(from, from + idLength))
 
-const toldMark = '..'
+const reportedMark = '..'
 
-export const withTold = (cursor: string, told: Position): string => cursor + toldMark + formatPosition(told)
+export const withReported = (cursor: string, reported: Position): string =>
+  cursor + reportedMark + formatPosition(reported)
 
 /**
  * Returns the cursor. Undefined if `formatCursor` could not have made the text. If the cursor has exactly the `known`
  * origins, it shares that list.
  */
 export const parseCursor = (text: string, originsMax: number, known: readonly NodeId[] = none): Cursor | undefined => {
-  const at = text.indexOf(toldMark)
+  const at = text.indexOf(reportedMark)
   if (at < 0) return parsePosition(text, originsMax, known)
   const cursor = parsePosition(text.slice(0, at), originsMax, known)
-  const told = parsePosition(text.slice(at + toldMark.length), originsMax, known)
-  return cursor && told && { ...cursor, told }
+  const reported = parsePosition(text.slice(at + reportedMark.length), originsMax, known)
+  return cursor && reported && { ...cursor, reported }
 }
 
 const parsePosition = (text: string, originsMax: number, known: readonly NodeId[]): Cursor | undefined => {

@@ -63,7 +63,7 @@ export class Lamport {
     if (clockMs > this.clockMs(nowMs)) this.setClock(clockMs, nowMs)
   }
 
-  /** `toldMs`: a later clock of another node, if known. */
+  /** `peerClockMs`: a later clock of another node, if known. */
   admits(time: number, nowMs: number, peerClockMs = 0): boolean {
     const latest = Math.max(this.at(nowMs), peerClockMs * ticksPerMs)
     return Number.isSafeInteger(time) && time >= 0 && time <= latest + aheadMaxMs * ticksPerMs

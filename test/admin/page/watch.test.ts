@@ -6,7 +6,7 @@ import { until } from '../../support/until.js'
 
 const urlOf = (name: string): string => `http://${name}:1`
 
-type Told = { readonly status?: number; readonly body: unknown } | undefined
+type Reply = { readonly status?: number; readonly body: unknown } | undefined
 
 /** Nodes that answer as the test says, and a clock that only the test moves. */
 class World {
@@ -15,7 +15,7 @@ class World {
   token = ''
   readonly asked: string[] = []
   readonly sent: string[] = []
-  readonly answers = new Map<string, Told>()
+  readonly answers = new Map<string, Reply>()
   readonly #timers: { readonly atMs: number; readonly ring: () => void }[] = []
   changes = 0
 

@@ -20,7 +20,7 @@ export const ofAStream = (): string => {
   return seat.ask('earliest', ['a'])?.cursor ?? ''
 }
 
-interface Told {
+interface PublishBody {
   readonly message_ids?: readonly string[]
   readonly copies?: number
   readonly duplicates?: readonly number[]
@@ -46,7 +46,7 @@ export const publishTo = async (
 ): Promise<Published> => {
   const messages = wishes.map(({ channel, text, key }) => ({ channel, message: { text }, ...(key && { key }) }))
   const reply = await post(url, `/${database}/bus/publish`, { messages, min_copies: minCopies })
-  const { message_ids: ids, copies, duplicates = [], error, outcome }: Told = JSON.parse(reply.text)
+  const { message_ids: ids, copies, duplicates = [], error, outcome }: PublishBody = JSON.parse(reply.text)
   if (!ids || copies === undefined) return { code: error?.code ?? reply.text, unknown: outcome === 'unknown' }
   return { ids, copies, duplicates: ids.map((_, i) => duplicates.includes(i)) }
 }

@@ -7,7 +7,7 @@ import { message, textsOf } from '../../support/single-node.js'
 import type { FakeStream } from './fake-log.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
-interface Told {
+interface Published {
   readonly stream: FakeStream
   readonly channel: string
   readonly text: number
@@ -18,7 +18,7 @@ interface Told {
  * that repeat the key of one that their sender had not seen.
  */
 class Truth {
-  readonly all: Told[] = []
+  readonly all: Published[] = []
   /** If the log has evicted the first message with a key, subscribers may get a repetition of it. */
   readonly repeats = new Set<number>()
   isForgetful = false
@@ -63,9 +63,9 @@ class Follower {
 
   #take(text: number): void {
     const { all } = this.truth
-    const isMine = ({ channel }: Told): boolean => this.channels.includes(channel)
+    const isMine = ({ channel }: Published): boolean => this.channels.includes(channel)
     // A publish under way while a stream is deleted may be stored in the next stream as well.
-    const isIt = (told: Told): boolean => told.text === text && isMine(told)
+    const isIt = (each: Published): boolean => each.text === text && isMine(each)
     const places = all.flatMap((told, i) => (isIt(told) ? [i] : []))
     const next = all.findIndex((told, i) => i >= this.#at && isMine(told))
     const found = (this.#isFree ? places.at(-1) : places.find((i) => i >= this.#at)) ?? places[0] ?? -1

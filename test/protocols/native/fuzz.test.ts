@@ -3,7 +3,7 @@ import type { Prng } from '../../../src/verify/prng.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated, pieces } from '../../support/mutate.js'
 import { closing, type Frame, frame, RawSocket } from '../../support/raw-socket.js'
-import type { SocketReader, Told } from '../../support/stream-clients.js'
+import type { JsonFrame, SocketReader } from '../../support/stream-clients.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { until } from '../../support/until.js'
 
@@ -87,13 +87,13 @@ const oddFrame = (prng: Prng): Buffer => {
   return Buffer.concat(Array.from({ length: prng.below(300) }, () => frame(prng.below(2), 'x', { fin: false })))
 }
 
-const toldIn = ({ data }: Frame): Told => JSON.parse(data.toString())
+const jsonIn = ({ data }: Frame): JsonFrame => JSON.parse(data.toString())
 
 /** Checks that the node sends only well-formed, documented frames. */
 const checkFrames = (frames: readonly Frame[], bytes: Buffer): void => {
   const asked = bytes.toString('hex')
   frames.forEach(({ opcode: kind, data }, i) => {
-    if (kind === opcode.text) must(types.has(toldIn({ opcode: kind, data }).type), 'not ours', asked, data.toString())
+    if (kind === opcode.text) must(types.has(jsonIn({ opcode: kind, data }).type), 'not ours', asked, data.toString())
     else if (kind === opcode.close) {
       const code = data.length >= 2 ? data.readUInt16BE(0) : 1005
       // The node answers a close with the same code.
@@ -197,9 +197,9 @@ const converse = async (stage: StreamingNode, prng: Prng, name: string): Promise
   const bytes = Buffer.concat(texts.map((text) => framed(text, prng)))
   const socket = new RawSocket(stage.port)
   await say(socket, bytes, prng)
-  const all = (): Told[] => socket.frames.filter((each) => each.opcode === opcode.text).map(toldIn)
-  const messages = (): Told[] => all().filter(({ type }) => type === 'message')
-  const answers = (): Told[] => all().filter(({ type }) => type !== 'message')
+  const all = (): JsonFrame[] => socket.frames.filter((each) => each.opcode === opcode.text).map(jsonIn)
+  const messages = (): JsonFrame[] => all().filter(({ type }) => type === 'message')
+  const answers = (): JsonFrame[] => all().filter(({ type }) => type !== 'message')
   await until('all is answered', () => answers().length >= ids.length && messages().length >= published.length)
   socket.close()
   await socket.closed

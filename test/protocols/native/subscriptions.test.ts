@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { ask } from '../../support/request.js'
-import type { SocketReader, Told } from '../../support/stream-clients.js'
+import type { JsonFrame, SocketReader } from '../../support/stream-clients.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -12,10 +12,10 @@ const withTokens = { auth: 'jwt', jwtSecret, jwtLeeway: 0 } as const
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
-const pollOf = async (stage: StreamingNode, request: object): Promise<readonly Told[]> =>
-  ((await (await stage.post('poll', JSON.stringify(request))).json()) as { frames: Told[] }).frames
+const pollOf = async (stage: StreamingNode, request: object): Promise<readonly JsonFrame[]> =>
+  ((await (await stage.post('poll', JSON.stringify(request))).json()) as { frames: JsonFrame[] }).frames
 
-const frameOf = (socket: SocketReader, type: string, subscription?: number): Promise<Told> =>
+const frameOf = (socket: SocketReader, type: string, subscription?: number): Promise<JsonFrame> =>
   socket.frames.find((frame) => frame.type === type && frame['subscription'] === subscription)
 
 test('a socket has subscriptions with a position each', async (t) => {
