@@ -60,7 +60,7 @@ paths:
       responses:
         '200':
           description: >-
-            The events `position`, `message`, `gap`, `heartbeat` and `end`. The id of an event is the cursor after it.
+            The events `position`, `message`, `gap`, `caught_up`, `heartbeat` and `end`. The id of an event is the cursor after it.
             The schemas `PositionEvent` to `EndEvent` describe their data.
           content: { text/event-stream: {} }
         4XX: { $ref: '#/components/responses/Refused' }
