@@ -77,6 +77,7 @@ export class Chain {
   #gapMs = Number.NEGATIVE_INFINITY
   /** A gap has told it of the losses up to here, and its cursor remembers that. */
   #reported: Vector = new Map()
+  #horizon = 0
   /** Origins that are no longer in its cursor. */
   readonly #leftOut = new Set<NodeId>()
   /** Skipped, as they repeat a key: then the one that has it must come. */
@@ -96,8 +97,9 @@ export class Chain {
   /** Starts at a cursor, or where the node is. */
   base(cursor: string, atMs: number): void {
     this.#issuedMs = atMs
-    const { vector, time, reported } = vectorOf(cursor)
+    const { vector, time, reported, horizon } = vectorOf(cursor)
     this.#reported = reported
+    this.#horizon = horizon
     this.#reach(time, atMs)
     this.#vector.clear()
     for (const [origin, seq] of vector) this.#vector.set(origin, seq)
@@ -108,7 +110,9 @@ export class Chain {
 
   accept(answer: Answer, { taken, cursor, by, atMs, kept }: Taken): void {
     this.answers++
-    const { vector, time, reported } = vectorOf(cursor)
+    const { vector, time, reported, horizon } = vectorOf(cursor)
+    if (this.#based && !answer.gap && horizon > Math.max(time, this.#horizon))
+      this.#fail('gap', 'passes losses of forgotten origins without a gap')
     for (const [origin, seq] of reported)
       if (this.#based && !answer.gap && seq > (this.#reported.get(origin) ?? 0))
         this.#fail('gap', `passes losses of ${origin} without a gap`)
@@ -124,6 +128,7 @@ export class Chain {
     this.#grow(vector, fresh, answer.gap !== undefined)
     if (this.#based && !answer.gap && answer.messages.length === 0 && !answer.more) this.#forgotten(vector, by, atMs)
     this.#reported = reported
+    this.#horizon = horizon
     this.cursor = cursor
     this.#issuedMs = atMs
     this.#reach(time, atMs)
@@ -284,7 +289,8 @@ export class Chain {
       if (this.#gapMs > attempt.sentMs && this.#mayReturn(attempt, origin)) continue
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
-      if (seq <= (this.#reported.get(origin) ?? 0)) this.#evicted.add(attempt)
+      const isForgotten = attempt.time <= this.#horizon && this.#mayForget(origin, seq)
+      if (isForgotten || seq <= (this.#reported.get(origin) ?? 0)) this.#evicted.add(attempt)
       else if (this.#excused(attempt)) this.#repeats.push(attempt)
       else if (!this.#isDropped(attempt)) this.#fail('C2', `has lost ${attempt} without a word`)
     }

@@ -12,12 +12,14 @@ export type Vector = ReadonlyMap<NodeId, number>
 /** Cursors here may name every life there was. */
 const originsMax = 1000
 
-export const vectorOf = (cursor: string): { vector: Vector; time: number; reported: Vector } => {
+/** A gap has reported the losses up to `reported`, and those of forgotten origins up to the time `horizon`. */
+export const vectorOf = (cursor: string): { vector: Vector; time: number; reported: Vector; horizon: number } => {
   const parsed = parseCursor(cursor, originsMax)
   if (!parsed) throw new Violation('C5', `not a cursor: ${cursor}`)
   const toVector = (position?: Position): Vector =>
     new Map(position?.origins.map((origin, i) => [origin, position.seqs[i] ?? 0]))
-  return { vector: toVector(parsed), time: parsed.time, reported: toVector(parsed.reported) }
+  const { time, reported } = parsed
+  return { vector: toVector(parsed), time, reported: toVector(reported), horizon: reported?.time ?? 0 }
 }
 
 /** An idempotency key, with everything that was ever published under it. */
