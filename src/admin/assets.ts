@@ -17,22 +17,20 @@ interface PageParts {
   readonly style: string
   readonly body: string
   readonly script: string
-  /** Origins to which it may connect, beyond its own node. */
-  readonly connects?: string
 }
 
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
 /**
  * Builds headers that allow only the script and the style in the page itself. So names of channels and messages can
- * never run as code.
+ * never run as code. A page may connect to other nodes, and uses them when its own node dies.
  */
-const policy = ({ style, script, connects }: PageParts): string =>
+const policy = ({ style, script }: PageParts): string =>
   [
     "default-src 'none'",
     `style-src 'sha256-${digest(style)}'`,
     `script-src 'sha256-${digest(script)}'`,
-    `connect-src 'self'${connects === undefined ? '' : ` ${connects}`}`,
+    "connect-src 'self' http: https: ws: wss:",
     'img-src data:',
     "base-uri 'none'",
     "form-action 'none'",
@@ -92,17 +90,17 @@ export class Asset {
   answer(headers: IncomingHttpHeaders): View {
     const tagged = [...this.#headers, 'ETag', this.etag]
     if (isNamed(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
-    return { ...this.plain(headers), headers: [...tagged, ...this.#encoding(headers)] }
+    return this.#encoded(tagged, headers)
   }
 
   /** Returns the text without a tag, for responses that must not be cached. */
   plain(headers: IncomingHttpHeaders): View {
-    const body = takesGzip(headers['accept-encoding']) ? this.#gzip : this.#text
-    return { headers: [...this.#headers, ...this.#encoding(headers)], body }
+    return this.#encoded(this.#headers, headers)
   }
 
-  #encoding(headers: IncomingHttpHeaders): readonly string[] {
-    return takesGzip(headers['accept-encoding']) ? ['Content-Encoding', 'gzip'] : []
+  #encoded(headers: readonly string[], request: IncomingHttpHeaders): View {
+    if (!takesGzip(request['accept-encoding'])) return { headers, body: this.#text }
+    return { headers: [...headers, 'Content-Encoding', 'gzip'], body: this.#gzip }
   }
 }
 
@@ -130,14 +128,13 @@ const once = (make: () => Asset): (() => Asset) => {
   }
 }
 
-/** The status page. It may connect to other nodes, and uses them when its own node dies. */
+/** The status page. */
 export const page = once(() =>
   documentOf({
     title: 'Carillon',
     style: read('page/page.css'),
     body: read('page/page.html'),
     script: read('page/page.js'),
-    connects: 'http: https: ws: wss:',
   }),
 )
 
@@ -147,7 +144,6 @@ const exampleFor = (body: string): Asset =>
     style: read('page/example.css'),
     body,
     script: read('page/example.js'),
-    connects: 'http: https: ws: wss:',
   })
 
 /** A chat at two nodes, with its source to copy. */

@@ -202,15 +202,31 @@ const processMaxAgeMs = 5000
 /** Loads the library with the first request, so that a node starts sooner. */
 const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
 
+/** Returns the metrics of the node at one moment. The counters of the library are too slow for each message. */
+const registryOf = (snapshot: Snapshot): Registry => {
+  const { Registry, Gauge, Counter } = library()
+  const registry = new Registry()
+  for (const family of families) {
+    const { name, help, type } = family
+    if (type === 'histogram') {
+      const get = async (): Promise<object> => ({ name, help, type, values: linesOf(name, family.spread(snapshot)) })
+      registry.registerMetric({ name, help, type, get } as unknown as Histogram)
+      continue
+    }
+    const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
+    const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
+    for (const { labels = {}, value } of family.samples(snapshot)) metric.inc(labels, value)
+  }
+  return registry
+}
+
 /** `/metrics`: formats the counters of the node for each request. */
 export class Metrics {
-  #registry: Registry | undefined
   /** Processor time, memory and event loop. Created when needed, because these metrics need timers. */
   #process: Registry | undefined
   /** The last result of `ofProcess`, and when it was made. */
   #processJson = Promise.resolve('[]')
   #processMs = Number.NEGATIVE_INFINITY
-  #seen: Snapshot | undefined
   /** Set if the node has several processes. Resolves with the result of `ofProcess` of each. */
   ofAllProcesses: (() => Promise<readonly string[]>) | undefined
 
@@ -222,13 +238,12 @@ export class Metrics {
 
   /** Throws BusError while the node is starting. */
   async text(): Promise<string> {
-    this.#seen = this.snapshot()
-    this.#registry ??= this.#createRegistry(this.#seen)
+    const registry = registryOf(this.snapshot())
     const processes = await this.ofAllProcesses?.()
     const ofProcesses = processes
       ? library().AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))
       : this.#ownProcess()
-    return `${await this.#registry.metrics()}\n${await ofProcesses.metrics()}`
+    return `${await registry.metrics()}\n${await ofProcesses.metrics()}`
   }
 
   /**
@@ -251,32 +266,5 @@ export class Metrics {
     this.#process = new Registry()
     collectDefaultMetrics({ register: this.#process })
     return this.#process
-  }
-
-  #createRegistry(first: Snapshot): Registry {
-    const registry = new (library().Registry)()
-    const snapshot = (): Snapshot => this.#seen ?? first
-    for (const family of families) this.#add(registry, family, snapshot)
-    return registry
-  }
-
-  #add(registry: Registry, family: Family, snapshot: () => Snapshot): void {
-    const { name, help, type } = family
-    if (type === 'histogram') {
-      const get = async (): Promise<object> => ({ name, help, type, values: linesOf(name, family.spread(snapshot())) })
-      // The counters of the library are too slow for each message.
-      registry.registerMetric({ name, help, type, get } as unknown as Histogram)
-      return
-    }
-    const { Gauge, Counter } = library()
-    const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
-    const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
-    // Remove values that no longer exist, such as those of forgotten members.
-    Object.assign(metric, {
-      collect: (): void => {
-        metric.reset()
-        for (const { labels = {}, value } of family.samples(snapshot())) metric.inc(labels, value)
-      },
-    })
   }
 }

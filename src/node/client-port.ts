@@ -1,4 +1,4 @@
-import type { Metrics, Numbers, Snapshot } from '../admin/metrics.js'
+import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
 import type { InnerBus } from '../core/bus.js'
 import type { Authenticator } from '../http/access/authenticator.js'
@@ -48,10 +48,6 @@ export class ClientPort {
     })
     server.context.router.add(this.admin.adminPortRoutes)
     this.#adminPort = { server, address: adminListen }
-  }
-
-  get metrics(): Metrics {
-    return this.admin.metrics
   }
 
   /** Listens on all addresses with the same port. The processes of a node with workers give no addresses. */

@@ -104,9 +104,9 @@ const followMember = (node: Node, listening: () => void): void => {
   const { http, name } = node
   const { admin, server } = http
   let missed = 0
-  const ownMetrics = async (): Promise<readonly string[]> => [await http.metrics.ofProcess(name)]
+  const ownMetrics = async (): Promise<readonly string[]> => [await admin.metrics.ofProcess(name)]
   const member = new ProcessMetrics(send, ownMetrics)
-  http.metrics.ofAllProcesses = async () => {
+  admin.metrics.ofAllProcesses = async () => {
     // The member itself waits `reportMs` for other workers.
     const all = await member.ask(2 * reportMs)
     return all.length > 0 ? all : ownMetrics()

@@ -75,7 +75,7 @@ export class Workers {
     count: number,
   ) {
     this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
-    node.http.metrics.ofAllProcesses = this.#allMetrics
+    node.http.admin.metrics.ofAllProcesses = this.#allMetrics
     node.onChange = () => this.#tell()
     this.#tell()
     this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
@@ -121,7 +121,7 @@ export class Workers {
 
   readonly #allMetrics = async (): Promise<readonly string[]> => {
     const ofWorkers = this.#reporting.map(({ metrics }) => metrics.ask(reportMs))
-    return (await Promise.all([this.node.http.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
+    return (await Promise.all([this.node.http.admin.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
   }
 
   get #reporting() {

@@ -72,19 +72,11 @@ class LinkShape {
 }
 
 export class ClusterGraph {
-  readonly #root: SVGSVGElement
-  readonly #title: Element
-  readonly #links: Keyed<LinkModel, LinkShape>
-  readonly #nodes: Keyed<NodeModel, NodeShape>
-
-  constructor(root: SVGSVGElement) {
-    this.#root = root
-    this.#title = elementById('picture-title')
-    const [links, nodes] = [svg('g'), svg('g')]
-    root.append(links, nodes)
-    this.#links = new Keyed(links, () => new LinkShape())
-    this.#nodes = new Keyed(nodes, () => new NodeShape())
-  }
+  readonly #root = elementById<SVGSVGElement>('picture')
+  readonly #title = elementById('picture-title')
+  // The nodes come second, so they are drawn over the links.
+  readonly #links = new Keyed(this.#root.appendChild(svg('g')), (_: LinkModel) => new LinkShape())
+  readonly #nodes = new Keyed(this.#root.appendChild(svg('g')), (_: NodeModel) => new NodeShape())
 
   draw({ nodes, links }: Model): void {
     const box = this.#root.getBoundingClientRect()

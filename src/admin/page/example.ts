@@ -1,24 +1,26 @@
 import { type Client, connect } from '../../client/browser.js'
 import type { Event, Presence, Status } from '../../client/public.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
-import { duration, standings, type Tone, tallyOf } from './format.js'
+import { duration, standings, tallyOf } from './format.js'
 import { modelOf, type NodeModel } from './model.js'
 import { Poller, unreachable } from './poller.js'
 import { storedToken } from './token.js'
 
-interface PersonOptions {
-  readonly name: string
-  /** Node to start with. After a failure, the client continues at another one. */
-  readonly server: string
-  readonly database: string
-  readonly channel: string
-  readonly token: string
-  readonly nameOf: (server: string) => string
-  /** Stops a node. Only a trial cluster on this machine offers it. */
-  readonly stopNode: ((name: string) => Promise<void>) | undefined
-  /** Called after each change of `sent` or `received`. */
-  readonly changed: () => void
+/** Base URL of the node that served this page. A proxy may add a path. */
+const home = new URL('.', location.href).href.replace(/\/+$/, '')
+const query = new URLSearchParams(location.search)
+const database = query.get('database') ?? 'main'
+const channel = query.get('channel') ?? 'chat'
+const token = storedToken()
+
+/** The node offers this only in a trial cluster, and only to its own pages. */
+const stopNode = async (name: string): Promise<void> => {
+  const path = `${home}/example/stop?node=${encodeURIComponent(name)}`
+  const response = await fetch(path, { method: 'POST' }).catch(() => undefined)
+  if (!response) throw new Error('The node that served this page is starting again. Try again in a moment.')
+  if (!response.ok) throw new Error((await response.json()).error.message)
 }
+const isTrial = document.querySelector('main.trial') !== null
 
 const linesMax = 200
 
@@ -35,7 +37,6 @@ class Company {
 
   constructor(
     private readonly client: Client,
-    private readonly channel: string,
     private readonly name: string,
   ) {
     const onError = (): void => {}
@@ -45,7 +46,7 @@ class Company {
 
   /** Tells the others that this person is typing. */
   signal(): void {
-    const { client, channel, name } = this
+    const { client, name } = this
     if (performance.now() < this.#signalledMs + typingMs / 2) return
     this.#signalledMs = performance.now()
     client.publish(`typing:${channel}`, { name }, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
@@ -81,7 +82,7 @@ class Person {
   /** Ids of the messages that this person published and received. */
   readonly sent: string[] = []
   readonly received: string[] = []
-  readonly #options: PersonOptions
+  readonly #name: string
   readonly #client: Client
   readonly #state = el('p', { class: 'hint', role: 'status' }, 'Connecting…')
   readonly #stop = el('button', { type: 'button', class: 'stop', hidden: true })
@@ -90,9 +91,9 @@ class Person {
   #lostAtMs: number | undefined
   #server: string | undefined
 
-  constructor(options: PersonOptions) {
-    const { name, server, database, channel, token } = options
-    this.#options = options
+  /** `server` is the node to start with. After a failure, the client continues at another one. */
+  constructor(name: string, server: string) {
+    this.#name = name
     this.#messages = el('ol', { class: 'messages', tabindex: 0, 'aria-label': `Messages that ${name} sees` })
     const text = el('input', { 'aria-label': `Message from ${name}`, placeholder: `Write as ${name}`, maxlength: 2000 })
     text.autocomplete = 'off'
@@ -109,22 +110,21 @@ class Person {
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
     // The first check finds the other nodes. Later ones would balance the load, and could move both people to one node.
     this.#client = connect({ servers: [server], database, checkMs: 3_600_000, ...(token && { token }) })
-    this.#company = new Company(this.#client, channel, name)
+    this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]
     this.root = el('section', { class: 'card person', 'aria-label': name }, ...parts)
     const onStatus = (status: Status): void => this.#showStatus(status)
     const { done } = this.#client.subscribe(channel, (event) => this.#receive(event), { from: 'earliest', onStatus })
-    done.catch((error) => this.#showState(`Refused: ${error.message}`, 'bad'))
+    done.catch((error) => setMessage(this.#state, `Refused: ${error.message}`, 'bad'))
   }
 
   /** Publishes a message. The client repeats it at other nodes until one has acknowledged it. */
   async say(text: string): Promise<void> {
-    const { name, channel, changed } = this.#options
     try {
-      const { message_id: id } = await this.#client.publish(channel, { name, text })
+      const { message_id: id } = await this.#client.publish(channel, { name: this.#name, text })
       this.sent.push(id)
-      changed()
+      showTally()
     } catch (error) {
       this.#note(`Not sent: ${error instanceof Error ? error.message : error}`)
     }
@@ -137,34 +137,34 @@ class Person {
     }
     const { name, text } = event.message as { readonly name?: unknown; readonly text?: unknown }
     this.#company.stoppedTyping(String(name))
-    const isOwn = name === this.#options.name
+    const isOwn = name === this.#name
     const words = String(text ?? JSON.stringify(event.message))
     this.#add(el('li', isOwn ? { class: 'own' } : {}, ...(isOwn ? [] : [el('small', {}, String(name ?? ''))]), words))
     this.received.push(event.id)
-    this.#options.changed()
+    showTally()
   }
 
   #showStatus(status: Status): void {
     if (status.type === 'ended') return
-    const name = this.#options.nameOf(status.server)
+    const name = poller.nameOf(status.server)
     if (status.type === 'waiting') {
       this.#lostAtMs ??= performance.now()
-      this.#showState(`${name} does not respond. Trying another node…`, 'warn')
+      setMessage(this.#state, `${name} does not respond. Trying another node…`, 'warn')
       return
     }
     const left = this.#server
     this.#server = status.server
-    if (left === undefined || left === status.server) this.#showState(`Connected to ${name}`, 'good')
-    else this.#showMove(this.#options.nameOf(left), name)
+    if (left === undefined || left === status.server) setMessage(this.#state, `Connected to ${name}`, 'good')
+    else this.#showMove(poller.nameOf(left), name)
     this.#lostAtMs = undefined
-    this.#stop.hidden = this.#options.stopNode === undefined
+    this.#stop.hidden = !isTrial
     this.#stop.disabled = false
     setText(this.#stop, `Stop ${name}`)
   }
 
   #showMove(from: string, to: string): void {
     const ms = this.#lostAtMs === undefined ? 0 : performance.now() - this.#lostAtMs
-    this.#showState(`Continued at ${to}${ms > 0 ? ` after ${duration(ms)}` : ''}`, 'good')
+    setMessage(this.#state, `Continued at ${to}${ms > 0 ? ` after ${duration(ms)}` : ''}`, 'good')
     this.#note(`${from} → ${to}`)
   }
 
@@ -172,7 +172,7 @@ class Person {
     if (this.#server === undefined) return
     this.#stop.disabled = true
     try {
-      await this.#options.stopNode?.(this.#options.nameOf(this.#server))
+      await stopNode(poller.nameOf(this.#server))
     } catch (error) {
       this.#note(error instanceof Error ? error.message : String(error))
       this.#stop.disabled = false
@@ -188,10 +188,6 @@ class Person {
     while (this.#messages.children.length > linesMax) this.#messages.firstElementChild?.remove()
     this.#messages.scrollTop = this.#messages.scrollHeight
   }
-
-  #showState(text: string, tone: Tone): void {
-    setMessage(this.#state, text, tone)
-  }
 }
 
 /** How long the page waits for a second node to join, before Ann and Ben share one. */
@@ -200,35 +196,10 @@ const secondNodeMs = 1500
 const slowNodeMs = 15_000
 const writeEveryMs = 500
 
-/** Base URL of the node that served this page. A proxy may add a path. */
-const home = new URL('.', location.href).href.replace(/\/+$/, '')
-const query = new URLSearchParams(location.search)
-const database = query.get('database') ?? 'main'
-const channel = query.get('channel') ?? 'chat'
-const token = storedToken()
-
-/** The node offers this only in a trial cluster, and only to its own pages. */
-const stopNode = async (name: string): Promise<void> => {
-  const path = `${home}/example/stop?node=${encodeURIComponent(name)}`
-  const response = await fetch(path, { method: 'POST' }).catch(() => undefined)
-  if (!response) throw new Error('The node that served this page is starting again. Try again in a moment.')
-  if (!response.ok) throw new Error((await response.json()).error.message)
-}
-const isTrial = document.querySelector('main.trial') !== null
-
 const people: Person[] = []
 
 const invite = (name: string, server: string): void => {
-  const person = new Person({
-    name,
-    server,
-    database,
-    channel,
-    token,
-    changed: showTally,
-    nameOf: (url) => poller.nameOf(url),
-    stopNode: isTrial ? stopNode : undefined,
-  })
+  const person = new Person(name, server)
   people.push(person)
   elementById('people').append(person.root)
 }

@@ -97,9 +97,6 @@ export interface Sentence {
   readonly tone: Tone
 }
 
-const listOf = (names: readonly string[]): string =>
-  names.length < 3 ? names.join(' and ') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`
-
 /** Describes the state of the cluster in one sentence. */
 export const sentence = (nodes: readonly NodeStanding[]): Sentence => {
   // Behind a proxy, only admins learn of the nodes.
@@ -109,7 +106,7 @@ export const sentence = (nodes: readonly NodeStanding[]): Sentence => {
   for (const [standing, { is, tone: its }] of Object.entries(standings)) {
     const names = nodes.filter((node) => node.standing === standing).map(({ name }) => name)
     if (standing === 'ready' || names.length === 0) continue
-    const shown = names.length > 4 ? `${names.length} nodes` : listOf(names)
+    const shown = names.length > 4 ? `${names.length} nodes` : new Intl.ListFormat('en-GB').format(names)
     said.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
     if (its === 'bad' || tone === 'good') tone = its
   }

@@ -29,7 +29,7 @@ const poller = new Poller(
 )
 const tail = new Tail(poller, token)
 const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
-const picture = new ClusterGraph(elementById<SVGSVGElement>('picture'))
+const picture = new ClusterGraph()
 const table = new NodeTable()
 
 const headlineFor = ({ nodes }: Model): Sentence => {
