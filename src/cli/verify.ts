@@ -43,9 +43,8 @@ export const ownNodes = async (
   // The user's variables are meant for other nodes.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
   if (!areCut) return { plans: plansFor(places, options, { env, program }) }
-  const network = new ProxyNetwork(places.slice(0, members).map(({ name }) => name))
+  const network = new ProxyNetwork(places.slice(0, members))
   await network.open()
-  for (const { name, peerPort } of places) network.setTarget(name, peerPort)
   return {
     plans: plansFor(places, options, { env, program, proxyPortOf: (name) => network.portOf(name) }),
     network,

@@ -23,12 +23,10 @@ export class Recorder {
     return Math.round((performance.now() - this.#startMs) * 10) / 10
   }
 
-  add(line: Untimed<HistoryRecord>): number {
-    const at = this.now
-    const timed = { at, ...line } as HistoryRecord
+  add(line: Untimed<HistoryRecord>): void {
+    const timed = { at: this.now, ...line } as HistoryRecord
     this.lines.push(timed)
     this.#file?.write(`${JSON.stringify(timed)}\n`)
-    return at
   }
 
   async close(): Promise<void> {

@@ -1,4 +1,5 @@
-import { connect, createServer, type Server, type Socket } from 'node:net'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { userAgentOf } from '../backend/mesh/dial.js'
 import { sleep } from './context.js'
 
@@ -15,6 +16,12 @@ interface LinkFaults {
   readonly held: ReadonlySet<string>
   /** Delays in milliseconds. */
   readonly delays: ReadonlyMap<string, number>
+}
+
+/** A node behind a proxy. */
+interface ProxiedNode {
+  readonly name: string
+  readonly peerPort: number
 }
 
 /** Names one direction of a link. */
@@ -76,16 +83,15 @@ interface ProxiedConnection {
  * disconnect, delay or refuse them.
  */
 class FaultProxy {
-  readonly #to: string
+  readonly #to: ProxiedNode
   readonly #nodes: readonly string[]
   readonly #faults: LinkFaults
   readonly #connections = new Set<ProxiedConnection>()
   #server: Server | undefined
-  #target = 0
   #refused: ReadonlySet<string> = new Set()
   port = 0
 
-  constructor(to: string, nodes: readonly string[], faults: LinkFaults) {
+  constructor(to: ProxiedNode, nodes: readonly string[], faults: LinkFaults) {
     this.#to = to
     this.#nodes = nodes
     this.#faults = faults
@@ -95,17 +101,15 @@ class FaultProxy {
   async open(): Promise<void> {
     for (let left = openTries; ; left--) {
       try {
-        this.port = await this.#listen()
+        this.#server = createServer((incoming) => this.#identify(incoming)).on('error', () => {})
+        await once(this.#server.listen(this.port, host), 'listening')
+        this.port = (this.#server.address() as AddressInfo).port
         return
       } catch (error) {
         if (left === 0) throw error
         await sleep(openAgainMs)
       }
     }
-  }
-
-  setTarget(port: number): void {
-    this.#target = port
   }
 
   /** Closes the port and all connections. Further connections are refused, as after the death of a node. */
@@ -123,18 +127,6 @@ class FaultProxy {
   /** Sends held data after the faults have changed. */
   flush(): void {
     for (const { pipes } of this.#connections) for (const pipe of pipes) pipe.flush()
-  }
-
-  #listen(): Promise<number> {
-    const server = createServer((incoming) => this.#identify(incoming))
-    this.#server = server
-    return new Promise((resolve, reject) => {
-      server.once('error', reject)
-      server.listen(this.port, host, () => {
-        const address = server.address()
-        resolve(typeof address === 'object' && address ? address.port : 0)
-      })
-    })
   }
 
   #cut({ sockets }: ProxiedConnection): void {
@@ -157,9 +149,9 @@ class FaultProxy {
   }
 
   #connect(incoming: Socket, from: string, head: Buffer): void {
-    const outgoing = connect({ port: this.#target, host, noDelay: true })
+    const outgoing = connect({ port: this.#to.peerPort, host, noDelay: true })
     incoming.setNoDelay(true)
-    const [to, faults] = [this.#to, this.#faults]
+    const [to, faults] = [this.#to.name, this.#faults]
     const pipes = [
       new Pipe(incoming, outgoing, wayOf(from, to), faults),
       new Pipe(outgoing, incoming, wayOf(to, from), faults),
@@ -213,9 +205,10 @@ export class ProxyNetwork implements FaultyNetwork {
   readonly #delays = new Map<string, number>()
   #closed: FaultProxy | undefined
 
-  constructor(nodes: readonly string[]) {
+  constructor(nodes: readonly ProxiedNode[]) {
+    const names = nodes.map(({ name }) => name)
     const faults = { held: this.#held, delays: this.#delays }
-    this.#proxies = new Map(nodes.map((node) => [node, new FaultProxy(node, nodes, faults)]))
+    this.#proxies = new Map(nodes.map((node) => [node.name, new FaultProxy(node, names, faults)]))
   }
 
   async open(): Promise<void> {
@@ -229,10 +222,6 @@ export class ProxyNetwork implements FaultyNetwork {
   /** Returns the port through which other nodes reach this one. */
   portOf(node: string): number {
     return this.#proxies.get(node)?.port ?? 0
-  }
-
-  setTarget(node: string, port: number): void {
-    this.#proxies.get(node)?.setTarget(port)
   }
 
   /** Closes the proxy of a killed node, so that connections are refused as without a proxy. */

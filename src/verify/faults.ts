@@ -18,12 +18,14 @@ export interface PlannedFault<Node> {
   readonly lastsMs: number
 }
 
+/** By default, the cluster excludes a node after this silence. */
+const suspectMs = 3000
 /** Durations of pauses and cuts as multiples of the suspicion timeout: from unnoticed ones to splits. */
 const shares = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
 const overlapChance = 0.4
 const awayMs = { least: 100, most: 3000 }
 
-const lengthOf = (kind: FaultKind, suspectMs: number, random: Prng): number => {
+const lengthOf = (kind: FaultKind, random: Prng): number => {
   if (kind !== 'kill') return random.pick(shares) * suspectMs
   return random.pick([0, 0, random.between(awayMs.least, awayMs.most)])
 }
@@ -34,12 +36,7 @@ const lengthOf = (kind: FaultKind, suspectMs: number, random: Prng): number => {
  */
 export const planFaults = <Node>(
   nodes: readonly Node[],
-  {
-    kinds,
-    suspectMs,
-    random,
-    mayOverlap,
-  }: Pick<FaultsOptions, 'kinds' | 'random' | 'mayOverlap'> & { readonly suspectMs: number },
+  { kinds, random, mayOverlap }: Pick<FaultsOptions, 'kinds' | 'random' | 'mayOverlap'>,
 ): PlannedFault<Node>[] => {
   const count =
     mayOverlap !== false && nodes.length > 2 && random.chance(overlapChance) ? random.whole(2, nodes.length - 1) : 1
@@ -51,7 +48,7 @@ export const planFaults = <Node>(
     if (kind === 'cut') left = left.filter((each) => each !== 'cut')
     const before = faults.at(-1)
     const afterMs = before ? before.afterMs + random.next() * before.lastsMs : 0
-    faults.push({ kind, node, afterMs: Math.round(afterMs), lastsMs: Math.round(lengthOf(kind, suspectMs, random)) })
+    faults.push({ kind, node, afterMs: Math.round(afterMs), lastsMs: Math.round(lengthOf(kind, random)) })
   }
   return faults
 }
@@ -66,7 +63,6 @@ interface FaultsOptions {
   readonly random: Prng
   readonly recorder: Recorder
   readonly viewMonitor: ViewMonitor
-  readonly onFault: () => void
 }
 
 /** How to begin and end a fault, and what to record about it. */
@@ -77,8 +73,6 @@ interface Action {
   end(): Promise<void> | void | undefined
 }
 
-/** By default, the cluster excludes a node after this silence. */
-const suspectMs = 3000
 const recoveryMs = 60_000
 const pauseMs = { least: 200, most: 1200 }
 
@@ -88,6 +82,7 @@ export class Faults {
   readonly #stop = new AbortController()
   /** Why the cluster did not recover. */
   stuck: string | undefined
+  injected = 0
 
   constructor(options: FaultsOptions) {
     this.#options = options
@@ -98,9 +93,8 @@ export class Faults {
     while (!this.#stop.signal.aborted && this.stuck === undefined) {
       await sleep(random.between(pauseMs.least, pauseMs.most))
       if (this.#stop.signal.aborted) return
-      await Promise.all(
-        [...planFaults(nodes, { ...this.#options, suspectMs }), ...this.#observerFaults()].map((f) => this.#inject(f)),
-      )
+      const planned = [...planFaults(nodes, this.#options), ...this.#observerFaults()]
+      await Promise.all(planned.map((fault) => this.#inject(fault)))
       this.stuck = await viewMonitor.waitForOneView(recoveryMs, this.#stop.signal)
     }
   }
@@ -111,7 +105,7 @@ export class Faults {
     const kinds = this.#options.kinds.filter((kind) => kind !== 'cut' || network?.cutsObservers)
     return observers
       .filter(() => random.chance(0.5))
-      .flatMap((observer) => planFaults([observer], { ...this.#options, suspectMs, kinds }))
+      .flatMap((observer) => planFaults([observer], { ...this.#options, kinds }))
   }
 
   /** Injects no more faults. The current one still ends in its time. */
@@ -120,11 +114,11 @@ export class Faults {
   }
 
   async #inject(planned: PlannedFault<SupervisedProcess>): Promise<void> {
-    const { recorder, onFault } = this.#options
+    const { recorder } = this.#options
     const { kind, node, afterMs, lastsMs } = planned
     await sleep(afterMs)
     if (this.#stop.signal.aborted) return
-    onFault()
+    this.injected++
     const { begin, end, ...details } = this.#actionFor(planned)
     const fault = { type: 'fault', fault: kind, node: node.name, ...details } as const
     recorder.add({ ...fault, phase: 'begin' })

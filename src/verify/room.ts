@@ -40,7 +40,7 @@ export class Room {
     const { context, random } = this
     for (const { name, url } of context.targets) {
       const record = (members: readonly string[]): void =>
-        void context.recorder.add({ type: 'members', watcher: `the watcher at ${name}`, members })
+        context.recorder.add({ type: 'members', watcher: `the watcher at ${name}`, members })
       const onChange = ({ members }: Pick<Presence, 'members'>): void => record(members.map(({ id }) => id))
       record([])
       this.#watchers.push(this.#connect([url], random.pick(transports)).presence(context.room, { onChange }))

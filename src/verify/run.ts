@@ -73,7 +73,7 @@ class Verification {
   readonly #random: Prng
   #phase: Progress['phase'] = 'starting'
   #runningMs = 0
-  #faults = 0
+  #faults: Faults | undefined
   /** The last output of the first node that crashed. */
   #crash: string | undefined
 
@@ -169,7 +169,7 @@ class Verification {
     const { published, delivered } = this.#load
     const share =
       this.#runningMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningMs) / this.#options.durationMs)
-    return { phase: this.#phase, share, published, delivered, faults: this.#faults }
+    return { phase: this.#phase, share, published, delivered, faults: this.#faults?.injected ?? 0 }
   }
 
   async #start(): Promise<void> {
@@ -193,10 +193,10 @@ class Verification {
     this.#room?.start(durationMs)
     this.#phase = 'running'
     this.#runningMs = performance.now()
-    const faults = this.#faultsOf()
-    const striking = faults?.run()
+    this.#faults = this.#faultsOf()
+    const striking = this.#faults?.run()
     await sleep(durationMs, AbortSignal.any([signal, this.#load.enough]))
-    faults?.stop()
+    this.#faults?.stop()
     if (signal.aborted) this.#load.halt()
     await this.#load.stop()
     if (!signal.aborted) await striking
@@ -205,7 +205,7 @@ class Verification {
     const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)
     const unread = await this.#load.end(signal)
     await this.#room?.settle(signal)
-    return faults?.stuck ?? apart ?? unread
+    return this.#faults?.stuck ?? apart ?? unread
   }
 
   /** A token may lack the claim `patterns`. */
@@ -233,9 +233,6 @@ class Verification {
       random: this.#random.fork('faults'),
       recorder: this.#recorder,
       viewMonitor: this.#viewMonitor,
-      onFault: () => {
-        this.#faults++
-      },
     })
   }
 }

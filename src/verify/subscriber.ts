@@ -1,6 +1,7 @@
 import type { Message } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { messageOf } from '../runtime/error-message.js'
+import type { Read } from './checker/history.js'
 import { lastOf, type RunContext, sleep, sumOf, type Target } from './context.js'
 import type { Prng } from './prng.js'
 import { type Entry, type Reading, transports } from './transports.js'
@@ -24,6 +25,8 @@ interface Stay {
   readonly answers: number
   readonly ms: number
 }
+
+type At = Pick<Read, 'subscriber' | 'node' | 'transport'>
 
 const pauseMs = { least: 10, most: 60 }
 
@@ -159,10 +162,4 @@ export class Subscriber {
     this.#missing.delete(message)
     onMessage()
   }
-}
-
-interface At {
-  readonly subscriber: string
-  readonly node: string
-  readonly transport: string
 }

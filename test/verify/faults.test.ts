@@ -4,9 +4,7 @@ import { Prng } from '../../src/verify/prng.js'
 
 const plans = (count: number, kinds: readonly FaultKind[] = faultKinds): PlannedFault<string>[][] => {
   const nodes = Array.from({ length: count }, (_, i) => `node-${i}`)
-  return Array.from({ length: 500 }, (_, seed) =>
-    planFaults(nodes, { kinds, suspectMs: 3000, random: new Prng(`${seed}`) }),
-  )
+  return Array.from({ length: 500 }, (_, seed) => planFaults(nodes, { kinds, random: new Prng(`${seed}`) }))
 }
 
 const overlap = ([first, second]: readonly PlannedFault<string>[]): boolean =>

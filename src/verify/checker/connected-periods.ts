@@ -56,8 +56,10 @@ export class ConnectedPeriods {
     const views = lines.filter((line) => line.type === 'view')
     this.#whole = connectedSpans(nodes, views)
     this.faults = this.#faultsOf(lines.filter((line) => line.type === 'fault'))
-    this.wipes = this.#wipesOf(nodes)
     const changes = this.#whole.map(({ to }, i) => ({ from: to, to: this.#whole[i + 1]?.from ?? always.to }))
+    this.wipes = changes
+      .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
+      .map(({ from, to }) => ({ from: this.deaths(from, to)[0]?.from ?? from, to }))
     const faults = this.faults.map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
     this.disturbances = [...changes, ...faults].sort((a, b) => a.from - b.from)
     this.#splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
@@ -107,15 +109,6 @@ export class ConnectedPeriods {
         const to = lines.find((line) => isEnd(begin, line))?.at ?? Number.POSITIVE_INFINITY
         return { begin, from: begin.at, to }
       })
-  }
-
-  #wipesOf(nodes: readonly string[]): readonly Span[] {
-    return this.#whole.flatMap(({ to }, i) => {
-      const next = this.#whole[i + 1]?.from ?? Number.POSITIVE_INFINITY
-      const deaths = this.#deaths.filter(({ begin }) => begin.at >= to && begin.at <= next)
-      const all = new Set(deaths.map(({ begin }) => begin.node))
-      return nodes.every((node) => all.has(node)) ? [{ from: deaths[0]?.from ?? to, to: next }] : []
-    })
   }
 
   #cuts(): readonly Span[] {

@@ -1,4 +1,4 @@
-import type { Deliver, Gap } from './history.js'
+import type { Deliver } from './history.js'
 import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
 import { type Finding, secondsOf, type Violation } from './violation.js'
 
@@ -25,6 +25,7 @@ class Progress {
   readonly #index: HistoryIndex
   readonly #paths: readonly Path[]
   readonly #gaps: Reached[] = []
+  /** The last message that it received on each path. */
   readonly #far: readonly number[]
 
   constructor(
@@ -32,10 +33,13 @@ class Progress {
     readonly chain: SubscriberHistory,
     paths: readonly Path[],
   ) {
-    const { events } = chain
     this.#index = index
     this.#paths = paths
-    this.#far = this.#reached(events, ({ at }, far) => this.#gaps.push({ at, far: [...far] }))
+    this.#far = paths.map(() => -1)
+    for (const event of chain.events) {
+      if (event.type === 'gap') this.#gaps.push({ at: event.at, far: this.#far })
+      else if (!event.late) this.#far = this.#far.map((far, i) => Math.max(far, paths[i]?.get(event.message) ?? -1))
+    }
   }
 
   /** True if the subscriber should have received this message: it started before and has read past it. */
@@ -69,22 +73,6 @@ class Progress {
   /** True if some subscriber received this message before one of those in `far`. */
   #isPast({ name }: Message, far: readonly number[]): boolean {
     return this.#paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
-  }
-
-  /** Returns the last of these events on each path, and calls `onGap` for each gap. */
-  #reached(
-    events: readonly (Deliver | Gap)[],
-    onGap: (gap: Gap, far: readonly number[]) => void = () => {},
-  ): readonly number[] {
-    const far = this.#paths.map(() => -1)
-    for (const event of events) {
-      if (event.type === 'gap') onGap(event, far)
-      else if (!event.late)
-        this.#paths.forEach((path, i) => {
-          far[i] = Math.max(far[i] ?? -1, path.get(event.message) ?? -1)
-        })
-    }
-    return far
   }
 }
 
@@ -133,9 +121,8 @@ export const losses = (index: HistoryIndex): Finding => {
   let died = 0
   let reported = 0
   let evicted = 0
-  const shownOf = showings(index)
   for (const message of index.messages.values()) {
-    const shown = shownOf.get(message.name) ?? []
+    const shown = progresses.flatMap(({ chain }) => chain.of.get(message.name)?.[0] ?? [])
     const { acknowledged } = message
     if (acknowledged.length === 0 && shown.length === 0) continue
     const covering = progresses.filter((progress) => progress.covers(message))
@@ -180,16 +167,4 @@ export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Find
       violations.push({ kind: 'ready and deaf', at: end.at, what, messages: [name], subscriber })
     }
   return { checked, violations }
-}
-
-const showings = ({ subscribers: chains }: HistoryIndex): ReadonlyMap<string, readonly Deliver[]> => {
-  const shown = new Map<string, Deliver[]>()
-  for (const chain of chains.values())
-    for (const [name, [delivery]] of chain.of) {
-      if (!delivery) continue
-      const known = shown.get(name)
-      if (known) known.push(delivery)
-      else shown.set(name, [delivery])
-    }
-  return shown
 }

@@ -64,11 +64,8 @@ export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
     .filter(({ complete }) => !complete)
     .map(({ name }) => `${name} did not receive the last messages, published after all nodes were in one view`)
   const all = end?.stuck === undefined ? stuck : [end.stuck]
-  const isJudged = end?.complete === true
-  const checked = subscribers.size + 1
-  if (!isJudged) return { checked, violations: crashes }
-  return {
-    checked,
-    violations: [...crashes, ...all.map((what): Violation => ({ kind: 'stuck', at: end.at, messages: [], what }))],
-  }
+  const unfinished = end?.complete
+    ? all.map((what): Violation => ({ kind: 'stuck', at: end.at, messages: [], what }))
+    : []
+  return { checked: subscribers.size + 1, violations: [...crashes, ...unfinished] }
 }
