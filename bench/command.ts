@@ -3,7 +3,7 @@ import { access, constants, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
-import { failureFor, tokenOfUser } from '../src/cli/client.js'
+import { outcomeOf, tokenOfUser } from '../src/cli/client.js'
 import {
   bytesFrom,
   commandOf,
@@ -128,7 +128,7 @@ const checkAccess = async (servers: readonly string[], database: string, secret?
   for (const [action, body] of Object.entries(requests)) {
     const token = secret && action === 'poll' ? tokenFor([channel], secret) : tokenOfUser()
     const question = { path: `${path}/${action}`, body: JSON.stringify(body), token, timeoutMs: 5000 }
-    await askAnyNode(servers, question).catch((error) => Promise.reject(failureFor(error)))
+    await outcomeOf(askAnyNode(servers, question))
   }
 }
 

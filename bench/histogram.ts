@@ -1,8 +1,8 @@
-import { build, decodeFromCompressedBase64, encodeIntoCompressedBase64, type Histogram } from 'hdr-histogram-js'
+import { build, type Histogram } from 'hdr-histogram-js'
+
+export { decodeFromCompressedBase64 as unpack, encodeIntoCompressedBase64 as pack } from 'hdr-histogram-js'
 
 const longestUs = 120_000_000
-
-export type { Histogram }
 
 /** Creates a histogram of microseconds with three significant digits. */
 export const histogram = (): Histogram =>
@@ -10,10 +10,6 @@ export const histogram = (): Histogram =>
 
 export const record = (into: Histogram, ms: number): void =>
   into.recordValue(Math.min(longestUs, Math.max(1, Math.round(ms * 1000))))
-
-export const pack = (packed: Histogram): string => encodeIntoCompressedBase64(packed)
-
-export const unpack = (text: string): Histogram => decodeFromCompressedBase64(text)
 
 /** Percentiles in milliseconds. */
 export interface Times {

@@ -103,11 +103,7 @@ interface Places {
   readonly prefix: string
 }
 
-const at = <Item>(items: readonly Item[], i: number): Item => {
-  const item = items[i % items.length]
-  if (item === undefined) throw new Error('there is nothing to choose from')
-  return item
-}
+const at = (urls: readonly string[], i: number): string => urls[i % urls.length] ?? ''
 
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 

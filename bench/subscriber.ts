@@ -27,6 +27,7 @@ export const tokenFor = (channels: readonly string[], secret: string): string =>
 export abstract class Subscriber {
   readonly check = new SequenceCheck()
   readonly channels: readonly number[]
+  protected readonly url: string
   protected readonly names: readonly string[]
   /** Undefined: it sends CARILLON_TOKEN. */
   protected readonly token: string | undefined
@@ -36,9 +37,10 @@ export abstract class Subscriber {
 
   constructor(
     protected readonly job: Job,
-    { channels }: Subscription,
+    { url, channels }: Subscription,
     onMessage: (mark: Mark) => void,
   ) {
+    this.url = url
     this.channels = channels
     this.names = channels.map((channel) => `${job.prefix}${channel}`)
     this.token = job.secret && tokenFor(this.names, job.secret)
@@ -74,8 +76,8 @@ interface Single {
 
 /** Reads by long polling. */
 class PollSubscriber extends Subscriber {
-  readonly #client: HttpClient
-  readonly #names: string
+  readonly #client = new HttpClient(this.url, undefined, this.token)
+  readonly #names = JSON.stringify(this.names)
   readonly #onPage: (ms: number) => void
   /** Messages read since the beginning of the channels. */
   #passed = 0
@@ -87,8 +89,6 @@ class PollSubscriber extends Subscriber {
     onPage: (ms: number) => void = () => {},
   ) {
     super(job, subscription, onMessage)
-    this.#client = new HttpClient(subscription.url, undefined, this.token)
-    this.#names = JSON.stringify(this.names)
     this.#onPage = onPage
   }
 
@@ -207,14 +207,8 @@ const openSocket: Open = (socket, { server, path, query, token }, onEvent) => {
 
 /** Reads from one stream. */
 class StreamSubscriber extends Subscriber {
-  readonly #url: string
   #socket: Socket | undefined
   #onPlaced = (): void => {}
-
-  constructor(job: Job, subscription: Subscription, onMessage: (mark: Mark) => void) {
-    super(job, subscription, onMessage)
-    this.#url = subscription.url
-  }
 
   place(): Promise<void> {
     return new Promise((resolve) => {
@@ -241,7 +235,7 @@ class StreamSubscriber extends Subscriber {
       this.check.faults.errors++
       setTimeout(() => this.#open(), retryMs)
     }
-    const server = new URL(this.#url)
+    const server = new URL(this.url)
     this.#socket = dial(server)
       .on('error', () => {})
       .on('close', closed)

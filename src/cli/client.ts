@@ -5,7 +5,6 @@ import {
   connect,
   RefusedError,
   type Status,
-  UnknownOutcomeError,
   UnreachableError,
 } from '../client/index.js'
 import { type Answer, askAnyNode } from '../node/ask-node.js'
@@ -13,12 +12,6 @@ import { Failure, say } from './terminal.js'
 
 /** Returns the token from the environment, because every user can read the arguments of a process. */
 export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
-
-/** Returns that token as a header, for requests without the client library. */
-export const authorization = (): { readonly Authorization?: string } => {
-  const token = tokenOfUser()
-  return token === undefined ? {} : { Authorization: `Bearer ${token}` }
-}
 
 /** Creates the client for a command. */
 export const clientFor = (options: ConnectOptions): Client => {
@@ -33,17 +26,12 @@ export const askCluster = (servers: readonly string[], timeoutMs: number): Promi
   return askAnyNode(servers, { path: '/cluster', token: tokenOfUser(), timeoutMs, isAnswer })
 }
 
-/** Awaits a request of the client. Its errors end the command; `where` returns details for the message. */
-export const outcomeOf = async <T>(
-  asked: Promise<T>,
-  where?: (error: CarillonError) => string | undefined,
-): Promise<T> => {
-  try {
-    return await asked
-  } catch (error) {
-    throw failureFor(error, where)
-  }
-}
+/** Returns details for the message of an error. */
+type Where = (error: CarillonError) => string | undefined
+
+/** Awaits a request of the client. Its errors end the command. */
+export const outcomeOf = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
+  asked.catch((error) => Promise.reject(failureFor(error, where)))
 
 const tokenHint =
   '\nSet the variable CARILLON_TOKEN to a token or key. `carillon cluster` prints one, `carillon token` makes one.'
@@ -51,7 +39,7 @@ const tokenHint =
 const startHint =
   '\nStart a cluster with `npm start` in the folder of Carillon, or name a running one with --server URL.'
 
-export const failureFor = (error: unknown, where?: (error: CarillonError) => string | undefined): unknown => {
+export const failureFor = (error: unknown, where?: Where): unknown => {
   if (!(error instanceof CarillonError)) return error
   const place = where?.(error)
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
@@ -62,10 +50,6 @@ export const failureFor = (error: unknown, where?: (error: CarillonError) => str
     cause: error,
   })
 }
-
-/** Returns the idempotency key for a retry, if the outcome is unknown. */
-export const keyIn = (error: CarillonError): string | undefined =>
-  error instanceof UnknownOutcomeError ? error.key : undefined
 
 /** Reports the server in use, and problems that last longer than one switch. */
 export const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {

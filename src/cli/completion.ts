@@ -58,13 +58,8 @@ const scripts: { readonly [Name in Shell]: (commands: readonly Words[]) => strin
   fish,
 }
 
-/** Prints the completion script for a shell. */
-const completion = async (shell: Shell, root: Command): Promise<void> => {
-  await print(scripts[shell](wordsOf(root)))
-}
-
 export const command = (): Command =>
   commandOf('completion', ['source <(carillon completion bash)', 'carillon completion fish | source'])
     .description('Print a script that completes commands and options in your shell.')
     .addArgument(new Argument('<shell>').choices(shells))
-    .action((shell, _, self: Command) => completion(shell, self.parent ?? self))
+    .action((shell: Shell, _, self: Command) => print(scripts[shell](wordsOf(self.parent ?? self))))

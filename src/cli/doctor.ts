@@ -1,8 +1,9 @@
 import type { Command } from 'commander'
 import { CarillonError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
-import { examine, NoAnswerError } from '../protocols/tryton/doctor.js'
-import { askCluster, authorization, outcomeOf, tokenOfUser } from './client.js'
+import { headersFor } from '../node/ask-node.js'
+import { check, examine, type Finding, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
+import { askCluster, outcomeOf, tokenOfUser } from './client.js'
 import { clientCommandOf, parseServers, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
@@ -11,15 +12,7 @@ export interface Report extends NodeStatus {
   readonly version?: string
 }
 
-/** `wrong` needs a correction. `check` is something that the command cannot see by itself. */
-export interface Finding {
-  readonly state: 'ok' | 'wrong' | 'check'
-  readonly text: string
-}
-
-const ok = (text: string): Finding => ({ state: 'ok', text })
 const wrong = (text: string): Finding => ({ state: 'wrong', text })
-const check = (text: string): Finding => ({ state: 'check', text })
 
 interface EventsTarget {
   readonly url: string
@@ -36,7 +29,7 @@ const isAdminPort = async (response: Response): Promise<boolean> =>
 
 /** Opens an event stream. Finds proxies that hold responses back until they are complete. */
 const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly Finding[]> => {
-  const headers = { Accept: 'text/event-stream', ...authorization() }
+  const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
   try {
     const path = `/${encodeURIComponent(database)}/bus/events?channel=carillon-doctor`

@@ -1,4 +1,5 @@
 import { Command, InvalidArgumentError, Option } from 'commander'
+import { parseJson } from '../client/core/failure.js'
 import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
 import { kebab } from '../config/sources.js'
 import { brokenRule, bytesOf, kinds, numberOf, parseOption, secondsOf, splitList } from '../config/validate.js'
@@ -122,12 +123,8 @@ export const numbersFrom =
 export const collect = (text: string, earlier: readonly string[] = []): readonly string[] => [...earlier, text]
 
 export const isObject = (json: string): boolean => {
-  try {
-    const value: unknown = JSON.parse(json)
-    return typeof value === 'object' && value !== null && !Array.isArray(value)
-  } catch {
-    return false
-  }
+  const value = parseJson(json)
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
 export const objectFrom = (json: string): object => {

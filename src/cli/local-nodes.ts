@@ -8,7 +8,7 @@ import type { Status } from '../core/protocol.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { freePort } from '../runtime/listening.js'
 import { execArgvOfNode } from '../runtime/supervised-process.js'
-import { authorization } from './client.js'
+import { askCluster } from './client.js'
 import { Failure, say } from './terminal.js'
 
 export const host = '127.0.0.1'
@@ -123,8 +123,7 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
 /** Returns the names in the view of a node. Empty if it does not respond or is not ready. */
 export const viewOf = async (url: string): Promise<readonly string[]> => {
   try {
-    const response = await fetch(`${url}/cluster`, { headers: authorization(), signal: AbortSignal.timeout(1000) })
-    const { ready, view } = (await response.json()) as Status
+    const { ready, view }: Status = JSON.parse((await askCluster([url], 1000)).text)
     return ready ? view.members.toSorted() : []
   } catch {
     return []

@@ -4,7 +4,7 @@ import { type Command, Option } from 'commander'
 import { type Published, UnknownOutcomeError } from '../client/index.js'
 import { messageOf } from '../runtime/error-message.js'
 import { decoderFor } from '../runtime/text-file.js'
-import { clientFor, failureFor, keyIn, outcomeOf } from './client.js'
+import { clientFor, failureFor, outcomeOf } from './client.js'
 import { clientCommandOf, collect, isObject, numberFrom, type ServerFlags, secondsFrom } from './flags.js'
 import { Failure, ignoreClosedOutput, print, say } from './terminal.js'
 
@@ -125,7 +125,11 @@ class LinePublisher {
   }
 }
 
-const keyWords = (key: string | undefined): string | undefined => (key === undefined ? key : `the key is ${key}`)
+/** Names the idempotency key for a retry. */
+const keyWords = (error: Error, given: string | undefined): string | undefined => {
+  const key = error instanceof UnknownOutcomeError ? (error.key ?? given) : given
+  return key === undefined ? undefined : `the key is ${key}`
+}
 
 /** Shells remove double quotes, and split a text at its spaces. */
 const quotesHint = `Put the message in single quotes: carillon publish hello '{"text":"hi"}'
@@ -169,7 +173,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
       await new LinePublisher(send).run()
       return
     }
-    const { message_id, copies } = await outcomeOf(send(json), (error) => keyWords(keyIn(error) ?? key))
+    const { message_id, copies } = await outcomeOf(send(json), (error) => keyWords(error, key))
     if (process.stderr.isTTY)
       say(`published to ${channels}; ${copies} ${copies === 1 ? 'node holds' : 'nodes hold'} it`)
     await print(message_id)

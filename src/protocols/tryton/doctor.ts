@@ -1,14 +1,15 @@
+import { parseJson } from '../../client/core/failure.js'
 import { Trytond } from './trytond-client.js'
 
-/** `missing` needs a correction. `check` is something that cannot be seen from outside. */
+/** `missing` and `wrong` need a correction. `check` is something that cannot be seen from outside. */
 export interface Finding {
-  readonly state: 'ok' | 'missing' | 'check'
+  readonly state: 'ok' | 'missing' | 'wrong' | 'check'
   readonly text: string
 }
 
-const ok = (text: string): Finding => ({ state: 'ok', text })
+export const ok = (text: string): Finding => ({ state: 'ok', text })
 const missing = (text: string): Finding => ({ state: 'missing', text })
-const check = (text: string): Finding => ({ state: 'check', text })
+export const check = (text: string): Finding => ({ state: 'check', text })
 
 /** Nothing answers at the URL of the site. */
 export class NoAnswerError extends Error {
@@ -37,14 +38,6 @@ type Ask = (
   headers?: Readonly<Record<string, string>>,
 ) => Promise<Answer>
 
-const jsonOf = (text: string): Answer['json'] => {
-  try {
-    return JSON.parse(text) ?? undefined
-  } catch {
-    return undefined
-  }
-}
-
 /** Sends requests to one URL. None needs a session or changes anything. */
 const askAt =
   (url: string, timeoutMs: number): Ask =>
@@ -54,7 +47,11 @@ const askAt =
       const signal = AbortSignal.timeout(timeoutMs)
       const response = await fetch(url + path, { ...sent, redirect: 'manual', signal })
       const { status } = response
-      return { status, location: response.headers.get('location'), json: jsonOf(await response.text()) }
+      return {
+        status,
+        location: response.headers.get('location'),
+        json: parseJson(await response.text()) as Answer['json'],
+      }
     } catch (error) {
       const { cause, message } = error as Error
       throw new NoAnswerError(`${url} does not answer: ${cause instanceof Error ? cause.message : message}`)
