@@ -2,7 +2,7 @@ import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
-import type { TokenClaims } from './secrets.js'
+import type { TokenClaims } from './revoked-tokens.js'
 
 /** A shorter list is searched item by item, because a set would take more memory than the rest of a token. */
 const shortListMax = 8

@@ -1,5 +1,12 @@
 import { BusError } from '../core/errors.js'
-import type { RevokedTokens, TokenClaims } from './secrets.js'
+
+/** Claims that identify a token for revocation. */
+export interface TokenClaims {
+  readonly sub?: string | undefined
+  readonly jti?: string | undefined
+  /** Time of issue, in calendar seconds. */
+  readonly iat?: number | undefined
+}
 
 const forms =
   '"jti ID", "sub SUBJECT", "sub SUBJECT before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
@@ -31,8 +38,8 @@ const secondsOf = (text: string): number | undefined => {
   return Number.isNaN(ms) ? undefined : ms / 1000
 }
 
-/** Tokens revoked by id, by subject, or by time of issue. */
-class RevokedTokenList implements RevokedTokens {
+/** Valid tokens that are no longer accepted: by id, by subject, or by time of issue. */
+export class RevokedTokens {
   readonly #ids = new Set<string>()
   /** By subject, the time before which its tokens were issued. */
   readonly #subjects = new Map<string, number>()
@@ -66,7 +73,7 @@ class RevokedTokenList implements RevokedTokens {
 export const readRevokedTokens = (text: string, file: string): RevokedTokens => {
   if (text.trim() === '')
     throw new BusError('bad_option', `${file} is empty: if no token is revoked, write "# none" into it`)
-  const revoked = new RevokedTokenList()
+  const revoked = new RevokedTokens()
   for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     const rule = line.trim()
     const place = `line ${i + 1} of ${file}`

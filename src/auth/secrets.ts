@@ -1,6 +1,7 @@
 import type { KeyObject } from 'node:crypto'
 import type { NatsLogin } from '../backend/backend.js'
 import type { Tls } from '../runtime/tls.js'
+import type { RevokedTokens } from './revoked-tokens.js'
 
 export type Key = KeyObject | Uint8Array
 
@@ -19,19 +20,6 @@ export interface KeySource {
   /** Calls back when the keys have changed without a reload of the node, or could not be fetched again. */
   watch?(changed: () => void, failed: (why: string) => void): void
   close?(): void
-}
-
-/** Claims that identify a token for revocation. */
-export interface TokenClaims {
-  readonly sub?: string | undefined
-  readonly jti?: string | undefined
-  /** Time of issue, in calendar seconds. */
-  readonly iat?: number | undefined
-}
-
-/** The tokens that are no longer accepted, although they are valid. */
-export interface RevokedTokens {
-  has(token: TokenClaims): boolean
 }
 
 /** Everything secret that a node reads at its start and on SIGHUP. */

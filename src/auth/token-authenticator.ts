@@ -17,7 +17,8 @@ import {
 import { headerOf, timeOf, Verifier, wrongAlgorithm } from './jwt.js'
 import { fingerprintOf, KeysUnavailable } from './keys.js'
 import { idOf, TokenPermissions } from './permissions.js'
-import type { Key, KeySource, RevokedTokens, Secrets, TokenHeader } from './secrets.js'
+import type { RevokedTokens } from './revoked-tokens.js'
+import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
 import { clockMs, type TicketOptions, Tickets } from './tickets.js'
 
 /** `src/config` documents these options. */

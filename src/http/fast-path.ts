@@ -21,10 +21,8 @@ const headEndBytes = Buffer.from(headEnd)
 const letterP = 0x50
 
 /** Common heads are shorter. node:http parses longer ones. */
-const textMax = 2048
+export const textMax = 2048
 const cachedMax = 1024
-/** Maximum length of a head, including the empty line at its end. */
-export const maxHeadLength = textMax + headEnd.length
 
 const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+) HTTP\/1\.1$/
 const headerLine = /^([\w-]+): ([!-~](?:[ -~]*[!-~])?)$/

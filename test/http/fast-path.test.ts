@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { maxHeadLength } from '../../src/http/fast-path.js'
+import { textMax } from '../../src/http/fast-path.js'
 import type { RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -87,6 +87,7 @@ test('the words of the last poll are not all that has come, if more stands behin
   const poll = (room: number): string =>
     post('/main/bus/poll', `{"channels":["a"],"timeout":0${' '.repeat(room)}}`, 'User-Agent: a poll')
   // The number of bytes that the server looks at on a publishing connection.
+  const maxHeadLength = textMax + '\r\n\r\n'.length
   const last = poll(1000 + maxHeadLength - poll(1000).length)
   t.equal(last.length, maxHeadLength)
   const wire = await stage.open()

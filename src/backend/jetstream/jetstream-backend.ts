@@ -198,7 +198,7 @@ class JetStreamBackend implements Backend {
   async #list(): Promise<void> {
     const databases: string[] = []
     try {
-      for await (const { config } of this.#jetStream.streams.list(subjectsOf(this.#prefix))) {
+      for await (const { config } of this.#access.manager.streams.list(subjectsOf(this.#prefix))) {
         const database = databaseOf(config.description)
         if (database !== undefined && config.name === streamOf(this.#prefix, database)) databases.push(database)
       }
@@ -214,11 +214,6 @@ class JetStreamBackend implements Backend {
 
   get #prefix(): string {
     return this.#dependencies.options.jetstreamPrefix
-  }
-
-  get #jetStream(): JetStreamManager {
-    if (!this.#manager) throw new Error('the log is away')
-    return this.#manager
   }
 
   async #open(database: string): Promise<void> {
@@ -252,7 +247,7 @@ class JetStreamBackend implements Backend {
         this.#consumers.set(database, consumer)
         const start = await consumer.start()
         // The stream may have been replaced since it was opened. Report the identity of the one that is being read.
-        const { id } = streamFrom(await this.#jetStream.streams.info(stream))
+        const { id } = streamFrom(await this.#access.manager.streams.info(stream))
         setImmediate(() => consumer.release())
         return { is: 'reading', epoch, stream: id, ...start }
       },
@@ -262,8 +257,8 @@ class JetStreamBackend implements Backend {
 
   get #access(): NatsAccess {
     const { nats } = this.#dependencies
-    if (!this.#connection) throw new Error('the log is away')
-    return { nats, connection: this.#connection, manager: this.#jetStream }
+    if (!this.#connection || !this.#manager) throw new Error('the log is away')
+    return { nats, connection: this.#connection, manager: this.#manager }
   }
 
   async #store(request: StoreRequest): Promise<void> {
@@ -284,7 +279,7 @@ class JetStreamBackend implements Backend {
       database,
       async () => {
         const page = await fetchPage({ ...this.#access, stream, database, from, bytes })
-        const info = streamFrom(await this.#jetStream.streams.info(stream))
+        const info = streamFrom(await this.#access.manager.streams.info(stream))
         return { is: 'fetched', fetch, stream: info.id, ...checkedPage(page, from, info) }
       },
       (reason) => ({ is: 'unfetched', fetch, reason }),

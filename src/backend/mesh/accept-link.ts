@@ -9,14 +9,11 @@ import { dial, type Failure } from './dial.js'
 import type { Outcome } from './dialer.js'
 import { Handshake, HandshakeSession, type Hello, nonceBytes, type Role } from './handshake.js'
 import type { PeerOptions } from './limits.js'
-import type { Link } from './link.js'
+import type { Link, PeerInfo } from './link.js'
 import type { UnauthenticatedPeer } from './listener.js'
 
 /** Which side dialled, and the agreed protocol. */
-export interface LinkOrigin {
-  readonly dialled: boolean
-  readonly protocol: number
-}
+export type LinkOrigin = Pick<PeerInfo, 'dialled' | 'protocol'>
 
 export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 'secrets' | 'tls'> {
   readonly cluster: string
@@ -98,7 +95,7 @@ export class LinkAcceptor {
         greeting = refusal === undefined
         if (greeting) this.#inProgress.add(hello.id)
         // The peer would prefer an old link that answers. The new one is only one round trip away now.
-        if (greeting && old?.isOutdated) old.cut(closeCodes.doubled, '')
+        if (greeting && old?.isOutdated) old.cut(closeCodes.doubled)
         return refusal
       },
       greeted: (hello, socket, protocol) => this.#accepted(hello, socket, protocol, sinceMs),

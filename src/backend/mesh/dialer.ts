@@ -52,7 +52,7 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
   readonly random: () => number
   linked(peer: NodeId): boolean
   /** True if this node is a member, and the peer a linked observer. */
-  cannotJoin?(peer: NodeId): boolean
+  cannotJoin(peer: NodeId): boolean
   /** Returns how long this peer is still blocked. */
   blockedMs(peer: NodeId): number
   connect(address: string, ip?: string): Promise<Outcome>
@@ -201,8 +201,7 @@ export class Dialer {
     const seeds = targets.filter(({ seed }) => seed)
     // Observers beside members are harmless: one DNS name may stand for all nodes.
     const hasNoMember =
-      !this.#hasFoundSelf &&
-      seeds.every(({ peer, isTried }) => (peer ? this.#dependencies.cannotJoin?.(peer) : isTried))
+      !this.#hasFoundSelf && seeds.every(({ peer, isTried }) => (peer ? this.#dependencies.cannotJoin(peer) : isTried))
     const refusals = targets.flatMap(({ address, seed, peer, refusal }) => {
       const reason = seed && peer && hasNoMember ? observerOnly : refusal
       return reason ? [{ address, reason }] : []

@@ -149,13 +149,11 @@ export class HandshakeSession {
   #isOver = false
   #isVerified = false
   #receivedBytes = 0
-  readonly #onFrame: (data: RawData, isBinary: boolean) => void
-  readonly #onData: (chunk: Buffer) => void
+  readonly #onFrame = (data: RawData, isBinary: boolean): void => this.#receive(frameOf(data, isBinary))
+  readonly #onData = (chunk: Buffer): void => this.#count(chunk.length)
 
   constructor(dependencies: HandshakeSessionOptions) {
     this.#dependencies = dependencies
-    this.#onFrame = (data, isBinary) => this.#receive(frameOf(data, isBinary))
-    this.#onData = (chunk) => this.#count(chunk.length)
     dependencies.socket.on('message', this.#onFrame)
     // Add this listener after the WebSocket's own. Bytes after the last frame of the handshake belong to the link.
     dependencies.raw.on('data', this.#onData)

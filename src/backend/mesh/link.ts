@@ -123,13 +123,9 @@ export class Link {
   }
 
   /** Closes the link and ignores further messages. */
-  cut(code: number, reason: string): void {
+  cut(code: number): void {
     this.#ignoresMessages = true
-    this.close(code, reason)
-  }
-
-  terminate(): void {
-    this.#socket.terminate()
+    this.close(code, '')
   }
 
   /** Sends a ping and reports once whether the peer answers in time. Destroys the link if it does not. */
@@ -160,7 +156,7 @@ export class Link {
    */
   check(): void {
     this.#silentChecks++
-    if (this.#silentChecks > checksUntilSilent) this.terminate()
+    if (this.#silentChecks > checksUntilSilent) this.#socket.terminate()
     else if (this.#silentChecks >= pingAfter && this.open) this.#socket.ping()
   }
 

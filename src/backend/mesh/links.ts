@@ -47,7 +47,8 @@ export class Links {
   readonly #refusals: RefusalLog
   readonly #abort = new AbortController()
   readonly #events: LinkEvents
-  readonly #sent = { frames: 0, bytes: 0 }
+  /** Frames and bytes sent to peers. A frame to two peers counts twice. */
+  readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 }
   #trust: Trust
   #trustRemovedMs = Number.NEGATIVE_INFINITY
   #checkTimer: NodeJS.Timeout | undefined
@@ -149,12 +150,6 @@ export class Links {
     }
   }
 
-  /** Frames and bytes sent to peers. A frame to two peers counts twice. */
-  get counters(): { readonly [name: string]: number } {
-    const { frames, bytes } = this.#sent
-    return { peer_frames_sent: frames, peer_bytes_sent: bytes }
-  }
-
   /** Closes the link of a peer that broke the protocol, and blocks the peer for a while. */
   hangup(peer: NodeId, code: number, reason: string): void {
     const now = performance.now()
@@ -163,7 +158,7 @@ export class Links {
     const link = this.#links.get(peer)
     if (!link) return
     this.#refusals.add(link.partner.address, reason, code)
-    link.cut(code, '')
+    link.cut(code)
     this.#unlink(link, code)
   }
 
@@ -189,8 +184,8 @@ export class Links {
   }
 
   #count(bytes: number): void {
-    if (bytes > 0) this.#sent.frames++
-    this.#sent.bytes += bytes
+    if (bytes > 0) this.counters.peer_frames_sent++
+    this.counters.peer_bytes_sent += bytes
   }
 
   #blockedMs(peer: NodeId): number {
@@ -261,7 +256,7 @@ export class Links {
   /** Ends outdated links whose time is over, and dials beside silent and outdated ones. */
   #replaceLinks(): void {
     const nowMs = performance.now()
-    for (const link of this.#open) if (link.endMs <= nowMs) link.cut(closeCodes.tryLater, '')
+    for (const link of this.#open) if (link.endMs <= nowMs) link.cut(closeCodes.tryLater)
     for (const [peer, link] of this.#links)
       if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
   }
