@@ -84,6 +84,7 @@ test('on clusters of several sizes, published through one node, read from stream
 test('the report names measurements that are not possible', async (t) => {
   t.match(await run(['bench', 'nothing']), { code: 2, stderr: /nothing/ })
   t.match(await run(['bench', '--nodes', '1,0']), { code: 2, stderr: /--nodes/ })
+  t.match(await run(['bench', '--html', '/nowhere/report.html']), { code: 2, stderr: /--html/ })
 })
 
 test('with an observer, loses nothing', async (t) => {

@@ -126,7 +126,6 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
     [['presence', 'a', '--member', 'ann', '--info', 'Ann'], /JSON object/],
     [['notify', 'a'], /--user/],
     [['notify', 'a', '--user', ''], /--user/],
-    [['bench', '--html', '/nowhere/report.html'], /--html/],
     [['notify', 'a', '--user', '1', '--priority', '4'], /--priority/],
     [['start', '--retention-count', '0'], /--retention-count/],
     [['start', '--secret', 'a secret that is long enough'], /unknown/],
