@@ -24,6 +24,7 @@ const others = {
   uwsgi: '--enable-threads',
   docker: '--interval --start-period --retries --build --detach --wait',
   kubernetes: '--from-literal CARILLON_PORT',
+  tests: 'CARILLON_COMPARE',
 }
 
 const known = new Set([

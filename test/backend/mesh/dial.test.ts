@@ -69,7 +69,7 @@ const codeFor = async (side: Side, address: string): Promise<unknown> => {
 test('dialling something else than a peer costs limited time and bytes', async (t) => {
   const side = await open(t, {
     id: idOf(1),
-    options: { preauthMs: 100, closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 },
+    options: { preauthMs: 600, closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 },
   })
   const fields = [idOf(2), 'name', '127.0.0.1:1', Buffer.alloc(32), false]
   const hello = (version: number, cluster: string) => (socket: WebSocket) =>

@@ -304,7 +304,7 @@ test('a restart is a new life: the old one is replaced, and has no part in views
 
 test('dead origins are forgotten when no cursor can need them', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, observerLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
@@ -312,7 +312,9 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   net.pass(30_000)
   t.match(read(a, cursor).cursor, b.id, 'not before a later message: observers need it to read the new cursors')
   a.publish(message('other', 0))
-  net.pass(2000)
+  net.pass(500)
+  t.match(read(a, cursor).cursor, b.id, 'nor while an observer may serve that lacks this message')
+  net.pass(1500)
   a.publish(message('a', 2))
   net.pass(10)
   const answer = a.answers.get(a.poll('earliest', ['a']))

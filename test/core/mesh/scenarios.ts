@@ -217,7 +217,7 @@ export const machineSleeps: Scenario = () => sleepsAfter(0) ?? sleepsAfter(6000)
 /** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
 export const subscriberWaitsAhead: Scenario = () => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { retentionMs, observerLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 'old'))
   net.pass(50)
   net.kill(b)

@@ -42,7 +42,9 @@ export class View {
     page.on('pageerror', (error) => errors.push(error.message))
     page.on('console', (message) => {
       // The browser also reports unreachable nodes and refusals, which are expected.
-      if (message.type() === 'error' && !/^Failed to load resource/.test(message.text())) errors.push(message.text())
+      const isExpected =
+        /^(Failed to load resource|WebSocket connection to \S+ failed: (HTTP Auth|Error in connection))/
+      if (message.type() === 'error' && !isExpected.test(message.text())) errors.push(message.text())
     })
     page.on('dialog', (dialog) => {
       errors.push(`a dialog: ${dialog.message()}`)
