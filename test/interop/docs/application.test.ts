@@ -50,7 +50,8 @@ const startApplication = async (t: Test) => {
   const settings = { PORT: `${port}`, FIRST_NODE_PORT: `${port + 1}`, TOKEN_SECONDS: '3' }
   // The log tells the ids of the processes.
   const env = { ...process.env, ...settings, CARILLON_JWT_LEEWAY: '0', CARILLON_LOG_LEVEL: 'info' }
-  const child = spawn(process.execPath, ['start.js'], { cwd: folder, env })
+  // Vite runs a changed text of our modules under their names, which would spoil their coverage.
+  const child = spawn(process.execPath, ['start.js'], { cwd: folder, env: { ...env, NODE_V8_COVERAGE: '' } })
   const closed = once(child, 'close')
   t.teardown(() => child.kill() && closed)
   let output = ''
