@@ -186,11 +186,9 @@ export class AnswerBuilder {
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
     const hasNothingToMiss = reading.isEarliest || reading.last !== undefined
     if (gap || reading.reported || hasNothingToMiss) reading.reported = lossesAhead(channels, reading)
-    return {
-      ...answer,
-      cursor: reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor,
-      more: true,
-    }
+    const cursor = reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor
+    // A spread would cost a fifth of a short page.
+    return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
   }
 }
 
