@@ -68,6 +68,7 @@ paths:
     post:
       summary: Follow many subscriptions with server-sent events
       parameters:
+        - $ref: '#/components/parameters/resumes'
         - $ref: '#/components/parameters/database'
       requestBody:
         required: true
@@ -83,6 +84,7 @@ paths:
     get:
       summary: Subscribe and publish over a WebSocket
       parameters:
+        - $ref: '#/components/parameters/resumes'
         - $ref: '#/components/parameters/database'
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
@@ -168,6 +170,18 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
+  /cluster/members:
+    delete:
+      summary: Make all nodes forget a node that has crashed
+      parameters:
+        - { name: name, in: query, required: true, schema: { type: string }, description: The name of the node. }
+      responses:
+        '200':
+          description: The nodes forget it within a few seconds.
+          content: { application/json: { schema: { type: object } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
   /channels:
     get:
       summary: List the first 100 matching channels
@@ -229,6 +243,11 @@ components:
       { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where to start. }
     lastEventId:
       { name: lastEventId, in: query, schema: { $ref: '#/components/schemas/From' }, description: Takes precedence over `from`. }
+    resumes:
+      name: resumes
+      in: query
+      schema: { const: '1' }
+      description: The client reconnects with its cursors, so a crowded node may end the stream with the error `moved`.
     idempotencyKey:
       { name: Idempotency-Key, in: header, schema: { $ref: '#/components/schemas/Key' }, description: The same as `key`. }
     traceparent:
@@ -247,7 +266,7 @@ components:
         - 404: not_found
         - 405: method_not_allowed
         - 408: timeout
-        - 409: key_conflict
+        - 409: key_conflict, node_running
         - 413: too_large
         - 415: unsupported_media_type, unsupported_encoding
         - 417: expectation_failed
@@ -259,7 +278,7 @@ components:
     Unavailable:
       description: |
         Try another node, or try again after `Retry-After`. The codes:
-        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_copies, outcome_unknown
+        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_copies, outcome_unknown, moved
       content: { application/json: { schema: { $ref: '#/components/schemas/Error' } } }
 
   schemas:
@@ -397,6 +416,7 @@ components:
       required: [frames]
       properties:
         frames: { type: array, items: { $ref: '#/components/schemas/Frame' } }
+        moved: { const: true, description: 'The node is crowded, so the next poll should go to another one.' }
     Frame:
       anyOf:
         - $ref: '#/components/schemas/SubscribedFrame'

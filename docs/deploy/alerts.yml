@@ -30,7 +30,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has less than half of the nodes in its view"
-          description: Both sides of a network split continue, and exchange their messages afterwards. Repair the network between the peer ports.
+          description: Both sides of a network split continue, and exchange their messages afterwards. Repair the network between the peer ports, or use `carillon remove` for crashed nodes that will not return.
+      - alert: CarillonSkew
+        expr: max(carillon_subscriber_skew{job="carillon"}) > 0.2 and sum(carillon_subscribers{job="carillon"}) > 100
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Subscribers are spread unevenly over the nodes
+          description: The nodes cannot move their clients. Look for a sticky proxy, or one that lacks a node. See docs/load-balancing.md.
       - alert: CarillonMemberApart
         expr: carillon_cluster_members{job="carillon", state="apart"} > 0
         for: 1m

@@ -40,6 +40,7 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   cuts: plusMap(a.cuts, b.cuts),
   limits: plusMap(a.limits, b.limits),
   connections: a.connections + b.connections,
+  subscribers: a.subscribers + b.subscribers,
   streams: plus(a.streams, b.streams, all),
   delivered: plus(a.delivered, b.delivered, all),
 })
@@ -65,24 +66,5 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },
-  traffic: { ...traffic, connections: 0, streams: {} },
+  traffic: { ...traffic, connections: 0, subscribers: 0, streams: {} },
 })
-
-/** Connections move if a process differs from the average by more than this part. */
-const unevenness = 0.2
-/** Differences below this many connections don't matter. */
-const connectionsMin = 8
-/** Only a part is moved at a time, because the clients come back to any of the processes. */
-const movedShare = 1 / 4
-
-const sumOf = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count, 0)
-
-/** Returns how many connections each process should pass on, given how many each has, and had at the last call. */
-export const connectionsToMove = (connections: readonly number[], before = connections): readonly number[] => {
-  const average = sumOf(connections) / connections.length
-  // Processes count at different times. So their counts differ while many clients come or go.
-  const change = Math.abs(sumOf(connections) - sumOf(before))
-  const tolerance = Math.max(connectionsMin, average * unevenness, change)
-  const isUneven = connections.some((count) => Math.abs(count - average) > tolerance)
-  return connections.map((count) => (isUneven && count > average ? Math.ceil((count - average) * movedShare) : 0))
-}

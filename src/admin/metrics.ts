@@ -15,6 +15,8 @@ export interface Traffic {
   /** Refusals by the limit that was reached. */
   readonly limits: ReadonlyMap<string, number>
   readonly connections: number
+  /** Connections that hold a stream, or poll. */
+  readonly subscribers: number
   /** Open streams and their deliveries, by transport. */
   readonly streams: Numbers
   readonly delivered: Numbers
@@ -68,7 +70,7 @@ const measured = (name: string, gauge: string, help: string): Family => ({
   samples: ({ status }) => one(status.gauges[gauge]),
 })
 
-const memberStates = ['alive', 'suspect', 'down', 'apart'] as const
+const memberStates = ['alive', 'suspect', 'down', 'left', 'apart'] as const
 
 const delivered = ({ status, traffic }: Snapshot): readonly Sample[] => {
   const { delivered: all = 0, delivered_to_streams: pushed = 0 } = status.counters
@@ -99,8 +101,12 @@ const lag = ({ status }: Snapshot): readonly Sample[] =>
     status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag] as const),
   )
 
-const hasQuorum = ({ status }: Snapshot): readonly Sample[] =>
-  one(Number(!!status.observer || status.members.filter(({ inView }) => inView).length * 2 > status.members.length))
+const hasQuorum = ({ status }: Snapshot): readonly Sample[] => {
+  const known = status.members.filter(({ state }) => state !== 'left')
+  // A node without the members that `--min-members` demands keeps its last view, whose members may be unreachable.
+  const present = known.filter(({ inView, state }) => inView && state !== 'down' && state !== 'suspect')
+  return one(Number(!!status.observer || present.length * 2 > known.length))
+}
 
 const feeds = ({ status }: Snapshot): readonly Sample[] =>
   byLabel(
@@ -130,6 +136,8 @@ export const families: readonly Family[] = [
     help: 'Deliveries to subscribers of this node.' },
   { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], samples: subscribers,
     help: 'Waiting polls and open streams at this node.' },
+  measured('carillon_subscriber_skew', 'skew', "Largest difference between a node's subscribers and its fair share, as a fraction of that share."),
+  counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has ended to even out the load.'),
   measured('carillon_waiting_polls', 'subscribers', 'Waiting polls.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
   measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages, keys and subscribers; see --max-memory.'),
@@ -155,7 +163,7 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], samples: members,
     help: 'Known nodes, including this one.' },
   { type: 'gauge', name: 'carillon_view_is_majority', samples: hasQuorum,
-    help: '1 if more than half of the known nodes are in the view of this node. Nodes also serve without a majority.' },
+    help: '1 if more than half of the known nodes are in the view of this node. Nodes that have left do not count. Nodes also serve without a majority.' },
   counted('carillon_view_changes_total', 'views', 'Membership changes.'),
   { type: 'gauge', name: 'carillon_ready', samples: ({ status }) => one(Number(status.ready)),
     help: '1 if this node accepts requests.' },

@@ -1,4 +1,5 @@
 import { BusError, type Refusal } from '../core/errors.js'
+import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/protocol.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isSameOrigin } from '../http/access/cors.js'
@@ -14,9 +15,24 @@ import { Metrics, type Snapshot } from './metrics.js'
 /** The information that client libraries need. */
 const directory = ({ ready, members, observers = [] }: Status): object => ({
   ready,
-  observers: observers.map(({ url, ready, subscribers }) => ({ url, ready, subscribers })),
-  members: members.map(({ url, state, ready, inView, subscribers }) => ({ url, state, ready, inView, subscribers })),
+  observers: observers.map(({ url, ready, subscribers, weight }) => ({ url, ready, subscribers, weight })),
+  members: members.map(({ url, state, ready, inView, subscribers, weight }) => {
+    return { url, state, ready, inView, subscribers, weight }
+  }),
 })
+
+/**
+ * Tells nodes of different clusters apart without naming an address, so that `carillon doctor` notices them behind a
+ * proxy. Every cursor reveals such ids, too.
+ */
+const identify = ({ members, log }: Status): object => {
+  const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
+  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' }
+}
+
+/** What nodes tell only each other. */
+const withoutPeerFields = (name: string, value: unknown): unknown =>
+  name === 'settings' || name === 'removed' ? undefined : value
 
 const observerReason = ({ source, behindMs }: ObserverStatus): string => {
   const where = source === '' ? 'no node to follow is linked' : `it follows ${source}`
@@ -75,7 +91,10 @@ const loginPage = (error: unknown, request: HttpRequest): View => {
   return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
 }
 
-const asJson = (value: unknown): View => ({ headers: json, body: bodyOf(JSON.stringify(value)) })
+const asJson = (value: unknown, replacer?: typeof withoutPeerFields): View => ({
+  headers: json,
+  body: bodyOf(JSON.stringify(value, replacer)),
+})
 
 const route = (
   path: string,
@@ -104,6 +123,8 @@ export class Admin {
   isMemberHung = false
   /** Stops a node by its name. Only `carillon cluster` sets this. */
   stopNode: ((name: string) => void) | undefined
+  /** Makes all nodes forget this one. */
+  removeNode: (id: NodeId) => void = () => {}
   readonly metrics: Metrics
 
   /** `context` is that of the client port. `snapshot` returns the state of the node, which may consist of several processes. */
@@ -150,10 +171,12 @@ export class Admin {
       asJson(this.context.bus.listChannels(new URLSearchParams(query).get('match') ?? '')),
     )
     const metrics = forAdmins(() => this.#metrics())
+    const remove = forAdmins((request) => this.#remove(request))
     return [
       route('/livez', () => this.#liveness()),
       route('/readyz', (request) => this.#readiness(showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
+      route('/cluster/members', remove, ['DELETE']),
       route('/channels', channels),
       route('/metrics', metrics),
       route('/', (request) => statusPage(request).catch((error) => loginPage(error, request))),
@@ -197,13 +220,36 @@ export class Admin {
 
   #cluster(request: HttpRequest, isAdmin: boolean): View {
     const { status } = this.snapshot()
-    if (!isAdmin)
-      return asJson(directory(knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }))
+    if (!isAdmin) {
+      const shown = knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }
+      return asJson({ ...directory(shown), ...identify(status) })
+    }
     const { connectionsMax, streamsMax } = this.context.options
     // Limits count in each worker.
     const processes = status.workers?.length || 1
     const limits = { connections: connectionsMax * processes, streams: streamsMax * processes }
-    return asJson({ ...status, version, limits })
+    // The same answer as `/readyz` gives.
+    const unready = (this.othersUnready ?? this.unready)?.reason
+    const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
+    return asJson({ ...status, ...readiness, ...identify(status), version, limits }, withoutPeerFields)
+  }
+
+  /** `DELETE /cluster/members?name=…`. A page never may: without `--auth`, its requests come from this machine, too. */
+  #remove({ query, headers }: HttpRequest): View {
+    if (headers.origin !== undefined) throw new BusError('forbidden', 'web pages may not remove nodes')
+    const name = new URLSearchParams(query).get('name') ?? ''
+    const { members, observers = [], observer } = this.snapshot().status
+    const member = members.find((each) => each.name === name)
+    if (member?.state === 'alive' || member?.state === 'apart' || observers.some((each) => each.name === name))
+      throw new BusError(
+        'node_running',
+        `${name} is running: stop it, and the other nodes will forget it by themselves`,
+      )
+    if (observer) throw new BusError('not_found', 'an observer knows only the running members: ask a member')
+    if (!member)
+      throw new BusError('not_found', `no node is named "${name}"; there are ${members.map((each) => each.name)}`)
+    this.removeNode(member.id)
+    return asJson({ name })
   }
 
   async #metrics(): Promise<View> {

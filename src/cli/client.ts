@@ -33,6 +33,10 @@ type Where = (error: CarillonError) => string | undefined
 export const outcomeOf = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
   asked.catch((error) => Promise.reject(failureFor(error, where)))
 
+export const adminAdvice = 'set CARILLON_TOKEN to an API key, or give the address of --admin-listen'
+
+export const adminAdviceFor: Where = ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined)
+
 const tokenHint =
   '\nSet the variable CARILLON_TOKEN to a token or key. `carillon cluster` prints one, `carillon token` makes one.'
 

@@ -1,8 +1,11 @@
 import { randomBytes } from 'node:crypto'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
-import { type OptionName, type Options, optionNames } from '../config/options.js'
-import { clusterOptions, givenOptions, variableOf } from '../config/sources.js'
+import { type OptionName, type Options, optionNames, specOf } from '../config/options.js'
+import { clusterOptions, givenOptions, kebab, variableOf } from '../config/sources.js'
 import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
 import { addNodeFlags, commandOf, configOption, localServers, numberFrom } from './flags.js'
@@ -22,7 +25,7 @@ const checkMs = 250
 const stoppedMs = 8000
 
 /** Returns example commands with the options for this cluster. */
-const hints = (urls: readonly string[], { auth, token: key }: Partial<Options>): string => {
+const hints = (urls: readonly string[], { auth, token: key }: Partial<Options>, joining: string): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const server = isDefault ? '' : ` --server ${urls.join(',')}`
   const token =
@@ -34,11 +37,31 @@ const hints = (urls: readonly string[], { auth, token: key }: Partial<Options>):
     'Or try it in two other terminals, in the same folder:',
     `  npx carillon subscribe hello${server}`,
     `  npx carillon publish hello hi${server}${token}`,
+    'Add a node:',
+    `  ${joining}`,
   ].join('\n')
 }
 
+/**
+ * Returns the command that adds a node with the options of this cluster. The options and secrets go into a private
+ * folder, because every user can read the arguments of a process. The folder is deleted when this process ends.
+ */
+const prepareJoining = (options: Partial<Options>, name: string): string => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
+  const save = (file: string, text: string): string => {
+    writeFileSync(join(folder, file), text)
+    return join(folder, file)
+  }
+  const entries = Object.entries(options).flatMap(([option, value]) => {
+    if (!specOf(option as OptionName).secret) return [[kebab(option), value]]
+    return value === '' ? [] : [[`${kebab(option)}-file`, save(option, String(value))]]
+  })
+  return `npx carillon start --name ${name} --config ${save('join.json', JSON.stringify(Object.fromEntries(entries)))}`
+}
+
 /** Prints each new view on which all responding nodes agree, until `signal` aborts. */
-const watchViews = async (urls: readonly string[], shared: Partial<Options>, signal: AbortSignal): Promise<void> => {
+const watchViews = async (urls: readonly string[], hint: string, signal: AbortSignal): Promise<void> => {
   let shown = ''
   let hinted = false
   for (; !signal.aborted; await sleep(checkMs)) {
@@ -47,9 +70,9 @@ const watchViews = async (urls: readonly string[], shared: Partial<Options>, sig
     const [view = ''] = views
     if (signal.aborted || views.size !== 1 || view === shown) continue
     const { length } = view.split(', ')
-    const complete = length === urls.length
+    const complete = length >= urls.length
     await print(`ready: ${view}${complete ? '' : ` (${length} of ${urls.length})`}`)
-    if (complete && !hinted) await print(hints(urls, shared))
+    if (complete && !hinted) await print(hint)
     hinted ||= complete
     shown = view
   }
@@ -108,7 +131,17 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
     ...Object.fromEntries(Object.entries(given).filter(([name]) => !clusterOptions.includes(name as OptionName))),
     corsOrigin: [...new Set([...localPages, ...(given.corsOrigin ?? [])])],
   })
-  const plans = plansFor(await placesFor(flags), shared)
+  const places = await placesFor(flags)
+  const plans = plansFor(places, shared)
+  // Port 0 takes a free port, so the command can be repeated with other names.
+  const addresses = {
+    listen: `${host}:0`,
+    peerListen: `${host}:0`,
+    join: places.map(({ peerPort }) => `${host}:${peerPort}`),
+  }
+  const secret = plans[0]?.env?.[variableOf('secret')] ?? ''
+  const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
+  const joining = prepareJoining(own, `node-${places.length + 1}`)
   await useKey(shared)
   // The example page of these nodes has buttons that stop them.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
@@ -116,7 +149,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   const ended = askedToEnd(nodes)
   for (const { name, url } of plans) await print(`${name}  ${url}`)
   const watching = new AbortController()
-  void watchViews(nodes.urls, shared, watching.signal)
+  void watchViews(nodes.urls, hints(nodes.urls, shared, joining), watching.signal)
   try {
     const exitCode = await Promise.race([ended, failed])
     say('carillon: stopping the nodes')

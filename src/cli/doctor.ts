@@ -4,12 +4,15 @@ import type { NodeStatus, Status } from '../index.js'
 import { headersFor } from '../node/ask-node.js'
 import { check, examine, type Finding, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
 import { askCluster, outcomeOf, tokenOfUser } from './client.js'
-import { clientCommandOf, parseServers, type ServerFlags } from './flags.js'
+import { clientCommandOf, localServers, parseServers, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
-/** What `/cluster` tells an admin. */
+/** What `/cluster` tells an admin. Other clients get only a few of these fields. */
 export interface Report extends NodeStatus {
   readonly version?: string
+  /** The id of the oldest member of the view. It is the same at all nodes of one cluster. */
+  readonly oldest?: string
+  readonly isAlone?: boolean
 }
 
 const wrong = (text: string): Finding => ({ state: 'wrong', text })
@@ -42,7 +45,7 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
     if (!response.ok) return [wrong(`${url} refuses event streams with status ${response.status}.`)]
     const first = await response.body?.getReader().read()
     if (/^event: ?end$/m.test(new TextDecoder().decode(first?.value)))
-      return [wrong(`${url} ends event streams at once. Its /readyz says why.`)]
+      return [wrong(`${url} is not ready, so it refuses subscribers. Its /readyz says why.`)]
     return [ok(`Events arrive at once through ${url}.`)]
   } catch (error) {
     const { name, message, cause } = error as Error
@@ -52,7 +55,9 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
   }
 }
 
-type Member = Status['members'][number]
+type Member = Pick<Status['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
+
+type Answer = Report | CarillonError
 
 const withheld = new CarillonError(
   'forbidden',
@@ -60,8 +65,8 @@ const withheld = new CarillonError(
 )
 
 /** Asks a node for its report. Returns the error if there is none. A token for HTTPS never travels without it. */
-const reportOf = async ({ url }: Member, server: string, timeoutMs: number): Promise<Report | CarillonError> => {
-  if (tokenOfUser() && server.startsWith('https:') && !url.startsWith('https:')) return withheld
+const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<Answer> => {
+  if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
   try {
     return JSON.parse((await askCluster([url], timeoutMs)).text)
   } catch (error) {
@@ -70,41 +75,40 @@ const reportOf = async ({ url }: Member, server: string, timeoutMs: number): Pro
 }
 
 /** True if the node answers, but shows its state to admins only. */
-const isHidden = (answer: Report | CarillonError): boolean =>
+const isHidden = (answer: Answer): boolean =>
   answer instanceof CarillonError
     ? answer.code === 'unauthorized' || answer.code === 'forbidden'
     : answer.counters === undefined
 
-const isReport = (answer: Report | CarillonError): answer is Report =>
-  !(answer instanceof CarillonError) && !isHidden(answer)
+const isReport = (answer: Answer): answer is Report => !(answer instanceof CarillonError) && !isHidden(answer)
 
 const remedyFor = ({ message }: CarillonError, url: string): string =>
   /certificate/i.test(message)
     ? 'If its CA is your own, set NODE_EXTRA_CA_CERTS to the file of the CA.'
     : `Open the port of ${url}, or correct its --url.`
 
-const checkMember = (member: Member, answer: Report | CarillonError): readonly Finding[] => {
+/** `answer` is undefined for a node without a URL, such as an embedded one. */
+const checkMember = (member: Member, answer: Answer | undefined): readonly Finding[] => {
   const { name, url, state } = member
   const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
-  if (isHidden(answer)) {
-    if (state === 'down') return [cutOff]
-    return member.ready ? [] : [wrong(`${name} is not ready. Its log says why.`)]
-  }
-  if (!isReport(answer)) {
-    if (state === 'down') return [wrong(`${name} is down. Its log says why. Start it again.`)]
-    if (state === 'suspect')
-      return [
-        wrong(`${name} answers neither the other nodes nor this command. Check its process, machine and network.`),
-      ]
+  if (answer && isHidden(answer) && state === 'down') return [cutOff]
+  if (!answer || !isReport(answer)) {
+    const remedy = `If it is gone for good, run: carillon remove ${name}`
+    if (state === 'down') return [wrong(`${name} is down. Its log says why. Start it again. ${remedy}`)]
+    if (state === 'suspect') return [wrong(`${name} is silent. Check its process, machine and network. ${remedy}`)]
+    if (!answer || isHidden(answer)) return member.ready ? [] : [wrong(`${name} is not ready. Its log says why.`)]
     return [wrong(`${name} runs, but clients can't use it: ${answer.message}. ${remedyFor(answer, url)}`)]
   }
-  const { refusals = [], warnings = [], clockAheadSeconds: ahead = 0, ready } = answer
+  const { refusals = [], warnings = [], clockAheadSeconds: ahead = 0, unready } = answer
   const found = [
+    ...(state === 'apart'
+      ? [wrong(`${name} is separated from the others. Check the network between their peer ports.`)]
+      : []),
     ...refusals.map(({ address, reason }) => wrong(`${name} can't connect to the node at ${address}: ${reason}.`)),
     ...warnings.map((warning) => wrong(`${name}: ${warning}.`)),
   ]
   if (found.length === 0 && state === 'down' && !answer.observer) found.push(cutOff)
-  if (found.length === 0 && !ready) found.push(wrong(`${name} is not ready. It joins the cluster, or it is stopping.`))
+  if (unready && refusals.length === 0) found.push(wrong(`${name} is not ready: ${unready}`))
   if (ahead !== 0)
     found.push(
       wrong(`The clock of ${name} is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead' : 'behind'}. Set all clocks by NTP.`),
@@ -113,33 +117,25 @@ const checkMember = (member: Member, answer: Report | CarillonError): readonly F
 }
 
 /**
- * Returns the members to check: without a node that was restarted since, and without one that runs but is refused. The
- * reason of the refusal is another finding.
+ * Returns the nodes to check: without a node that has left or was restarted since, and without one that runs but is
+ * refused. The reason of the refusal is another finding.
  */
-const currentMembers = ({ members, refusals = [] }: Report): readonly Member[] =>
-  members.filter(
-    ({ state, url, address }) =>
-      state !== 'down' ||
-      !(
-        refusals.some((refusal) => refusal.address === address) ||
-        members.some((other) => other.state !== 'down' && other.url === url)
-      ),
-  )
+const nodesNamedBy = ({ members, observers = [], refusals = [] }: Report): readonly Member[] => {
+  const isExplained = ({ url, address }: Member): boolean =>
+    refusals.some((refusal) => refusal.address === address) ||
+    members.some((other) => other.state !== 'down' && other.url === url)
+  return [
+    ...members.filter((member) => member.state !== 'left' && !(member.state === 'down' && isExplained(member))),
+    ...observers.map((observer) => ({ ...observer, address: '', state: 'alive' as const })),
+  ]
+}
 
 /** Checks the connections between nodes, as the answering node knows them. */
 const checkLinks = ({ members }: Status): readonly Finding[] => {
   const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
-  const separated = members.filter(({ state }) => state === 'apart')
-  return [
-    ...members
-      .filter(({ state }) => state !== 'down')
-      .flatMap(({ name, unheard }) =>
-        unheard.map((id) => wrong(`${name} hears nothing from ${nameOf(id)}. Check the network and the peer ports.`)),
-      ),
-    ...separated.map(({ name }) =>
-      wrong(`${name} is separated from the others. Check the network between their peer ports.`),
-    ),
-  ]
+  return members.flatMap(({ name, unheard }) =>
+    unheard.map((id) => wrong(`${name} hears nothing from ${nameOf(id)}. Check the network and the peer ports.`)),
+  )
 }
 
 const checkVersions = (reports: readonly Report[]): readonly Finding[] => {
@@ -162,50 +158,109 @@ const checkSecrets = (reports: readonly Report[]): readonly Finding[] => {
 }
 
 /** A node that is cut off by an error is not the only one. */
-const checkCopies = ({ members, log, refusals = [], warnings = [] }: Report): readonly Finding[] =>
-  members.length === 1 && log.kind === 'mesh' && refusals.length + warnings.length === 0
-    ? [check('There is only one node. If it stops, its messages are lost. See docs/deploy.md for more nodes.')]
+const checkCopies = ({ isAlone, refusals = [], warnings = [] }: Report): readonly Finding[] =>
+  isAlone && refusals.length + warnings.length === 0
+    ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
     : []
+
+/** The answers to `/cluster` by URL. A proxy gives the answers of several nodes. */
+type Survey = Map<string, readonly Answer[]>
+
+/** How many simultaneous requests go to each given URL. If it is a proxy, they reach several of its nodes. */
+const probes = 8
+
+/** Asks every given URL, and every node that an answer names. */
+const survey = async (given: readonly string[], timeoutMs: number): Promise<Survey> => {
+  const answers: Survey = new Map(given.map((url) => [url, []]))
+  const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
+    answers.set(url, [])
+    const own = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
+    answers.set(url, own)
+    const named = own.filter(isReport).flatMap(nodesNamedBy)
+    await Promise.all(named.map((node) => node.url === '' || answers.has(node.url) || visit(node.url, url, 1)))
+  }
+  await Promise.all(given.map((url) => visit(url, url, probes)))
+  return answers
+}
+
+/** Ready nodes that do not share a view do not share their messages. */
+const checkClusters = (answers: Survey): readonly Finding[] => {
+  const clusters = new Map<string, string>()
+  for (const [url, own] of answers)
+    for (const answer of own) {
+      if (answer instanceof CarillonError || !answer.ready || !answer.oldest) continue
+      if (answer.view || !clusters.has(answer.oldest))
+        clusters.set(answer.oldest, answer.view?.members.toSorted().join(', ') ?? `nodes at ${url}`)
+    }
+  if (clusters.size < 2) return []
+  const list = [...clusters.values()].map((names) => `(${names})`).join(' ')
+  const advice = 'Give every node --join with the peer addresses of the others, and check the network between them.'
+  return [wrong(`These are ${clusters.size} separate clusters, which do not share messages: ${list}. ${advice}`)]
+}
+
+/** Checks each node that some report names, by its own report if there is one. */
+const checkNodes = (reports: readonly Report[], answers: Survey): readonly Finding[] => {
+  // Of several accounts of a node, the first one counts.
+  const nodes = new Map(
+    reports
+      .flatMap(nodesNamedBy)
+      .reverse()
+      .map((node) => [node.name + node.url, node]),
+  )
+  return [...nodes.values()].reverse().flatMap((node) => {
+    const answer = answers.get(node.url)?.[0]
+    const own = reports.find(({ id }) => id === node.id)
+    // A node may answer at its admin port while its client port cannot be reached.
+    return checkMember(node, answer && !isReport(answer) && !isHidden(answer) ? answer : (own ?? answer))
+  })
+}
+
+/** Reports given URLs that do not answer, unless the cluster knows them, and what could not be checked. */
+const checkReach = (given: readonly string[], reports: readonly Report[], answers: Survey): readonly Finding[] => {
+  const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
+  const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
+  const all = [...answers.values()].flat()
+  const hidden = 'The state of the cluster is hidden at some addresses, so it was not checked there.'
+  return [
+    ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? wrong(`${each.message}.`) : [])),
+    ...(all.includes(withheld) ? [check(withheld.message)] : []),
+    ...(all.some((answer) => answer !== withheld && isHidden(answer))
+      ? [check(`${hidden} Run this on the machine of a node, or set CARILLON_TOKEN to an admin token.`)]
+      : []),
+  ]
+}
 
 /** Checks a running cluster from outside. Changes nothing. */
 export const examineCluster = async ({ server, database, timeout }: ServerFlags): Promise<readonly Finding[]> => {
   const timeoutMs = timeout * 1000
-  const first = await outcomeOf(askCluster(server, timeoutMs))
-  const status: Report = JSON.parse(first.text)
-  const events = await checkEvents({ url: first.server, database, timeoutMs })
-  if (status.counters === undefined)
-    return [
-      ...events,
-      check(
-        'This address shows only a part. Run this on a machine of a node, or set an admin token in CARILLON_TOKEN.',
-      ),
-    ]
-  const members = currentMembers(status)
-  const answers = await Promise.all(
-    members.map(async (member) => {
-      const answer = await reportOf(member, first.server, timeoutMs)
-      return member.self && isHidden(answer) ? status : answer
-    }),
-  )
-  const reports = answers.filter(isReport)
+  const answers = await survey(server, timeoutMs)
+  const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
+  // If no URL answers, this throws the usual error of all commands.
+  if (answering.length === 0) await outcomeOf(askCluster(server, timeoutMs))
+  const all = [...answers.values()].flat()
+  const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
+  const separate = checkClusters(answers)
   const found = [
-    ...members.flatMap((member, i) => checkMember(member, answers[i] ?? status)),
-    ...checkLinks(status),
+    ...separate,
+    ...checkNodes(reports, answers),
+    ...reports.flatMap(checkLinks),
     ...checkVersions(reports),
     ...checkSecrets(reports),
-    ...checkCopies(status),
-    ...(answers.includes(withheld) ? [check(withheld.message)] : []),
-    ...(answers.some((answer) => answer !== withheld && isHidden(answer))
-      ? [check('Some nodes show their state to admins only. Set CARILLON_TOKEN to an admin token to check them, too.')]
-      : []),
+    ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),
+    ...reports.flatMap(({ skew }) => (skew ? check(skew) : [])).slice(0, 1),
+    // The default URLs are a guess, and a smaller cluster does not use all of them.
+    ...checkReach(server === localServers ? [] : server, reports, answers),
   ]
-  const count = status.members.length
-  const isWell = found.every(({ state }) => state !== 'wrong')
-  return [
-    ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `All ${count} nodes are ready and connected.`)] : []),
+  const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
+  const isWell = count > 0 && found.every(({ state }) => state !== 'wrong')
+  const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
+  const events = await Promise.all(answering.map((url) => checkEvents({ url, database, timeoutMs })))
+  const findings = [
+    ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`)] : []),
     ...found,
-    ...events,
+    ...events.flat(),
   ]
+  return [...new Map(findings.map((finding) => [finding.text, finding])).values()]
 }
 
 interface DoctorFlags extends ServerFlags {

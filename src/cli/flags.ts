@@ -1,4 +1,4 @@
-import { Command, InvalidArgumentError, Option } from 'commander'
+import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } from 'commander'
 import { parseJson } from '../client/core/failure.js'
 import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
 import { kebab } from '../config/sources.js'
@@ -46,9 +46,24 @@ const flagOf = (name: OptionName): Option => {
   })
 }
 
+/** Terms up to this length share their line with the description. */
+const termWidth = 26
+
+/** Commander makes the first column as wide as the longest term, and stops wrapping when little room is left. */
+export const helpLayout: HelpConfiguration = {
+  padWidth: () => termWidth,
+  formatItem(term, width, description, helper) {
+    const format = (text: string): string => Help.prototype.formatItem.call(helper, text, width, description, helper)
+    return term.length > width && description !== '' ? `  ${term}\n${format('')}` : format(term)
+  },
+}
+
+/** Continues a long command on further lines, so that it fits 80 columns and can still be copied into a shell. */
+const wrapExample = (line: string): string => line.replace(/(?=.{77})(.{1,74}) (?=--|\| |carillon )/g, '$1 \\\n    ')
+
 /** Creates a command whose help begins with examples. */
 export const commandOf = (name: string, examples: readonly string[]): Command =>
-  new Command(name).addHelpText('before', `Examples:\n${examples.map((line) => `  $ ${line}\n`).join('')}`)
+  new Command(name).addHelpText('before', `Examples:\n${examples.map((line) => `  $ ${wrapExample(line)}\n`).join('')}`)
 
 export const configOption = new Option(
   '--config <file>',
@@ -139,7 +154,7 @@ export const addServerFlags = (command: Command): Command =>
     .addOption(
       new Option('--server <url,…>', 'URLs of nodes; the command uses any that answers')
         .env('CARILLON_SERVER')
-        .default(localServers, localServers.join(','))
+        .default(localServers, 'ports 7400 to 7402 of 127.0.0.1')
         .argParser(parseServers),
     )
     .addOption(new Option('--timeout <seconds>', 'how long to try').default(10).argParser(secondsFrom(0.1, 3600)))

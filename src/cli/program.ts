@@ -1,7 +1,7 @@
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
 import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
-import { commandOf } from './flags.js'
+import { commandOf, helpLayout } from './flags.js'
 import { exitOnClosedOutput, Failure, say } from './terminal.js'
 
 /** Functions that load the file of a command, by its name. */
@@ -16,6 +16,7 @@ export const commands: Commands = {
   presence: () => import('./presence.js'),
   notify: () => import('./notify.js'),
   status: () => import('./status.js'),
+  remove: () => import('./remove.js'),
   health: () => import('./health.js'),
   doctor: () => import('./doctor.js'),
   token: () => import('./token.js'),
@@ -41,7 +42,7 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .exitOverride()
     .configureOutput(output)
     // The options of each command would leave no space for its description.
-    .configureHelp({ subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', ') })
+    .configureHelp({ ...helpLayout, subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', ') })
   for (const { command } of await Promise.all(Object.values(wanted).map((load) => load())))
     root.addCommand(command().copyInheritedSettings(root).helpOption('-h, --help', 'show this'))
   return root

@@ -113,6 +113,8 @@ export const start = async (flags: StartFlags, make: Make = startNode): Promise<
   // A service manager sends SIGTERM, and a health check may ask any worker. Ctrl-C waits only for a known check.
   if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
   // Their publishes need the member.
+  // After a bug in the core, the member closes first, so that the other nodes need not wait for it.
+  if (node.hasFailed) await node.close()
   await workers?.stop()
   await node.close()
   process.exit(exitCode)

@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
-import type { CarillonError } from '../client/index.js'
+import { duration } from '../admin/page/format.js'
+import type { NodeInfo } from '../core/peer-messages.js'
 import type { NodeStatus, Status } from '../index.js'
-import { askCluster, outcomeOf } from './client.js'
+import { adminAdvice, adminAdviceFor, askCluster, outcomeOf } from './client.js'
 import { addServerFlags, commandOf, type ServerFlags, secondsFrom } from './flags.js'
 import { bold, type Cells, Failure, fitted, onInterrupt, print, say, tableOf, whole } from './terminal.js'
 
@@ -13,30 +14,40 @@ const titled = (head: readonly string[], rows: readonly Cells[]): readonly strin
 
 const count = (number: number, noun: string): string => `${number} ${noun}${number === 1 ? '' : 's'}`
 
-const stateOf = ({ state, ready, inView, self }: Status['members'][number], isObserver: boolean): string => {
-  if (state !== 'alive') return state === 'apart' ? 'separated' : state
-  if (self && isObserver) return ready ? 'observer' : 'joining'
-  return ready && inView ? 'ready' : 'joining'
+const stateOf = ({ state, ready, inView, self, heardMs }: Status['members'][number], isObserver: boolean): string => {
+  if (state === 'apart') return ready ? 'separated' : 'joining'
+  if (state !== 'alive') return heardMs > 0 ? `${state} ${duration(heardMs)}` : state
+  if (self && isObserver && ready) return 'observer'
+  return ready && inView ? 'ready' : 'not ready'
+}
+
+type Figures = Partial<NodeInfo> & { readonly url: string }
+
+const figureTitles = ['VERSION', 'UP', 'SUBSCRIBERS', 'IN/s', 'OUT/s', 'URL']
+
+/** Figures that this node does not know stay empty. */
+const formatFigures = (node: Figures): Cells => {
+  const { version = '', uptimeSeconds = 0, subscribers = 0, publishedPerSecond, deliveredPerSecond, url } = node
+  if (version === '') return ['', '', '', '', '', url]
+  const rates = [publishedPerSecond, deliveredPerSecond].map((rate = 0) => whole(rate))
+  return [version, duration(Math.max(1, uptimeSeconds) * 1000), whole(subscribers), ...rates, url]
 }
 
 const membersTable = ({ members, observer }: Status): readonly string[] => {
   const rows = members.map((member) => [
     `${member.name}${member.self ? ' *' : ''}`,
     stateOf(member, observer !== undefined),
-    member.lag,
-    member.subscribers ?? '',
-    member.self ? '-' : (member.heardMs / 1000).toFixed(1),
-    member.url,
+    ...formatFigures(member.state === 'alive' || member.state === 'apart' ? member : { url: member.url }),
   ])
-  return titled(['NAME', 'STATE', 'LAG', 'SUBSCRIBERS', 'HEARD, s AGO', 'URL'], rows)
+  return titled(['NAME', 'STATE', ...figureTitles], rows)
 }
 
 const observersTable = ({ observers = [], name: self }: Status): readonly string[] =>
   titled(
-    ['OBSERVER', 'STATE', 'SUBSCRIBERS', 'URL'],
+    ['OBSERVER', 'STATE', ...figureTitles],
     observers
       .filter(({ name }) => name !== self)
-      .map(({ name, ready, subscribers, url }) => [name, ready ? 'ready' : 'joining', subscribers, url]),
+      .map((each) => [each.name, each.ready ? 'ready' : 'not ready', ...formatFigures(each)]),
   )
 
 /** The processes that serve the clients of this node. */
@@ -72,15 +83,16 @@ const clockLines = ({ clockAheadSeconds: ahead }: Status): readonly string[] =>
     : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: set all clocks by NTP`]
 
 const placeOf = ({ view, observer }: Status): string => {
-  if (!observer) return `${count(view.members.length, 'node')}, view #${view.id.split('.')[0]}`
+  if (!observer) return count(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
 }
 
 /** Returns the state of a cluster as lines of text. `server` is the node that has answered. */
 export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
-  const { name, state } = status
+  const { name, unready, skew } = status
   return [
-    `${bold(name)} is ${state}: ${placeOf(status)}, at ${server}`,
+    `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${placeOf(status)}`}`,
+    ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `not linked with ${address}: ${reason}`),
     ...clockLines(status),
     ...(status.warnings ?? []),
@@ -109,12 +121,8 @@ interface Answer {
 
 const attemptMs = 2000
 
-const adminAdvice = 'set CARILLON_TOKEN to an API key, or give the address of --admin-listen'
-
-const adviceFor = ({ code }: CarillonError): string | undefined => (code === 'unauthorized' ? adminAdvice : undefined)
-
 const ask = async (servers: readonly string[]): Promise<Answer> => {
-  const { server, text } = await outcomeOf(askCluster(servers, attemptMs), adviceFor)
+  const { server, text } = await outcomeOf(askCluster(servers, attemptMs), adminAdviceFor)
   const json: unknown = JSON.parse(text)
   // Clients without admin rights see only where the nodes are.
   if ((json as Partial<NodeStatus>).counters === undefined)
@@ -162,7 +170,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
     if (flags.watch !== undefined) await watch(flags, (flags.watch === true ? 1 : flags.watch) * 1000)
     const now = await ask(flags.server)
     await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n').trimEnd())
-    if (!now.status.ready) throw new Failure(3, `${now.status.name} is not ready (${now.status.state})`)
+    if (!now.status.ready) throw new Failure(3, `${now.status.name} is not ready`)
   } finally {
     release()
   }

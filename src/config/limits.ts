@@ -17,6 +17,18 @@ export const authDefaults = {
 
 export type AuthLimits = Readonly<typeof authDefaults>
 
+/** Fixed limits of `node/monitor.ts`. */
+export const monitorDefaults = {
+  checkMs: 1000,
+  /** A skew is reported once it has been above `skewMax` for `skewMs`. Balancing normally ends it sooner. */
+  skewMax: 0.2,
+  skewMs: 60_000,
+  /** How long a node repeats a removal, for nodes that are cut off at the time. */
+  removalMs: 300_000,
+}
+
+export type MonitorLimits = Readonly<typeof monitorDefaults>
+
 /** The limits of each part of a node. Options set some of them; the others are fixed. */
 export interface Limits {
   readonly core: CoreOptions
@@ -24,6 +36,7 @@ export interface Limits {
   readonly peer: PeerOptions
   readonly auth: AuthLimits
   readonly jetStream: JetStreamLimits
+  readonly monitor: MonitorLimits
 }
 
 /** Only tests pass these, to reach a fixed limit quickly. */
@@ -109,4 +122,5 @@ export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Lim
   peer: { ...peerLimitsFor(options), ...overrides.peer },
   auth: { ...authDefaults, ...overrides.auth },
   jetStream: { ...jetStreamDefaults, ...overrides.jetStream },
+  monitor: { ...monitorDefaults, ...overrides.monitor },
 })

@@ -84,10 +84,12 @@ const cluster = {
     advanced: true, help: 'With --observe: a node that is further behind the members is not ready, and sends its clients elsewhere.' },
   cluster: { kind: 'text', default: 'carillon', min: 1, max: 128,
     help: 'Name of the cluster; only nodes with the same name connect.' },
+  balance: { kind: 'choice', reload: true, default: 'on', choices: ['on', 'off'],
+    help: 'A node or worker with more than its share of subscribers moves some to the others.' },
   suspectTimeout: { kind: 'seconds', default: core.suspectMs / 1000, min: 0.5, max: 300,
     advanced: true, help: 'Silence after which the other nodes exclude a node.' },
   goneTimeout: { kind: 'seconds', default: core.goneMs / 1000, min: 1, max: 31_536_000,
-    advanced: true, help: 'Silence after which a node counts as gone for good; until then the others keep what its clients may need.' },
+    advanced: true, help: 'Silence after which the other nodes forget a node, as after carillon remove. Until then they keep what its clients may need.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option

@@ -4,6 +4,7 @@ import type { MessageStore } from './channels/message-store.js'
 import { Usage } from './channels/usage.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
+import type { NodeInfo } from './peer-messages.js'
 import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
@@ -38,6 +39,8 @@ export interface ReplicatedLog {
   readonly stores: readonly MessageStore[]
   /** True while the node stops. The engine then refuses all requests. */
   draining: boolean
+  /** What the log tells the other nodes about this one. */
+  info: NodeInfo
   /** Why the node is not ready. Undefined if it is ready. */
   readonly unready: string | undefined
   /** True if polls are worth trying. JetStream answers them from memory while its servers are away. */
@@ -100,7 +103,7 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#rooms = new Rooms(options)
+    this.#rooms = new Rooms(options, this.#results)
     const onPresence: PresenceListener = (channel, isKept) => {
       this.#leases.changed(channel)
       this.#rooms.changed(channel, isKept)
@@ -136,7 +139,11 @@ export class Engine {
     return wakeAt
   }
 
-  /** Takes one input. Mistakes of clients and peers are answered or refused. They never throw. */
+  /**
+   * Takes one input. Mistakes of clients and peers are answered or refused, and a bug that one request or message causes
+   * is contained (see `Results.contain`). Any other bug throws or reports `invariant_broken`: the state may then be half
+   * changed, so the engine must take no further step.
+   */
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
     this.#results.nowMs = now.ms
@@ -161,20 +168,15 @@ export class Engine {
         else log.publish(input)
         break
       case 'poll':
-        if (log.draining) this.#results.refuse(input, stopping)
-        else log.poll(input)
-        this.#hold(input)
+      case 'resubscribe':
+        this.#subscribe(input)
         break
       case 'cancel':
         log.cancel(input.subscriber)
-        this.#leases.release(input.subscriber, this.ready)
+        this.#leases.release(input.subscriber, this.ready && !input.isMoved)
         break
       case 'refreshCursors':
         log.refreshCursors(input.subscribers)
-        break
-      case 'resubscribe':
-        log.resubscribe(input)
-        this.#hold(input)
         break
       case 'tick':
         this.#tick(nowMs)
@@ -184,6 +186,9 @@ export class Engine {
         log.draining = true
         for (const { subscribers } of log.stores) subscribers.end(input.share)
         break
+      case 'info':
+        log.info = input.info
+        break
       case 'leave':
         log.leave()
         break
@@ -192,8 +197,17 @@ export class Engine {
     }
   }
 
-  #hold(request: Poll | Resubscribe): void {
-    if (request.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(request)
+  #subscribe(request: Poll | Resubscribe): void {
+    const log = this.#log
+    try {
+      if (request.type === 'resubscribe') log.resubscribe(request)
+      else if (log.draining) this.#results.refuse(request, stopping)
+      else log.poll(request)
+      if (request.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(request)
+    } catch (error) {
+      log.cancel(request.subscriber)
+      this.#results.contain(error, [request.subscriber])
+    }
   }
 
   #tick(nowMs: number): void {

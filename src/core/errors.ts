@@ -25,7 +25,10 @@ export type Code =
   | 'overloaded'
   | 'too_few_copies'
   | 'outcome_unknown'
+  | 'moved'
+  | 'node_running'
   | 'bad_option'
+  | 'internal'
 
 /** The limit that was reached, as counters name it. */
 export type Limit =
@@ -81,6 +84,11 @@ export type Outcome =
     }
 
 export const keyConflict: Refusal = { code: 'key_conflict', reason: 'the key was used before for another message' }
+
+export const internalError: Refusal = {
+  code: 'internal',
+  reason: "internal server error; the node's log has the details",
+}
 
 export const overloaded = (limit: Limit, reason: string): Refusal => ({ code: 'overloaded', reason, limit })
 

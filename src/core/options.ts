@@ -23,6 +23,8 @@ export const coreDefaults = {
   suspectMs: 3000,
   /** A node that was silent for this time is gone for good. Before that, it may be cut off and serve clients. */
   goneMs: 86_400_000,
+  /** How long the status shows a node that has stopped cleanly. */
+  leftMs: 180_000,
   /**
    * How long new records wait for further ones after a confirmation. Timers round it to whole milliseconds. A record
    * alone does not wait.
@@ -85,3 +87,7 @@ export const coreDefaults = {
 }
 
 export type CoreOptions = Readonly<typeof coreDefaults>
+
+/** Returns how long the status shows a node after its last sign of life. */
+export const shownMs = (hasLeft: boolean, { leftMs, goneMs }: CoreOptions): number =>
+  hasLeft ? Math.min(leftMs, goneMs) : goneMs

@@ -34,6 +34,39 @@ export interface ClockTimes {
   readonly clusterMs: number
 }
 
+/** One incarnation of a node: a restart keeps the name and changes the id. */
+export type NamedNode = Pick<KnownMember, 'id' | 'name'>
+
+/**
+ * The nodes that have a vote under `--min-members`: the latest incarnation of every node that was admitted to a view
+ * and has not left or been removed. A node adopts the roster of a view as soon as it holds that view's messages.
+ */
+export interface Roster {
+  /** The proposer of the cluster's first view. Clusters that were founded separately have different founders. */
+  readonly founder: NodeId
+  /** Empty at a node that has just started, and without `--min-members`. */
+  readonly nodes: readonly NamedNode[]
+  /** True if acknowledged messages may be lost, and no view has been installed yet that reports the gap. */
+  readonly hasLoss: boolean
+}
+
+/** What a node tells the others for operators and for load balancing. The core only passes it on, except `removed`. */
+export interface NodeInfo {
+  readonly version: string
+  readonly uptimeSeconds: number
+  /** Client connections that wait for messages, at the node and its workers. */
+  readonly subscribers: number
+  /** Processes that serve clients. The node's share of all subscribers is proportional to it. */
+  readonly weight: number
+  /** Messages that the node accepted from publishers, and sent to subscribers. */
+  readonly publishedPerSecond: number
+  readonly deliveredPerSecond: number
+  /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
+  readonly settings: readonly number[]
+  /** Crashed nodes that an operator has recently removed at this node. */
+  readonly removed: readonly NodeId[]
+}
+
 /** The state of a node as it describes itself. Others pass it on. A higher `counter` is newer. */
 export interface MemberState extends KnownMember {
   readonly counter: number
@@ -45,8 +78,10 @@ export interface MemberState extends KnownMember {
   readonly hears: readonly NodeId[]
   /** How far it holds each log, with fetched records. */
   readonly have: readonly LogEnd[]
-  /** Waiting subscribers. Clients use it to balance their load. */
-  readonly subscribers: number
+  readonly roster: Roster
+  readonly info: NodeInfo
+  /** The observers that follow it, directly or through others. */
+  readonly observers: readonly ObserverState[]
   readonly clocks: ClockTimes
 }
 
@@ -106,6 +141,9 @@ export interface State {
   /** The last view whose target the sender has held, and the `closed` logs of that view. */
   readonly accepted: ViewId
   readonly closed: readonly ClosedLog[]
+  readonly roster: Roster
+  /** True if the sender has answered another proposal since it installed `view`. */
+  readonly wasFrozen: boolean
 }
 
 /**
@@ -143,6 +181,7 @@ export interface Sync {
   readonly ends: readonly DeadEnd[]
   /** Only with `minMembers`. Records beyond these ends are dropped unless some member has committed them. */
   readonly closed: readonly ClosedLog[]
+  readonly roster: Roster
 }
 
 /** Step 4: the sender holds all of the target. */
@@ -182,6 +221,8 @@ export interface FetchResponse {
 /** The sender stops. Exclude it at once. */
 export interface Leave {
   readonly type: 'leave'
+  /** The last view that the sender has promised to join. It accepts no further proposal. */
+  readonly promised: ViewId
 }
 
 /** Pass `message` on to `to`, in one hop. The receiver treats it as if `from` had sent it directly. */
@@ -350,8 +391,7 @@ export interface Forwarded extends ForwardId {
 /** What an observer says of itself. */
 export interface ObserverState extends Omit<KnownMember, 'address'> {
   readonly ready: boolean
-  /** Number of waiting subscribers. */
-  readonly subscribers: number
+  readonly info: NodeInfo
 }
 
 /** Observer to source, once a second: the sender and the observers that follow it. */
@@ -360,9 +400,16 @@ export interface Observers {
   readonly observers: readonly ObserverState[]
 }
 
+/** Source to observer, in reply to `observers`: all observers of the cluster, so that they can compare their load. */
+export interface Directory {
+  readonly type: 'directory'
+  readonly observers: readonly ObserverState[]
+}
+
 /** What observers and their sources say to each other, besides `copies`. */
 export type ObserverMessage =
   | Observers
+  | Directory
   | Ping
   | Pong
   | Follow
@@ -382,6 +429,7 @@ const types: ReadonlySet<Message['type']> = new Set<ObserverMessage['type']>([
   'forward',
   'forwarded',
   'observers',
+  'directory',
   'ping',
   'pong',
 ])

@@ -2,7 +2,7 @@ import type { Code, Limit, Outcome } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream/port.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
-import type { KnownMember, Message, ObserverState } from './peer-messages.js'
+import type { KnownMember, Message, NodeInfo, ObserverState } from './peer-messages.js'
 
 /** The time of a step, in milliseconds. `ms` is monotonic. `wall` is the calendar time, which may jump. */
 export interface Now {
@@ -101,8 +101,8 @@ export interface Dialled {
 export type Input =
   | Publish
   | Poll
-  /** The subscriber is gone. */
-  | { readonly type: 'cancel'; readonly subscriber: Subscriber }
+  /** The subscriber is gone. `isMoved`: the node has sent it elsewhere, so it stays present in its rooms. */
+  | { readonly type: 'cancel'; readonly subscriber: Subscriber; readonly isMoved?: boolean }
   | Resubscribe
   /** Sends these streams their current cursor. Cursors expire, even if no message comes. */
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
@@ -122,6 +122,8 @@ export type Input =
    * streams. The default is 1: all of them.
    */
   | { readonly type: 'drain'; readonly share?: number }
+  /** Replaces what this node tells the other nodes about itself. */
+  | { readonly type: 'info'; readonly info: NodeInfo }
   /** An event from JetStream. */
   | { readonly type: 'log'; readonly event: LogEvent }
   /** Says goodbye to the other nodes. */
@@ -211,6 +213,10 @@ export interface Status {
   readonly members: readonly MemberStatus[]
   /** Addresses that answer and refuse this node. */
   readonly refusals?: readonly DialRefusal[]
+  /** Faults of the configuration, in plain words with a remedy. */
+  readonly warnings?: readonly string[]
+  /** Describes a skew of the subscribers that has lasted. */
+  readonly skew?: string
   /** How far this machine's clock is ahead of most others, if that is too much. Negative if it is behind. */
   readonly clockAheadSeconds?: number
   readonly counters: { readonly [name: string]: number }
@@ -219,8 +225,8 @@ export interface Status {
   readonly times: { readonly publish: HistogramData; readonly delivery: HistogramData }
   /** The log of this node. */
   readonly log: LogStatus
-  /** Observers that follow this node, directly or through others. An observer names itself first. */
-  readonly observers?: readonly ObserverState[]
+  /** All observers of the cluster. An observer names itself first. */
+  readonly observers?: readonly (Omit<ObserverState, 'info'> & Partial<NodeInfo>)[]
   /** Of observers. */
   readonly observer?: ObserverStatus
   /** The processes that serve the clients of this node (`--workers`). */
@@ -298,16 +304,18 @@ export interface FeedStatus {
   readonly lastLoss?: string
 }
 
-export interface MemberStatus extends KnownMember {
+/** A node as another one sees it. The fields of `NodeInfo` are missing where they are unknown. */
+export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly self: boolean
-  /** `suspect`: silent lately. `down`: left, or its address refuses connections. `apart`: in another view. */
-  readonly state: 'alive' | 'suspect' | 'down' | 'apart'
+  /**
+   * `suspect`: silent lately. `down`: its address refuses connections. `left`: it has stopped cleanly, which is no
+   * fault. `apart`: in another view.
+   */
+  readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'apart'
   readonly ready: boolean
   readonly inView: boolean
   /** Messages of this node that it has not confirmed yet. */
   readonly lag: number
-  /** Missing if this node does not know. */
-  readonly subscribers?: number
   /** Milliseconds since the last sign of life, direct or through others. */
   readonly heardMs: number
   /** Living nodes that it does not hear over its own links. */
@@ -316,6 +324,20 @@ export interface MemberStatus extends KnownMember {
 
 /** What a member always says of itself. */
 export const ownStatus = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard: [] } as const
+
+/** What a node says of itself until its first input `info`. */
+export const noInfo: NodeInfo = {
+  version: '',
+  uptimeSeconds: 0,
+  subscribers: 0,
+  weight: 0,
+  publishedPerSecond: 0,
+  deliveredPerSecond: 0,
+  settings: [],
+  removed: [],
+}
+
+export const flattenInfo = ({ info, ...observer }: ObserverState) => ({ ...observer, ...info })
 
 export const byName = (a: MemberStatus, b: MemberStatus): number => (a.name < b.name ? -1 : 1)
 

@@ -1,5 +1,5 @@
 import type { Channels } from './channels/channels.js'
-import { keyConflict, overloaded, overQuota, type Refusal } from './errors.js'
+import { internalError, keyConflict, overloaded, overQuota, type Refusal } from './errors.js'
 import { idOf } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
@@ -21,7 +21,7 @@ export class PendingPublish {
   firstSeq = 0
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
-  #hasConflict = false
+  #failure: Refusal | undefined
 
   constructor(
     { publisher, minCopies, messages }: Publish,
@@ -56,12 +56,13 @@ export class PendingPublish {
     const message = this.fresh[index] ?? 0
     this.ids[message] = idOf(first ?? entry)
     this.duplicates[message] = first !== undefined
-    if (first && first.extra.digest !== entry.extra.digest) this.#hasConflict = true
+    if (first && first.extra.digest !== entry.extra.digest) this.#failure = keyConflict
+    if (entry.origin.failedSeq === entry.seq) this.#failure = internalError
   }
 
   outcome(copies: number): Outcome {
     const { ids, duplicates, minCopies } = this
-    if (this.#hasConflict) return { ok: false, ...keyConflict, unknown: false }
+    if (this.#failure) return { ok: false, ...this.#failure, unknown: this.#failure === internalError }
     if (copies < minCopies) {
       const reason = `held by ${copies} node${copies === 1 ? '' : 's'}, not ${minCopies}: the view has shrunk meanwhile`
       return { ok: false, code: 'too_few_copies', reason, unknown: true }
@@ -170,7 +171,12 @@ export class Publishing {
 
   publish(publish: Publish, sinceMs = this.#context.results.nowMs): void {
     const { results, options } = this.#context
-    const refusal = this.#context.refusal() ?? this.#refusalOf(publish)
+    let refusal: Refusal | undefined = internalError
+    try {
+      refusal = this.#context.refusal() ?? this.#refusalOf(publish)
+    } catch (error) {
+      results.contain(error)
+    }
     if (refusal) results.refuse(publish, refusal)
     else if (this.#context.isOpen()) this.#append(publish, sinceMs)
     else if (this.queue.size < options.queueMax) this.queue.addPublish(publish, sinceMs)

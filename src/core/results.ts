@@ -1,4 +1,4 @@
-import type { Refusal } from './errors.js'
+import { internalError, type Refusal } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { ForwardId } from './peer-messages.js'
 import type {
@@ -72,6 +72,15 @@ export class Results {
 
   report(event: string, detail: NonNullable<Report['detail']>): void {
     this.emit({ type: 'report', report: { event, detail } })
+  }
+
+  /**
+   * Logs a bug that one request or message has caused, and fails the requests of these subscribers. Such a bug must not
+   * stop the node: clients fail over, and all members apply the same messages, so it would stop every node.
+   */
+  contain(error: unknown, subscribers: readonly Subscriber[] = []): void {
+    this.report('request_failed', { error: error instanceof Error ? error.stack : String(error) })
+    for (const subscriber of subscribers) this.emit({ type: 'refuse', subscriber, ...internalError })
   }
 
   /** The peer breaks the protocol. */

@@ -47,6 +47,8 @@ export class Counters {
 
   /** Counts an error response. Errors of the node itself are not logged as client errors. */
   refuse({ code, status, limit }: Pick<ErrorResponse, 'code' | 'status' | 'limit'>, address: string): void {
+    // A stream that is moved ends like a refused one, but nothing has gone wrong.
+    if (code === 'moved') return
     this.refused++
     count(this.refusals, code)
     if (limit) count(this.limits, limit)

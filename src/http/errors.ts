@@ -1,5 +1,5 @@
 import type { InnerBus } from '../core/bus.js'
-import { BusError, type Circumstances, type Code, type Limit } from '../core/errors.js'
+import { BusError, type Circumstances, type Code, internalError, type Limit } from '../core/errors.js'
 import { bodyOf } from '../json/latin1.js'
 import type { Identity } from './access/authenticator.js'
 
@@ -29,7 +29,10 @@ export const statuses = {
   overloaded: 503,
   too_few_copies: 503,
   outcome_unknown: 503,
+  moved: 503,
+  node_running: 409,
   bad_option: 500,
+  internal: 500,
 } as const satisfies { readonly [code in Code]: number }
 
 const moreHeaders = (status: number, retryAfterSeconds = 1): readonly string[] => {
@@ -96,6 +99,5 @@ export const errorResponseFor = (error: unknown): ErrorResponse => {
     return { ...response, headers: error.headers, body: error.isBare ? '' : response.body }
   }
   if (error instanceof BusError) return errorResponseOf(error.code, error.message, error)
-  const body = { error: { code: 'internal', message: 'this is a mistake of the server' } }
-  return { code: 'internal', status: 500, headers: [], body: bodyOf(JSON.stringify(body)) }
+  return errorResponseOf(internalError.code, internalError.reason)
 }

@@ -3,6 +3,8 @@ import { performance } from 'node:perf_hooks'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { isPatternName, namesIn, plainName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
+import { parseCursor } from '../core/log/cursor.js'
+import { coreDefaults } from '../core/options.js'
 import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/protocol.js'
 import { refuse } from '../json/fields.js'
 import { JsonReader } from '../json/reader.js'
@@ -276,6 +278,7 @@ const noBody = Buffer.alloc(0)
 /** What reads the requests of a connection. */
 interface Session {
   readonly connection: Connection
+  hasPolled: boolean
   /** The system has taken the response, and the whole request has arrived. */
   finished(nowMs: number): void
 }
@@ -304,7 +307,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   constructor(
     context: RequestContext,
-    private readonly session: Session,
+    readonly session: Session,
     readonly head: RequestHead,
   ) {
     super(context, session.connection, head.headers)
@@ -326,6 +329,13 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   get isPolling(): boolean {
     return this.#poll !== undefined || (this.stream?.stopWaiting !== undefined && !this.answered)
+  }
+
+  /** True for the poll of a Tryton client without a valid id. An empty response gives it no cursor to continue from. */
+  get hasNoPosition(): boolean {
+    const { from, lenientMs } = this.#poll ?? {}
+    const hasCursor = typeof from === 'object' && 'cursor' in from
+    return lenientMs !== undefined && !(hasCursor && parseCursor(from.cursor, coreDefaults.cursorOriginsMax))
   }
 
   /**
@@ -468,6 +478,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   /** Hands a poll to the core. It waits for its turn if large responses have been built in this one. */
   poll(command: PollCommand): void {
     const { workQueue, connections } = this.context
+    this.session.hasPolled = true
     if (!workQueue.isSpent) {
       this.#startPoll(command)
       return

@@ -27,6 +27,7 @@ export class ResponseStream implements StreamTransport, Protocol {
   readonly stream: Stream
   readonly #sinceMs = performance.now()
   #hasBegun = false
+  resumes = false
 
   /** Throws BusError if there are too many streams. */
   constructor(

@@ -25,7 +25,7 @@ import type { HttpRequest, RequestContext } from './request.js'
 import { json, Responses } from './response.js'
 import { Router } from './router.js'
 import { HttpSession, type SessionContext } from './session.js'
-import { Streams } from './stream.js'
+import { type Stream, Streams } from './stream.js'
 
 export interface HttpServerOptions {
   readonly bus: InnerBus
@@ -36,6 +36,8 @@ export interface HttpServerOptions {
   /** Set for a port that pages of other origins may not use: the counters that it shares with the client port. */
   readonly privateCounters?: Counters
 }
+
+const recountMs = 500
 
 const tooMany = (limit: Limit): ErrorResponse => errorResponseOf('overloaded', 'too many connections', { limit })
 
@@ -53,6 +55,9 @@ export class HttpServer {
   readonly streams: Streams
   /** True if its connections use undocumented functions of Node.js. */
   usesInternals = false
+  /** Counts the connections that `move` has ended. */
+  moved = 0
+  #counted = { ms: Number.NEGATIVE_INFINITY, count: 0 }
   readonly #server: Server
   /** Listen on the other addresses of the host, and pass their connections to `#server`. */
   #otherServers: readonly Server[] = []
@@ -189,10 +194,29 @@ export class HttpServer {
     }
   }
 
-  /** Lets this many clients connect again, because other processes of this node have fewer. */
+  /** Connections that hold a stream, or poll. The count is up to half a second old, because it visits all connections. */
+  get subscribers(): number {
+    const nowMs = performance.now()
+    if (nowMs - this.#counted.ms > recountMs) this.#counted = { ms: nowMs, count: this.#findSubscribers().length }
+    return this.#counted.count
+  }
+
+  #findSubscribers(): readonly (Stream | HttpSession)[] {
+    const nowMs = performance.now()
+    const found: (Stream | HttpSession)[] = [...this.streams.all]
+    for (const { protocol, ended } of this.connections)
+      if (protocol instanceof HttpSession && !ended && protocol.isPolling(nowMs)) found.push(protocol)
+    return found
+  }
+
+  /** Ends the oldest connections whose clients will continue from their cursor, most likely at another node or worker. */
   move(count: number): void {
-    this.connections.move(count)
-    this.streams.move()
+    if (count === 0) return
+    const movable = this.#findSubscribers().filter(({ canMove }) => canMove)
+    for (const subscriber of movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)) {
+      subscriber.move()
+      this.moved++
+    }
   }
 
   /** Applies new options. New connections use the certificate, if there is one. */

@@ -17,6 +17,9 @@ export interface SessionContext {
 /** Input up to this size is converted to a string, so that it can be compared with the last polls. */
 const maxTextLength = 4096
 
+/** A client that polls sends its next request within this time. Later, the connection idles in the pool of a proxy. */
+const nextPollMs = 500
+
 /** Stands for a head that could not be read. */
 const unreadableHead: RequestHead = {
   method: '',
@@ -48,6 +51,9 @@ export class HttpSession implements Protocol {
   /** When the connection opened, an incomplete request began, or the last response was sent. Whole, to save memory. */
   #sinceMs = Math.ceil(performance.now())
   #isNew = true
+  /** True if the last request was a poll. */
+  hasPolled = false
+  readonly openedMs = this.#sinceMs
 
   constructor(
     private readonly context: SessionContext,
@@ -60,6 +66,21 @@ export class HttpSession implements Protocol {
 
   get isIdle(): boolean {
     return !this.request && !this.#parser && !this.connection.hasInput
+  }
+
+  /** True if a poll waits, or the next one is about to come. On a busy channel, a client is mostly between two polls. */
+  isPolling(nowMs: number): boolean {
+    return this.hasPolled && (this.request !== undefined || nowMs - this.#sinceMs < nextPollMs)
+  }
+
+  get canMove(): boolean {
+    return !this.connection.isLeaving && this.request?.hasNoPosition !== true
+  }
+
+  /** Answers the poll with a cursor and closes the connection, so that even a TCP balancer chooses a node again. */
+  move(): void {
+    this.connection.isLeaving = true
+    this.request?.stopWaiting()
   }
 
   get deadlineMs(): number {
@@ -151,6 +172,7 @@ export class HttpSession implements Protocol {
     requests.counters.requests++
     if (isFast) requests.counters.fastPath++
     this.#isNew = false
+    this.hasPolled = false
     this.request = new HttpRequest(requests, this, head)
     return this.request
   }

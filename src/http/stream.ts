@@ -33,6 +33,8 @@ export interface StreamTransport {
   readonly format: Format
   /** From `Streams.countsOf`. */
   readonly counts: TransportCounts
+  /** True if the client is known to reconnect and continue from its cursor when the node ends the stream. */
+  readonly resumes?: boolean
   /** The stream has these new channels, from this cursor on. */
   started(cursor: string, channels: readonly string[]): void
   /** The client has all messages up to the present. A stream from `now` has them at its start, without this call. */
@@ -41,6 +43,8 @@ export interface StreamTransport {
   /** Checks whether the client is still connected. */
   checkClient?(): void
 }
+
+const moved = errorResponseOf('moved', 'other nodes have fewer subscribers: connect again with the last cursor')
 
 const sizeOf = ({ messages }: Answer): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
@@ -86,6 +90,7 @@ export class Stream implements ResultHandler {
   /** Set if this connection has a member: when its client was last checked. Messages to it prove nothing. */
   probedMs: number | undefined
   checkedMs: number
+  readonly openedMs: number
   /** Since when the socket has had unsent bytes. Infinity if it has none. */
   unsentSinceMs = Number.POSITIVE_INFINITY
   /** Bytes of messages that were skipped because the socket was full. */
@@ -119,6 +124,17 @@ export class Stream implements ResultHandler {
     }
     this.writtenMs = streams.nowMs
     this.checkedMs = streams.nowMs
+    this.openedMs = Math.ceil(performance.now())
+  }
+
+  /** A ticket may have expired by the time that the client opens the same URL again. */
+  get canMove(): boolean {
+    return this.owner.resumes === true && this.identity.ticketKey === undefined
+  }
+
+  move(): void {
+    this.request.connection.isLeaving = true
+    this.owner.end(moved)
   }
 
   /** A new token may replace it, but its subject stays. Quotas depend on that. */
@@ -272,7 +288,7 @@ export class Stream implements ResultHandler {
     for (const child of this.#children ?? []) child.close()
     if (this.parent) this.parent.#children?.delete(this)
     this.#streams.remove(this)
-    this.#streams.bus.step({ type: 'cancel', subscriber: this })
+    this.#streams.bus.step({ type: 'cancel', subscriber: this, isMoved: this.request.connection.isLeaving })
   }
 
   #poll(from: From): void {
@@ -447,13 +463,6 @@ export class Streams {
   /** Ends all streams, also those without a subscription. */
   drain(): void {
     for (const { owner } of this.all) owner.end(errorResponseOf('draining', 'the node is stopping'))
-  }
-
-  /** Ends the streams on connections that are leaving. Their clients then connect again. */
-  move(): void {
-    for (const { owner, request } of this.#all)
-      if (request.connection.isLeaving)
-        owner.end(errorResponseOf('draining', 'another process of this node has fewer clients'))
   }
 
   counters(): { readonly [name: string]: number } {

@@ -3,8 +3,9 @@ import { type Failure, failureOfReply, parseJson } from '../client/core/failure.
 import { replyOf } from '../client/io.js'
 import { failureOfError } from '../client/node-errors.js'
 
-/** A POST if it has a body, and otherwise a GET. */
 export interface Question {
+  /** Default: POST if the question has a body, and otherwise GET. */
+  readonly method?: string
   readonly path: string
   readonly body?: string
   readonly token?: string | undefined
@@ -34,12 +35,12 @@ export const headersFor = (token: string | undefined): { readonly authorization?
 
 /** Sends one request to one node, for tools that must know what each node says. Throws RefusedError or AttemptFailed. */
 export const askNode = async (server: string, question: Question): Promise<Answer> => {
-  const { path, body, token, timeoutMs, isAnswer } = question
+  const { path, body, token, timeoutMs, isAnswer, method = body === undefined ? 'GET' : 'POST' } = question
   const late = new AbortController()
   const timer = setTimeout(() => late.abort(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs)
   const signal = question.signal ? AbortSignal.any([late.signal, question.signal]) : late.signal
   const headers = { ...headersFor(token), ...(body !== undefined && { 'content-type': 'application/json' }) }
-  const request = { method: body === undefined ? 'GET' : 'POST', headers, body: body ?? null, signal }
+  const request = { method, headers, body: body ?? null, signal }
   let failure: Failure
   try {
     const reply = await replyOf(await fetch(server + path, request))

@@ -31,12 +31,14 @@ export class ClientPort {
   wholeNode: Snapshot | undefined
   /** The number of the client port, also if the options ask for any free one. */
   port = 0
+  /** True if clients can reach this node: it has a client port, or is attached to the server of a program. */
+  isReachable = false
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
 
   constructor({ bus, options, authenticator, adminListen, tls }: ClientPortOptions) {
     this.server = new HttpServer({ bus, options, authenticator, tls })
     const { context, streams } = this.server
-    this.admin = new Admin(context, () => this.wholeNode ?? this.snapshot())
+    this.admin = new Admin(context, () => this.state())
     context.router.add([...nativeRoutes(streams), ...trytonRoutes, ...this.admin.clientPortRoutes])
     if (!adminListen) return
     const server = new HttpServer({
@@ -53,6 +55,7 @@ export class ClientPort {
   /** Listens on all addresses with the same port. The processes of a node with workers give no addresses. */
   async listen(addresses: readonly string[], port: number): Promise<{ readonly port: number }> {
     this.port = addresses.length === 0 ? port : await this.server.listen(addresses, { port })
+    this.isReachable = this.port !== 0
     if (this.#adminPort) {
       const { server, address } = this.#adminPort
       await server.listen(await addressesOf(address.host), { port: address.port })
@@ -73,8 +76,13 @@ export class ClientPort {
 
   counters(): Numbers {
     const { context, connections, streams } = this.server
-    const open = { http_connections: connections.size }
+    const open = { http_connections: connections.size, moved: this.server.moved }
     return { ...context.counters.counters(), ...open, ...streams.counters(), ...context.authenticator?.counters() }
+  }
+
+  /** Returns the state of the node with all its processes. Throws BusError while the node is starting. */
+  state(): Snapshot {
+    return this.wholeNode ?? this.snapshot()
   }
 
   /** Returns the state of this process. Throws BusError while the node is starting. */
@@ -93,6 +101,7 @@ export class ClientPort {
         cuts,
         limits,
         connections: connections.size,
+        subscribers: this.server.subscribers,
         streams: byTransport('open'),
         delivered: byTransport('delivered'),
       },

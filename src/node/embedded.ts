@@ -134,6 +134,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     if (!/^(\/[\w.~-]+)+\/?$/.test(path)) refuse('path must be a path such as /push')
     if (!http.server.context.authenticator && !configuration.options.insecure)
       refuse('everyone who reaches the server could publish and read: give the node authenticate, auth or insecure')
+    http.isReachable = true
     this.#detachers.push(attach(http.server, server, path.replace(/\/$/, '')))
   }
 
@@ -152,7 +153,8 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   /** Emits the changes since the last call. */
   #watch(): void {
     const [before, wasReady] = [this.#members, this.#isReady]
-    const inView = this.#inner.status().members.filter(({ inView, state }) => inView && state !== 'down')
+    const members = this.#inner.hasFailed ? [] : this.#inner.status().members
+    const inView = members.filter(({ inView, state }) => inView && state !== 'down' && state !== 'left')
     const now = new Map(inView.map(({ id, name }) => [id as string, name]))
     this.#members = now
     this.#isReady = this.#inner.ready && !this.#closing

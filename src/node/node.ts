@@ -9,6 +9,7 @@ import type { Backend, CreateBackend, Self } from '../backend/backend.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
+import { digestSettings } from '../config/shared-settings.js'
 import { type Reload, reloadOf } from '../config/sources.js'
 import { addressOf, isWildcard } from '../config/validate.js'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
@@ -21,11 +22,13 @@ import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticat
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
 import { clock, random, WakeTimer } from '../runtime/clock.js'
+import { messageOf } from '../runtime/error-message.js'
 import { addressesOf, reservePort } from '../runtime/listening.js'
 import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
 import { ClientPort } from './client-port.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
 import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
+import { Monitor } from './monitor.js'
 
 /**
  * One of several processes that make up a node (`--workers`). The member is a node as usual, but serves no clients. Each
@@ -86,8 +89,6 @@ export const keepable = (input: Input): Input =>
 
 /** The status of an engine, with what its node knows about its own configuration. */
 export interface NodeStatus extends Status {
-  /** Faults of the configuration, in plain words with a remedy. */
-  readonly warnings?: readonly string[]
   /** Names the secret that this node proves to other nodes, without revealing it. */
   readonly secretFingerprint?: string
 }
@@ -145,7 +146,7 @@ export interface NodeParts {
  * Runs one engine: turns events on sockets into inputs, and carries out the engine's effects.
  * 1. Steps never nest. Inputs that arise during a step are queued until it ends.
  * 2. Inputs that arrive before the engine exists are queued, too.
- * 3. A handler that throws does not prevent the effects for others.
+ * 3. A handler that throws does not prevent the effects for others. A step that throws ends the node: see `failed`.
  */
 export class Node implements InnerBus {
   #options: Options
@@ -162,7 +163,11 @@ export class Node implements InnerBus {
   #closed = false
   #url = ''
   readonly http: ClientPort
+  readonly monitor: Monitor
   readonly #role: ProcessRole | undefined
+  readonly #hasOwnAuthentication: boolean
+  /** True after a bug in the core. The engine then takes no further step. */
+  hasFailed = false
   #certificateEnds: readonly CertificateEnd[] = []
   /** Publishes without an outcome. A stopping node waits until there are none. */
   #publishing = 0
@@ -201,6 +206,9 @@ export class Node implements InnerBus {
       adminListen: parseAddress(options.adminListen),
       tls: secrets.tls,
     })
+    this.#hasOwnAuthentication = authenticate !== undefined
+    this.monitor = new Monitor(this, limits.monitor)
+    this.http.admin.removeNode = (id) => this.monitor.remove(id)
     const bridged = { bus: this, report, http, random }
     this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
     // The id and address are set when the peer port is bound, before any peer can connect.
@@ -233,7 +241,7 @@ export class Node implements InnerBus {
   }
 
   get ready(): boolean {
-    return this.#engine?.ready ?? false
+    return !this.hasFailed && this.#engine?.ready === true
   }
 
   /** A worker takes no requests while its member is not ready. */
@@ -243,6 +251,15 @@ export class Node implements InnerBus {
 
   get draining(): boolean {
     return this.#isDraining
+  }
+
+  get balances(): boolean {
+    return this.#options.balance === 'on'
+  }
+
+  get settings(): ReadonlyMap<string, number> {
+    const checksAccess = this.http.isReachable && !this.#hasOwnAuthentication
+    return digestSettings(this.#options, this.#secrets, checksAccess)
   }
 
   /** What this node runs with. The member passes it to its workers. */
@@ -259,7 +276,12 @@ export class Node implements InnerBus {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const now = clock.now()
     const engine = this.#engine.status(now)
-    const warnings = [...this.#backend.warnings, ...certificateWarnings(this.#certificateEnds, now.wall)]
+    const { skew, lastingSkew, warnings: differences } = this.monitor
+    const warnings = [
+      ...this.#backend.warnings,
+      ...certificateWarnings(this.#certificateEnds, now.wall),
+      ...differences,
+    ]
     const seconds = this.#certificateEnds.map(({ option, endMs }) => [
       gauges[option],
       Math.round((endMs - now.wall) / 1000),
@@ -269,7 +291,8 @@ export class Node implements InnerBus {
     return {
       ...engine,
       counters: { ...engine.counters, ...this.#backend.counters },
-      gauges: { ...engine.gauges, ...Object.fromEntries(seconds), ...processGauges() },
+      gauges: { ...engine.gauges, ...Object.fromEntries(seconds), ...processGauges(), skew },
+      ...(lastingSkew && { skew: lastingSkew }),
       nodeInternals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
       ...(secret && { secretFingerprint: fingerprintOf(secret).slice(0, fingerprintLength) }),
@@ -286,6 +309,19 @@ export class Node implements InnerBus {
     if (report.event === 'duplicate_node_name')
       this.#reportFailure(`another node of the cluster is named ${this.#self.name}: give each node a --name of its own`)
     logReport(this.#log, report, (id) => this.#nameOf(id))
+    if (report.event === 'invariant_broken') throw new Error(`an invariant is broken: ${report.detail?.['invariant']}`)
+  }
+
+  /**
+   * A bug has left the core in an unknown state, in which it might deliver a wrong order. So the node behaves as if it
+   * had crashed, which the other nodes and all clients are made to survive.
+   */
+  #fail(error: unknown): void {
+    this.hasFailed = true
+    this.#closed = true
+    this.#isDraining = true
+    this.#log.error({ err: error }, 'node_failed')
+    this.#reportFailure(`the node stops because of a bug in Carillon; please report it: ${messageOf(error)}`)
   }
 
   /**
@@ -393,6 +429,8 @@ export class Node implements InnerBus {
     this.#reportCertificates()
     this.#backend.begin()
     this.#run(engine, { type: 'tick' })
+    // The member speaks for its workers.
+    if (this.#role?.part !== 'worker') this.monitor.start()
     for (const bridge of this.#bridges) bridge.start()
   }
 
@@ -418,11 +456,14 @@ export class Node implements InnerBus {
         now = clock.now()
         for (const effect of engine.step(input, now)) this.#execute(effect)
       }
+      if (!this.#wakeTimer.isDue) this.#wakeTimer.set(engine.wakeAt, now.ms)
+    } catch (error) {
+      this.#fail(error)
+      return
     } finally {
       this.#stepping = false
       if (this.#queuedInputs.length > 0) this.#queuedInputs = []
     }
-    if (!this.#wakeTimer.isDue) this.#wakeTimer.set(engine.wakeAt, now.ms)
     if (!this.onChange || engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready
     this.onChange()
@@ -430,7 +471,7 @@ export class Node implements InnerBus {
 
   #wake(): void {
     const engine = this.#engine
-    if (!engine) return
+    if (!engine || this.#closed) return
     const { ms } = clock.now()
     if (engine.wakeAt <= ms) this.step({ type: 'tick' })
     else this.#wakeTimer.set(engine.wakeAt, ms)
@@ -491,10 +532,11 @@ export class Node implements InnerBus {
 
   async #drain(): Promise<void> {
     const end = performance.now() + this.#options.drainTimeout * 1000
-    const leftMs = (): number => Math.max(0, end - performance.now())
+    const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
     this.#isDraining = true
+    this.monitor.stop()
     for (const bridge of this.#bridges) bridge.close()
     await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
     await waitUntil(() => this.#publishing === 0, leftMs())

@@ -7,6 +7,7 @@ import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { addressOf } from '../config/validate.js'
 import type { Refusal } from '../core/errors.js'
+import type { NodeId } from '../core/log/node-id.js'
 import { addressesOf, sharedPort } from '../runtime/listening.js'
 import { startNode } from './create-node.js'
 import type { Node, ProcessRole } from './node.js'
@@ -41,6 +42,8 @@ export type WorkerMessage =
   | { readonly report: Snapshot; readonly keys: FetchedKeys | undefined }
   /** A user of the example page wants to stop this node. */
   | { readonly stop: string }
+  /** An operator wants all nodes to forget this one. */
+  | { readonly remove: NodeId }
 
 /** The member sends this at regular intervals, and when it changes. */
 interface NodeMessage {
@@ -49,7 +52,7 @@ interface NodeMessage {
   /** Why the member is not ready. */
   readonly unready: Refusal | undefined
   readonly keys: FetchedKeys | undefined
-  /** How many connections the worker should close, so that their clients move to other workers. */
+  /** How many subscribers the worker should move to other workers or nodes. */
   readonly move: number
 }
 
@@ -104,6 +107,7 @@ const followMember = (node: Node, listening: () => void): void => {
   const { http, name } = node
   const { admin, server } = http
   let missed = 0
+  admin.removeNode = (id) => send({ remove: id })
   const ownMetrics = async (): Promise<readonly string[]> => [await admin.metrics.ofProcess(name)]
   const member = new ProcessMetrics(send, ownMetrics)
   admin.metrics.ofAllProcesses = async () => {

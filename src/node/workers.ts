@@ -2,10 +2,11 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import cluster from 'node:cluster'
 import { randomBytes } from 'node:crypto'
 import { availableParallelism } from 'node:os'
-import { connectionsToMove, endedWorker, plusWorker } from '../admin/combine.js'
+import { endedWorker, plusWorker } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
 import { type Options, specOf } from '../config/options.js'
 import { addressOf, isWildcard } from '../config/validate.js'
+import { Balancer } from '../core/balancer.js'
 import { BusError, type Refusal } from '../core/errors.js'
 import { type Address, formatAddress } from '../runtime/address.js'
 import { execArgvOfNode, SupervisedProcess } from '../runtime/supervised-process.js'
@@ -31,6 +32,7 @@ const localAddressOf = (node: Node, { host, port }: Address): string =>
 /** What the member knows of a worker that has asked for its configuration. */
 interface Running {
   readonly metrics: ProcessMetrics
+  readonly balancer: Balancer
   /** The options of the member when it last configured the worker. */
   options?: Options
   report?: Snapshot
@@ -60,7 +62,8 @@ export class Workers {
   readonly #processes: readonly SupervisedProcess[]
   /** The counts of workers that have ended. */
   #past: Snapshot | undefined
-  #lastConnections: readonly number[] = []
+  /** Subscribers that the node as a whole should move to other nodes at the next check. */
+  #surplus = 0
   readonly #timer = setInterval(() => this.#check(), reportMs)
   #fail: (why: string) => void = () => {}
   /** Resolves with the reason if the workers can't be started. */
@@ -77,6 +80,9 @@ export class Workers {
     this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
     node.http.admin.metrics.ofAllProcesses = this.#allMetrics
     node.onChange = () => this.#tell()
+    node.monitor.move = (count) => {
+      this.#surplus = count
+    }
     this.#tell()
     this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
   }
@@ -152,10 +158,11 @@ export class Workers {
     const running = this.#running.get(worker)
     if ('configuration' in message) {
       const metrics = new ProcessMetrics((answer) => worker.send(answer), this.#allMetrics)
-      this.#running.set(worker, { metrics, missed: 0 })
+      this.#running.set(worker, { metrics, balancer: new Balancer(), missed: 0 })
       this.#configure(worker)
     } else if ('metrics' in message) void running?.metrics.receive(message)
     else if ('stop' in message) process.send?.(message)
+    else if ('remove' in message) this.node.monitor.remove(message.remove)
     else if (running) {
       const isNews = running.report?.status.ready !== message.report.status.ready
       Object.assign(running, { report: message.report, missed: 0 })
@@ -173,18 +180,29 @@ export class Workers {
     else this.node.report({ event: 'worker_ended', detail: { worker: worker.name, how, restart_ms: restartMs } })
   }
 
-  /** Replaces workers that hang, and evens out the connections of those that are ready. */
+  /** Replaces workers that hang, and evens out the subscribers of those that are ready. */
   #check(): void {
     for (const [worker, running] of this.#running) {
       if (!running.report || running.missed++ < hungReports(this.node.configuration.options)) continue
       this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
+    this.#tell(this.node.balances ? this.#planMoves() : undefined)
+  }
+
+  /** Returns how many subscribers each worker moves: for the other workers, or as its part of the node's surplus. */
+  #planMoves(): ReadonlyMap<SupervisedProcess, number> {
     const ready = this.#reporting.filter(({ ready }) => ready)
-    const connections = ready.map(({ report }) => report.traffic.connections)
-    const moves = connectionsToMove(connections, this.#lastConnections)
-    this.#lastConnections = connections
-    this.#tell(new Map(ready.map(({ worker }, i) => [worker, moves[i] ?? 0])))
+    const loads = ready.map(({ worker, balancer, report: { status, traffic } }) => {
+      return { id: status.id, subscribers: traffic.subscribers, weight: 1, worker, balancer }
+    })
+    const moves = new Map<SupervisedProcess, number>()
+    for (const [i, load] of loads.toSorted((a, b) => b.subscribers - a.subscribers).entries()) {
+      const part = Math.ceil(this.#surplus / (loads.length - i))
+      this.#surplus -= part
+      moves.set(load.worker, Math.max(part, load.balancer.check(load, loads, performance.now())))
+    }
+    return moves
   }
 
   /** Adds up what all processes report, and sends the sum to each of them. A reload goes first. */

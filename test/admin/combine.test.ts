@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { connectionsToMove, endedWorker, plusWorker } from '../../src/admin/combine.js'
+import { endedWorker, plusWorker } from '../../src/admin/combine.js'
 import type { Snapshot } from '../../src/admin/metrics.js'
 import type { Status } from '../../src/core/protocol.js'
 import { Histogram } from '../../src/core/results.js'
@@ -30,6 +30,7 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     cuts: new Map([[name, n]]),
     limits: new Map(),
     connections: n,
+    subscribers: n,
     streams: { sse: n, ws: 0 },
     delivered: { sse: 0, ws: n },
   },
@@ -51,6 +52,7 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
     ]),
     limits: new Map(),
     connections: 5,
+    subscribers: 5,
     streams: { sse: 5, ws: 0 },
     delivered: { sse: 0, ws: 5 },
   })
@@ -61,23 +63,5 @@ test('what an ended worker did still counts, but it has no clients', (t) => {
   const { status, traffic } = plusWorker(snapshotOf('node', 1), endedWorker(snapshotOf('x', 2)))
   t.match(status, { counters: { delivered: 3 }, gauges: { subscribers: 1 } })
   t.match(traffic, { requests: 3, connections: 1, streams: { sse: 1 }, delivered: { ws: 3 } })
-  t.end()
-})
-
-test('workers pass connections on until none differs from the average by a fifth', (t) => {
-  t.same(connectionsToMove([]), [])
-  t.same(connectionsToMove([100, 100, 100, 80]), [0, 0, 0, 0])
-  t.same(connectionsToMove([80, 80, 80, 80, 80, 80, 80, 0]), [3, 3, 3, 3, 3, 3, 3, 0], 'one of many was replaced')
-  t.same(connectionsToMove([1, 5]), [0, 0], 'a few connections do not matter')
-  t.same(connectionsToMove([900, 400], [300, 0]), [0, 0], 'many clients arrive, and one count is older')
-  // A worker was replaced, and its clients came back to all of them.
-  let counts: readonly number[] = [333, 333, 333, 1]
-  for (let round = 0; round < 40; round++) {
-    const moved = connectionsToMove(counts)
-    const back = moved.reduce((sum, count) => sum + count, 0) / counts.length
-    counts = counts.map((count, i) => count - (moved[i] ?? 0) + back)
-  }
-  t.same(connectionsToMove(counts), [0, 0, 0, 0])
-  t.ok(Math.max(...counts) <= 300, String(counts))
   t.end()
 })

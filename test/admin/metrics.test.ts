@@ -69,6 +69,7 @@ const snapshot: Snapshot = {
     cuts: new Map([['slow_subscriber', 6]]),
     limits: new Map([['publish_rate', 9]]),
     connections: 12,
+    subscribers: 9,
     streams: { sse: 3, ws: 4 },
     delivered: { sse: 10, ws: 50 },
   },

@@ -29,7 +29,7 @@ test('with access control, the state of the node is for admins only, also on its
     t.match([refused.status, codeOf(refused)], [403, 'forbidden'], view)
   }
   const some = jsonOf(await stage.ask('GET', '/cluster', undefined, [proxied, bearer(user)]))
-  t.same(Object.keys(some), ['ready', 'observers', 'members'], 'where the nodes are, and no more')
+  t.same(Object.keys(some), ['ready', 'observers', 'members', 'isAlone'], 'where the nodes are, and no more')
   for (const view of ['/livez', '/readyz']) {
     t.equal((await stage.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
   }
@@ -44,6 +44,7 @@ test('where nobody asks for tokens, others see where the nodes are', async (t) =
     'ready',
     'observers',
     'members',
+    'isAlone',
   ])
   t.equal(codeOf(await stage.post('/main/bus/ticket', '')), 'not_found')
 })

@@ -23,6 +23,10 @@ const status: Status = {
       inView: true,
       lag: 0,
       subscribers: 3,
+      version: '1.2.3',
+      uptimeSeconds: 7200,
+      publishedPerSecond: 1500,
+      deliveredPerSecond: 20,
       heardMs: 0,
       unheard: [],
     },
@@ -35,7 +39,9 @@ const status: Status = {
 
 test('the status lists each node with its subscribers, and what is wrong', (t) => {
   const textOf = (more: Partial<NodeStatus> = {}): string => statusLines({ ...status, ...more }, 'http://a').join('\n')
-  t.match(textOf(), /^node-1 .*ready .* 3 /m)
+  t.match(textOf(), /^node-1 \* +ready +1\.2\.3 +2 h +3 +1,500 +20 +http:/m)
+  t.match(textOf({ ready: false, unready: 'why' }), /^node-1 at http:..a is not ready: why$/m)
+  t.match(textOf({ skew: 'uneven' }), /^uneven$/m)
   t.match(textOf({ refusals: [{ address: '10.0.0.2:7500', reason: 'why' }] }), /10.0.0.2:7500.*why/)
   t.match(textOf({ clockAheadSeconds: -7200 }), '7200 s behind')
   t.end()

@@ -116,66 +116,18 @@ test('a node that others report as unavailable is not chosen', (t) => {
   t.end()
 })
 
-test('clients stay where they are if the load is even enough', (t) => {
-  for (const loads of [[1], [2, 1, 1], [105, 100, 100], [0, 0, 0], [100, 100, 130]])
-    for (let seed = 0; seed < 50; seed++) t.equal(knowing(prng(seed), ...loads).better(a, 0), undefined)
-  t.equal(new Pool([a], prng()).better(a, 0), undefined, 'nothing is known')
-  t.end()
-})
-
-interface Crowd {
-  readonly loads: number[]
-  moves: number
-}
-
-/** Clients that ask the cluster one after the other. They see the state of the last gossip round. */
-const lookAround = (crowd: Crowd, random: () => number): void => {
-  const clients = crowd.loads.flatMap((load, i) => Array.from({ length: load }, () => i))
-  let told = members(...crowd.loads)
-  clients.forEach((at, i) => {
-    // Several hundred clients ask between two rounds of gossip.
-    if (i % 300 === 0) told = members(...crowd.loads)
-    const pool = new Pool(urls, random)
-    pool.learn(told)
-    const to = pool.better(urls[at] ?? '', 0)
-    if (to === undefined) return
-    crowd.loads[at] = (crowd.loads[at] ?? 0) - 1
-    crowd.loads[urls.indexOf(to)] = (crowd.loads[urls.indexOf(to)] ?? 0) + 1
-    crowd.moves++
-  })
-}
-
-test('3,000 clients even out in a few looks, without a storm and without swinging', (t) => {
-  for (const start of [
-    [1500, 1500, 0],
-    [3000, 0, 0],
-    [1400, 1000, 600],
-  ]) {
-    const crowd: Crowd = { loads: [...start], moves: 0 }
-    const random = prng(7)
-    const most: number[] = []
-    for (let round = 0; round < 8; round++) {
-      lookAround(crowd, random)
-      most.push(Math.max(...crowd.loads))
-    }
-    t.ok(Math.max(...crowd.loads) <= 1115, `${start} became ${crowd.loads}`)
-    t.ok(
-      most.every((each, i) => i === 0 || each <= (most[i - 1] ?? 0) + 10),
-      `never worse: ${most}`,
-    )
-    const needed = start.reduce((sum, load) => sum + Math.max(0, load - 1000), 0)
-    t.ok(crowd.moves <= needed * 1.1 + 10, `${crowd.moves} moves, where ${needed} are needed`)
-  }
-  t.end()
-})
-
-test('a move is to a home of its own, and only to a node that is known', (t) => {
-  const pool = knowing(() => 0, 0, 10)
+test('a client that is moved chooses again, by the subscribers for each worker', (t) => {
+  const pool = new Pool([a, b], () => 0.5)
+  const report = (weight: number) => [
+    { url: a, subscribers: 100 },
+    { url: b, subscribers: 400, weight },
+  ]
+  pool.learn(report(1))
   t.equal(pool.pick(0), a)
-  pool.move(b)
+  pool.learn(report(8))
+  t.equal(pool.pick(0), a, 'it stays until its node asks it to move')
+  pool.release(a)
   t.equal(pool.pick(0), b)
-  pool.move('http://nobody')
-  t.equal(pool.home, b)
   t.end()
 })
 
@@ -188,10 +140,11 @@ test('subscribers leave members for observers, and spread over these', (t) => {
     return pool
   }
   const pool = knowingObservers(() => 0)
-  t.not(pool.better(a, 0), undefined)
-  t.equal(knowingObservers(() => 0.9).better(a, 0), undefined, 'not all at once')
-  t.equal(pool.better(b, 0), c, 'the member has no clients, and still gets none')
-  t.equal(pool.better(c, 0), undefined)
+  t.same(
+    [a, b, c].map((url) => pool.hasObserverFor(url, 0)),
+    [true, false, false],
+  )
+  t.not(pool.pick(0), a, 'the member has no clients, and still gets none')
   for (const url of [b, c]) pool.failed(url, 0)
   t.equal(pool.pick(0), a, 'without observers, the member serves')
   t.end()

@@ -167,13 +167,15 @@ test('a fixed token that is refused ends the subscriptions', (t) => {
   t.end()
 })
 
-test('discovery finds other nodes, leaves a crowded one, and notices a silent one early', (t) => {
+test('discovery finds other nodes, goes to an emptier one when it is moved, and notices a silent one early', (t) => {
   const world = new World({ servers: ['http://a'], discover: true })
   world.loads = new Map(Object.entries({ 'http://a': 1000, 'http://b': 10 }))
   const consumer = world.subscribe(['a'])
   world.run(300_000)
   t.same(world.machine.servers, ['http://a', 'http://b'])
-  t.match(consumer.statuses.at(-1), { server: 'http://b' })
+  world.endStreams('moved')
+  world.run(1000)
+  t.match(consumer.statuses, { length: 2, 1: { type: 'connected', server: 'http://b' } }, 'it is never told to wait')
   world.set('http://b', 'paused')
   world.run(19_000)
   t.match(consumer.statuses.at(-1), { type: 'connected', server: 'http://a' })
@@ -195,11 +197,13 @@ test('a check that began before an idle moment keeps its time limit', (t) => {
   t.end()
 })
 
-test('behind a proxy, discovery asks once', (t) => {
+test('behind a proxy, discovery asks only at the start', (t) => {
   const world = new World({ servers: ['http://a'], discover: true })
   world.subscribe(['a'])
+  world.run(1000)
+  const { length } = world.of('other')
   world.run(300_000)
-  t.equal(world.of('other').length, 1)
+  t.equal(world.of('other').length, length)
   t.end()
 })
 

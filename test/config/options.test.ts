@@ -18,8 +18,8 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-test('a node has at most 75 options', (t) => {
-  t.ok(optionNames.length <= 75, `${optionNames.length} options`)
+test('a node has at most 76 options', (t) => {
+  t.ok(optionNames.length <= 76, `${optionNames.length} options`)
   t.end()
 })
 
@@ -194,16 +194,16 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.match(refusal({ listen: '[::]:7400' }), /^listen \[::\]:7400/)
   t.equal(refusal({ listen: '0.0.0.0:7400', insecure: true }), 'taken')
   for (const listen of ['localhost:1', '127.9.9.9:1', '[::1]:1']) t.equal(refusal({ listen }), 'taken', listen)
-  t.match(refusal({ peerListen: '10.0.0.1:7500' }), /^peerListen 10\.0\.0\.1:7500 is open.*--secret-file/)
-  t.equal(refusal({ peerListen: '10.0.0.1:7500', secret }), 'taken')
-  t.equal(refusal({ peerListen: '10.0.0.1:7500', secretFile: '/run/secret' }), 'taken')
+  t.match(refusal({ peerListen: '10.0.0.1:7600' }), /^peerListen 10\.0\.0\.1:7600 is open.*--secret-file/)
+  t.equal(refusal({ peerListen: '10.0.0.1:7600', secret }), 'taken')
+  t.equal(refusal({ peerListen: '10.0.0.1:7600', secretFile: '/run/secret' }), 'taken')
   t.equal(refusal({ listen: '0.0.0.0:7400', auth: 'trytond=http://127.0.0.1:8000' }), 'taken')
   t.match(refusal({ auth: 'jwt', jwtSecret: secret, token: 'eyJhbGciOiJIUzI1NiJ9.e30.c2ln' }), /not an API key/)
   t.match(refusal({ token: secret }), /^tokenFile and token \(CARILLON_TOKEN\) have no effect without --auth/)
   t.match(refusal({ secret, secretFile: '/run/secret' }), /exclude each other/)
   t.match(refusal({ proxies: 1, trustProxy: ['10.0.0.1'] }), /^proxies and trustProxy exclude each other/)
-  t.match(refusal({ peerListen: '0.0.0.0:7500', secret }), /^advertise must say where other nodes reach this one/)
-  t.equal(refusal({ peerListen: '0.0.0.0:7500', secret, advertise: 'a:7500' }), 'taken')
+  t.match(refusal({ peerListen: '0.0.0.0:7600', secret }), /^advertise must say where other nodes reach this one/)
+  t.equal(refusal({ peerListen: '0.0.0.0:7600', secret, advertise: 'a:7600' }), 'taken')
   t.end()
 })
 

@@ -1,31 +1,86 @@
 import { test } from 'tap'
-import { empty } from '../support/fake-bus.js'
+import { connect } from '../../src/client/index.js'
+import { bearer, mint, secret } from '../support/auth-server.js'
+import { askAnew } from '../support/started-node.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
-const poll = '{"channels":["a"]}'
+const eventSource = 'Accept: text/event-stream'
 
-test('a client that should connect again gets its answer first', async (t) => {
+test('a poll that is moved gets an early response, and its connection closes', async (t) => {
   const stage = await TestServer.set(t)
-  const wires = [await stage.open(), await stage.open()]
-  for (const wire of wires) wire.send('POST', '/main/bus/poll', poll)
+  const [older, newer] = [await stage.open(), await stage.open()]
+  for (const connection of [older, newer]) connection.send('POST', '/main/bus/poll', '{"channels":["a"]}')
   await until('both polls wait', () => stage.bus.waiting.size === 2)
+  stage.bus.waiting.delete([...stage.bus.waiting][1] ?? {})
   stage.server.server.move(1)
-  stage.bus.answer(empty)
-  const closing = (await Promise.all(wires.map((wire) => wire.reply()))).map(({ headers }) => headers.get('connection'))
-  t.same(closing.sort(), ['close', 'keep-alive'])
-  await Promise.race(wires.map((wire) => wire.closed))
+  const { status, headers } = await older.reply()
+  t.same([status, headers.get('connection')], [200, 'close'])
+  await older.closed
 })
 
-test('a stream that should move ends with a retry time, and the others stay', async (t) => {
+test('the oldest event stream ends with the code moved, and the others stay', async (t) => {
   const stage = await StreamingNode.set(t)
-  const readers = [stage.events('channel=a'), stage.events('channel=a')]
-  for (const reader of readers) await reader.events.first(1)
+  const older = stage.events('channel=a', [eventSource])
+  await older.events.first(1)
+  const newer = stage.events('channel=a', [eventSource])
+  await newer.events.first(1)
   stage.node.http.server.move(1)
-  const moved = await Promise.race(readers.map((reader) => reader.closed.then(() => reader)))
-  const stays = readers.find((reader) => reader !== moved)
-  t.equal(JSON.parse(moved.events.items.at(-1)?.data ?? '').error.code, 'draining')
+  t.equal(JSON.parse((await older.events.nth(1)).data).error.code, 'moved')
   await stage.publish('a', { n: 1 })
-  t.equal((await stays?.events.nth(1))?.type, 'message')
+  t.equal((await newer.events.nth(1)).type, 'message')
+  t.match(stage.node.http.counters(), { moved: 1, http_refused: 0 })
+})
+
+test('clients that could not resume are never moved', async (t) => {
+  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const { server } = stage.node.http
+  const token = await mint({ subscribe: ['a'] })
+  const { ticket } = JSON.parse((await askAnew(stage.port, '/main/bus/ticket', {}, token)).text)
+  stage.events(`channel=a&ticket=${ticket}`, [eventSource])
+  stage.socket(`?channel=a&resumes=1&ticket=${ticket}`)
+  stage.events('channel=a', [bearer(token)])
+  stage.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
+  for (const id of [null, 'an id of trytond'])
+    void askAnew(stage.port, '/main/bus', { channels: ['a'], last_message: id }, token)
+  await until('all are connected', () => server.subscribers === 6)
+  server.move(6)
+  t.equal(server.moved, 0)
+})
+
+for (const transport of ['ws', 'sse', 'poll'] as const)
+  test(`the library continues after a move without a word to the program: ${transport}`, async (t) => {
+    const stage = await StreamingNode.set(t, { presenceGrace: 0.5 })
+    const { server } = stage.node.http
+    const bus = connect({ servers: [stage.url], transport, discover: false, backoff: { firstMs: 1, maxMs: 1 } })
+    t.teardown(() => bus.close())
+    const [seen, statuses]: [unknown[], string[]] = [[], []]
+    const onStatus = ({ type }: { readonly type: string }): number => statuses.push(type)
+    await bus.subscribe('a', ({ message }) => seen.push(message?.['n']), { onStatus }).ready
+    for (let n = 1; n <= 3; n++) {
+      await until('it is moved', () => {
+        server.move(1)
+        return server.moved >= n
+      })
+      await stage.publish('a', { n })
+      await until('it has the message', () => seen.length === n)
+    }
+    t.same(seen, [1, 2, 3])
+    t.same(statuses, ['connected'])
+  })
+
+test('a moved member stays in its room, although it takes longer than the grace to return', async (t) => {
+  const stage = await StreamingNode.set(t, { presenceGrace: 0.5 })
+  const lists = stage.events('channel=presence:r')
+  const members = ['ann', 'bo'].map((member) => stage.events(`channel=presence:r&member=${member}`, [eventSource]))
+  await lists.events.find(({ data }) => data.includes('"count":2'))
+  stage.node.http.server.move(2)
+  await Promise.all(members.map(({ closed }) => closed))
+  // A later member that closes its connection does leave, so the grace of the other two has passed by then.
+  const later = stage.events('channel=presence:r&member=cy')
+  await lists.events.find(({ data }) => data.includes('"joined":["cy"]'))
+  later.close()
+  const { data } = await lists.events.find((event) => /"left":\["/.test(event.data))
+  t.match(JSON.parse(data).message, { count: 2, left: ['cy'] })
 })

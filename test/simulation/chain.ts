@@ -33,6 +33,8 @@ export interface RunFacts {
   readonly mustRepeat: (one: Attempt, other: Attempt) => boolean
   /** When the last of all members died. */
   readonly amnesiaMs: () => number
+  /** See `Views.lossTime`. */
+  readonly lossTime: () => number
   /** The members that had died by then. */
   readonly former: ReadonlySet<NodeId>
   /** True if other databases have messages. Their old floors count for all channels. */
@@ -123,6 +125,10 @@ export class Chain {
     for (const { shown, attempt } of given) {
       if (!this.#channels.has(shown.channel) || attempt.payload.channel !== shown.channel)
         this.#fail('C2', `${attempt} on ${shown.channel}`)
+      // After a restart of all nodes with clocks that were set back, the cursor says that its gap is about to come.
+      const hasGap = this.gaps > 0 || cursor.includes('~~')
+      if (this.#facts.minMembers > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
+        this.#fail('majority', `is given ${attempt} after ${this.#last}, without a gap`)
       this.#give(attempt, shown.late, answer.gap !== undefined)
     }
     this.#grow(vector, fresh, answer.gap !== undefined)
@@ -173,6 +179,8 @@ export class Chain {
       this.#unknownGaps === 1
     )
       return
+    // After a majority has lost its memory, nobody can tell what is missing, so everyone gets a gap.
+    if (this.#time < this.#facts.lossTime()) return
     if (splitSince(this.#basedMs) && truth.stamped().some(isCrowdedOut)) return
     if (this.#facts.isShared && this.#facts.nowMs() > this.#facts.retentionMs) return
     for (const origin of truth.origins)
@@ -355,6 +363,8 @@ export class Chain {
       if (!isMine || this.seen.has(attempt) || this.#excused(attempt)) continue
       if (attempt.states.some((members) => members.some((id) => alive.has(id))))
         this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
+      if (this.#facts.minMembers > 1 && Number.isFinite(attempt.acknowledgedMs))
+        this.#fail('majority', `was never given ${attempt}, which was acknowledged, nor told of a gap`)
       if (attempt.acknowledgedMs <= this.#facts.amnesiaMs())
         this.#fail('restart', `was never given ${attempt}, which died with all members, nor told of a gap`)
     }

@@ -1,3 +1,4 @@
+import { noInfo } from '../../src/core/protocol.js'
 import type { Fault } from './faults.js'
 import { faultText } from './faults.js'
 import type { Host, Life } from './life.js'
@@ -5,6 +6,8 @@ import type { World } from './world.js'
 
 /** As long as in production. */
 const releaseMs = 2000
+/** How often the operator looks at the status. */
+const operatorMs = 3000
 
 /** Makes faults happen when their time comes, and undoes all of them when everything is to heal. */
 export class Inject {
@@ -178,5 +181,20 @@ export class Inject {
     }
     world.network.heal()
     world.trace.tell(world.nowMs, () => 'everything heals')
+    if (world.scenario.core.minMembers && members.some(({ abandoned }) => abandoned)) this.#removeAbandoned()
+  }
+
+  /** Does what `carillon status` tells an operator: removes the nodes that will not return, if the others wait for them. */
+  #removeAbandoned(): void {
+    const world = this.#world
+    world.schedule.after(operatorMs, () => {
+      for (const life of world.members) {
+        const { members, unready = '' } = life.engine.status(life.now(world.nowMs))
+        const gone = members.filter(({ name }) => world.hosts.some((host) => host.abandoned && host.name === name))
+        if (!unready.includes('carillon remove')) continue
+        world.input(life, { type: 'info', info: { ...noInfo, removed: gone.map(({ id }) => id) } })
+      }
+      this.#removeAbandoned()
+    })
   }
 }

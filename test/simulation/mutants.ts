@@ -251,6 +251,46 @@ export const mutants = {
     edits: [['members.length < mesh.options.minMembers', 'false']],
     caughtBy: ['majority', 2],
   },
+  /** R11: a restarted node has no vote until a quorum has admitted it. */
+  recovery: {
+    edits: [['const isSafe = remembers || isHandedOver', 'const isSafe = true']],
+    caughtBy: ['majorityrestarts', 1],
+  },
+  /** R11: a view waits for absent nodes that may hold acknowledged messages. */
+  awaitAbsent: {
+    edits: [['isSafe || isComplete ? [] : absent', '[]']],
+    caughtBy: 'restartedNodeWaits',
+  },
+  /** R11: if too few nodes remember, every cursor gets a gap. */
+  gapAfterLoss: {
+    edits: [['roster.hasLoss ? time + 1 : 0', '0']],
+    caughtBy: 'holderDiesToo',
+  },
+  /** R11: subscribers that are waiting get that gap, too. */
+  gapForWaiting: {
+    edits: [['if (before.time < horizon) this.channels.touchAll()', '']],
+    caughtBy: 'separateFoundersMeet',
+  },
+  /** R11: clusters that were founded separately report a gap when they meet. */
+  foreignRoster: {
+    edits: [['|| voters.some(isForeign)', '']],
+    caughtBy: 'separateFoundersMeet',
+  },
+  /** R11: a goodbye hands the vote over, so a planned restart needs no third node. */
+  handOver: {
+    edits: [['remembers || isHandedOver', 'remembers']],
+    caughtBy: 'plannedRestartWhileOneIsDown',
+  },
+  /** R11: in a cluster of 2 of 2 or 3 of 4, fewer votes suffice. */
+  smallCluster: {
+    edits: [['votes + minMembers > known.size && keepsSize', 'false']],
+    caughtBy: 'evenClustersRecover',
+  },
+  /** A joining node forgets what the members have forgotten before it gives messages their ids. */
+  forgetBeforeJoining: {
+    edits: [['if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)', '']],
+    caughtBy: ['majorityrestarts', 765],
+  },
   /** A node that reaches too few members is not ready. */
   minorityUnready: {
     edits: [['viewChange.tooFew ?? length', 'length']],
@@ -494,7 +534,7 @@ export const mutants = {
   /** A stopping node shortens no lease. */
   stopKeepsLeases: {
     edits: [
-      ['release(input.subscriber, this.ready)', 'release(input.subscriber, true)'],
+      ['release(input.subscriber, this.ready &&', 'release(input.subscriber,'],
       ['if (isDue && this.ready)', 'if (isDue)'],
       ['if (this.draining) return stopping\n    return this.#hindrance', 'return this.#hindrance'],
     ],

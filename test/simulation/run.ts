@@ -80,6 +80,7 @@ export class Run {
       splitSince: (ms) => this.views.splitSince(ms),
       mayLose: (ms) => this.views.splitSince(ms) || this.views.amnesiaMs >= ms,
       amnesiaMs: () => this.views.amnesiaMs,
+      lossTime: () => this.views.lossTime,
       former: this.views.former,
       isShared: scenario.load.hasFeatures === true,
       mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),

@@ -273,6 +273,18 @@ export const profiles: { readonly [name: string]: Tuning } = {
     observers: (prng) => prng.pick([0, 0, 1, 2]),
     hasMajority: true,
   },
+  /** Members restart while others are cut off. A restarted member must not complete a majority. */
+  majorityrestarts: {
+    ...withObservers,
+    kinds: () => ['crash', 'crash', 'leave', 'partition', 'partition', 'cut', 'swizzle', 'pause'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 0, 1]),
+    everyMs: (prng) => prng.scaled(1000, 4000),
+    longestMs: () => 12_000,
+    faultyMs: (prng) => prng.between(10_000, 25_000),
+    load: lightLoad,
+    hasMajority: true,
+  },
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
   presence: withPresence,

@@ -26,6 +26,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['manyobservers', 3],
   ['majority', 20],
   ['majorityswarm', 10],
+  ['majorityrestarts', 20],
   ['features', 20],
   ['featuresmajority', 5],
   ['presence', 8],

@@ -2,6 +2,7 @@
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { useKeyAgain } from '../core/mesh/key-scenarios.js'
+import * as quorum from '../core/mesh/quorum-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
 import * as observerScenarios from '../core/observer/scenarios.js'
 import * as presence from '../core/presence/scenarios.js'
@@ -11,4 +12,12 @@ export { MeshLog } from '../../src/core/mesh/mesh-log.js'
 export { minimize } from './minimize.js'
 export { simulate } from './simulate.js'
 
-export const scenarios = { ...viewScenarios, ...observerScenarios, ...channels, ...presence, killInBatch, useKeyAgain }
+export const scenarios = {
+  ...viewScenarios,
+  ...observerScenarios,
+  ...channels,
+  ...presence,
+  ...quorum,
+  killInBatch,
+  useKeyAgain,
+}

@@ -25,8 +25,10 @@ export class Views {
   readonly former = new Set<NodeId>()
   readonly #dead: NodeId[] = []
   installs = 0
-  /** With `minMembers`, two orders need a member that has died since the cluster was last complete. */
-  #hasLostMember = false
+  /** The Lamport time before which every cursor gets a gap, because a majority has lost its memory. */
+  lossTime = 0
+  /** With `minMembers`, the only excuse for a second order: since the cluster was last whole, a majority lost its memory. */
+  #hasLostMajority = false
   readonly #world: World
   readonly #views = new Map<Life, View>()
   /** The proposed members of each view. Nothing is sent for a view of one. */
@@ -52,16 +54,12 @@ export class Views {
    */
   died(life: Life): void {
     if (life.host.isObserver) return
-    this.#hasLostMember = true
     this.#dead.push(life.id)
-    // Two faults at once: the node that is left out may complete a majority without the latest messages.
-    const { members } = this.of(life)
-    const away = [...this.#holders].find(({ id }) => !members.includes(id))
-    if (away && this.#minMembers > 1 && this.#holders.has(life) && !this.#isApart)
-      this.#splits(`${life.host.name} dies while ${away.host.name} is left out`)
     this.#views.delete(life)
     this.#ready.delete(life)
-    if (!this.#holders.delete(life) || this.#holders.size > 0) return
+    if (!this.#holders.delete(life)) return
+    this.#checkMajority(life)
+    if (this.#holders.size > 0) return
     this.amnesiaMs = this.#world.nowMs
     for (const id of this.#dead) this.former.add(id)
     const { skewMs, faults, observers } = this.#world.scenario
@@ -69,6 +67,14 @@ export class Views {
     const clocksDiffer = skewMs > 0 || faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')
     if (!this.#isApart && (isKnown || observers > 0 || clocksDiffer))
       this.#splits(`with ${life.host.name} the last ready node dies`)
+  }
+
+  /** This node has died, or has said goodbye, after which it takes part in no view. */
+  #checkMajority({ host }: Life): void {
+    const remembering = [...this.#holders].filter(({ leaving }) => !leaving).length
+    if (this.#minMembers === 1 || this.#world.scenario.hosts - remembering < this.#minMembers) return
+    this.#hasLostMajority = true
+    this.#splits(`with ${host.name}, a majority has lost its memory`)
   }
 
   /** Was the cluster split at this moment, or at any time after it? */
@@ -91,6 +97,7 @@ export class Views {
   stepped(life: Life, effects: readonly Effect[]): void {
     if (life.host.isObserver) return
     for (const effect of effects) if (effect.type === 'send') this.#hear(effect.message)
+    if (life.leaving && !this.#isApart) this.#checkMajority(life)
     const ready = life.engine.ready
     const installed = effects.some((effect) => effect.type === 'report' && effect.report.event === 'view_installed')
     if (!installed && ready === this.#ready.has(life)) return
@@ -99,7 +106,7 @@ export class Views {
     else this.#ready.delete(life)
     if (!this.#isApart) this.#judge()
     else if (this.#isOne) this.#heals()
-    if (this.#isOne && this.#world.members.length === this.#world.scenario.hosts) this.#hasLostMember = false
+    if (this.#isOne && this.#world.members.length === this.#world.scenario.hosts) this.#hasLostMajority = false
   }
 
   get #isOne(): boolean {
@@ -114,6 +121,10 @@ export class Views {
   #hear(message: Message): void {
     if (message.type === 'relay') this.#hear(message.message)
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
+    else if (message.type === 'sync' && message.roster.hasLoss) {
+      if (!this.split) throw new Violation('majority', 'a view reports a loss, although a majority has kept its memory')
+      this.lossTime = Math.max(this.lossTime, message.horizon)
+    }
   }
 
   #installed(life: Life): void {
@@ -162,7 +173,7 @@ export class Views {
   }
 
   #splits(why: string): void {
-    if (this.#minMembers > 1 && !this.#hasLostMember) return
+    if (this.#minMembers > 1 && !this.#hasLostMajority) return
     this.split = true
     this.#splitEndMs = Number.POSITIVE_INFINITY
     this.#world.trace.tell(this.#world.nowMs, () => `split: ${why}`)

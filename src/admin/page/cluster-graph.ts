@@ -12,6 +12,7 @@ const glyphs: { readonly [S in Standing]: string } = {
   suspect: 'M-2.8-2.500A2.9 2.9 0 1 1 1.2 0.200Q0 0.8 0 2M0 4.900V5',
   apart: 'M-2-5V5M2-5V5',
   down: 'M-3.8-3.800L3.8 3.800M3.8-3.800L-3.8 3.8',
+  left: 'M-4.5 0H4.5',
 }
 
 class NodeShape {

@@ -54,7 +54,7 @@ export const visible = (text: string): string =>
 export type Tone = 'good' | 'warn' | 'bad' | ''
 
 /** State of a node, combined from its own report and that of the current node. */
-export type Standing = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down'
+export type Standing = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
 
 export const standingOf = (
   { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
@@ -76,6 +76,7 @@ export const standings: { readonly [S in Standing]: { readonly is: string; reado
   suspect: { is: 'suspect: no recent heartbeat', tone: 'bad' },
   apart: { is: 'separated from the others', tone: 'bad' },
   down: { is: 'down', tone: 'bad' },
+  left: { is: 'left', tone: '' },
 }
 
 /** Describes the state of JetStream. Empty if the nodes hold the messages themselves. */
@@ -98,7 +99,9 @@ export interface Sentence {
 }
 
 /** Describes the state of the cluster in one sentence. */
-export const sentence = (nodes: readonly NodeStanding[]): Sentence => {
+export const sentence = (all: readonly NodeStanding[]): Sentence => {
+  // A clean stop is no fault.
+  const nodes = all.filter(({ standing }) => standing !== 'left')
   // Behind a proxy, only admins learn of the nodes.
   if (nodes.length === 0) return { text: 'The node responds.', tone: 'good' }
   const said: string[] = []

@@ -68,6 +68,8 @@ export interface Model {
 /** With more nodes than this, only broken links are shown. */
 const meshMax = 12
 
+const hasEnded = ({ state }: Pick<MemberStatus, 'state'>): boolean => state === 'down' || state === 'left'
+
 const linkState = (a: MemberStatus, b: MemberStatus): LinkModel['state'] => {
   if (a.state === 'suspect' || b.state === 'suspect') return 'doubtful'
   return a.unheard.includes(b.id) || b.unheard.includes(a.id) ? 'broken' : 'up'
@@ -76,7 +78,7 @@ const linkState = (a: MemberStatus, b: MemberStatus): LinkModel['state'] => {
 const linksOf = (members: readonly MemberStatus[], publishes: readonly boolean[]): readonly LinkModel[] =>
   members.flatMap((a, from) =>
     members.slice(from + 1).flatMap((b, i) => {
-      if (a.state === 'down' || b.state === 'down') return []
+      if (hasEnded(a) || hasEnded(b)) return []
       const state = linkState(a, b)
       const to = from + 1 + i
       if (state !== 'broken' && members.length > meshMax) return []
@@ -95,14 +97,14 @@ const byName = <Named extends { readonly name: string }>(nodes: readonly Named[]
 export const modelOf = (poller: Poller): Model => {
   const status = poller.listening.report?.status
   const members = byName(status?.members ?? [])
-  const observers = byName(poller.observers).map(
+  const observers = byName(status?.observers ?? []).map(
     (each) => ({ ...each, state: 'alive', inView: true, heardMs: 0 }) as const,
   )
   const all = [...members, ...observers]
   const labels = labelsOf(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
-    const { name, url, state, subscribers, heardMs } = node
-    const { status: own, point } = (state === 'down' ? undefined : poller.own(name)) ?? {}
+    const { name, url, subscribers, heardMs } = node
+    const { status: own, point } = (hasEnded(node) ? undefined : poller.own(name)) ?? {}
     return {
       name,
       label: labels[i] ?? name,
@@ -110,14 +112,15 @@ export const modelOf = (poller: Poller): Model => {
       standing: standingOf(node, own?.state),
       isObserver: i >= members.length,
       isHidden: !own && poller.sources.some((source) => source.url === url && source.silence !== undefined),
-      subscribers: state === 'down' ? undefined : subscribers,
+      subscribers: hasEnded(node) ? undefined : subscribers,
       heardMs,
       own,
       point,
     }
   })
   const publishes = nodes.map(({ point }) => !!point?.published)
-  const followed = observers.flatMap(({ follows }, i): LinkModel[] => {
+  const followed = observers.flatMap((_, i): LinkModel[] => {
+    const follows = nodes[members.length + i]?.own?.observer?.source
     const from = members.findIndex(({ name }) => name === follows)
     const forth = !!nodes[from]?.point?.committed
     return from < 0 ? [] : [{ from, to: members.length + i, state: 'up', forth, back: false }]

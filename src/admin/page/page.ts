@@ -34,15 +34,16 @@ const table = new NodeTable()
 
 const headlineFor = ({ nodes }: Model): Sentence => {
   const { report, refused, silence } = poller.listening
-  const refusal = report?.status.ready === false ? report.status.refusals?.[0] : undefined
   if (refused) return { text: 'This node needs a token to show its state.', tone: 'warn' }
   if (poller.isDisconnected) {
     const isLost = report !== undefined || silence !== undefined
     return isLost ? { text: 'No node responds. Retrying…', tone: 'bad' } : { text: 'Connecting…', tone: '' }
   }
-  if (!refusal) return sentence(nodes.map((node) => ({ ...node, name: node.label })))
-  const { address, reason } = refusal
-  return { text: `This node is not ready. It cannot connect to the node at ${address}: ${reason}.`, tone: 'bad' }
+  const { unready, warnings: [warning] = [], skew } = report?.status ?? {}
+  if (unready) return { text: `This node is not ready: ${unready}.`, tone: 'bad' }
+  const state = sentence(nodes.map((node) => ({ ...node, name: node.label })))
+  const remark = skew ?? (warning && `A warning from this node: ${warning}.`)
+  return remark && state.tone === 'good' ? { text: `${state.text} ${remark}`, tone: 'warn' } : state
 }
 
 const showHeadline = (model: Model): void => {

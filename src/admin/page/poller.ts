@@ -14,8 +14,7 @@ interface Directory {
   readonly observers?: readonly Pick<Observer, 'url' | 'ready' | 'subscribers'>[]
 }
 
-/** `follows`: the name of the member that reports it. */
-type Observer = NonNullable<Status['observers']>[number] & { readonly follows: string | undefined }
+type Observer = NonNullable<Status['observers']>[number]
 
 interface Refused {
   readonly status: number
@@ -144,21 +143,6 @@ export class Poller {
     return this.#reports.get(name)
   }
 
-  /** The observers of all responding nodes. Workers have the URL of their node, and are left out. */
-  get observers(): readonly Observer[] {
-    const byUrl = new Map<string, Observer>()
-    for (const { report, silence } of this.#sources.values()) {
-      if (!report || silence !== undefined) continue
-      const { members, observers = [] } = report.status
-      const follows = members.find(({ self }) => self)?.name
-      for (const each of observers) {
-        const known = byUrl.get(each.url)
-        byUrl.set(each.url, { ...(known ?? each), follows: known?.follows ?? follows })
-      }
-    }
-    return [...byUrl.values()]
-  }
-
   /** URLs of the responding nodes, the current one first. */
   get responding(): readonly string[] {
     const responding = this.sources.filter(({ report, silence }) => report && silence === undefined)
@@ -277,7 +261,7 @@ export class Poller {
   /** Updates the list of polled nodes. The one that served the page stays: others may know it by another URL. */
   #learn({ report, url: own }: Source): void {
     const members = report?.status.members ?? []
-    const others = [...members, ...this.observers].filter(({ name }) => name !== report?.status.name)
+    const others = [...members, ...(report?.status.observers ?? [])].filter(({ name }) => name !== report?.status.name)
     const known = new Set([own, ...others.map(({ url }) => url)].slice(0, othersMax + 1))
     const [first] = this.#sources.keys()
     for (const url of this.#sources.keys()) if (!known.has(url) && url !== first) this.#sources.delete(url)

@@ -1,5 +1,5 @@
 import { type Announcement, type Batch, messagesMax } from '../../core/jetstream/port.js'
-import { attempt, packValue, unpack } from '../wire/codec.js'
+import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
 import { messageList, name } from '../wire/records.js'
@@ -15,7 +15,7 @@ const announcement = struct<Announcement>({
   url: text(2048),
   ready: flag,
   leaving: flag,
-  subscribers: count,
+  info: nodeInfo,
   leaseDatabases: list(name, 4096),
 })
 

@@ -14,8 +14,11 @@ import {
   type KnownMember,
   type MemberState,
   type Message,
+  type NamedNode,
+  type NodeInfo,
   type ObserverState,
   type Pulse,
+  type Roster,
   type SourceClocks,
   type ViewId,
 } from '../../core/peer-messages.js'
@@ -50,6 +53,7 @@ const nodesMax = 4096
 const floorsMax = 65_536
 const runsMax = 65_536
 const messagesMax = 65_536
+const settingsMax = 64
 const idBytes = 6144
 
 type Body<M> = Omit<M, 'type'>
@@ -60,13 +64,24 @@ const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }
 const knownMember = { id: nodeId, name: text(512), address: text(512), url: text(2048) }
 const member = struct<KnownMember>(knownMember)
 
-const observer = struct<ObserverState>({
-  id: nodeId,
-  name: text(512),
-  url: text(2048),
-  ready: flag,
+export const nodeInfo = struct<NodeInfo>({
+  version: text(64),
+  uptimeSeconds: count,
   subscribers: count,
+  weight: count,
+  publishedPerSecond: count,
+  deliveredPerSecond: count,
+  settings: list(count, settingsMax),
+  removed: list(nodeId, nodesMax),
 })
+
+const observers = list(
+  struct<ObserverState>({ id: nodeId, name: text(512), url: text(2048), ready: flag, info: nodeInfo }),
+  nodesMax,
+)
+
+const namedNodes = list(struct<NamedNode>({ id: nodeId, name: text(512) }), nodesMax)
+const roster = struct<Roster>({ founder: nodeId, nodes: namedNodes, hasLoss: flag })
 
 const run: Field<CommittedRun> = {
   pack: ({ origin, first, records }) => [origin, first, packRecords(records)],
@@ -88,7 +103,15 @@ const accepted = struct<Omit<Accepted, 'ok'>>({
   duplicates: list(flag, messagesMax),
 })
 const code: Field<Refused['code']> = oneOf(
-  ...(['not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'] as const),
+  ...([
+    'not_ready',
+    'draining',
+    'overloaded',
+    'too_few_copies',
+    'key_conflict',
+    'outcome_unknown',
+    'internal',
+  ] as const),
 )
 const limits: readonly Refused['limit'][] = [undefined, 'channels', 'publish_queue', 'unacknowledged_bytes', 'memory']
 /** Any other limit is sent without its name. */
@@ -120,7 +143,9 @@ const memberState = struct<MemberState>({
   members: ids,
   hears: ids,
   have: logEnds,
-  subscribers: count,
+  roster,
+  info: nodeInfo,
+  observers,
   clocks: clockTimes,
 })
 
@@ -194,6 +219,8 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         forgotten: logEnds,
         accepted: viewId,
         closed,
+        roster,
+        wasFrozen: flag,
       }),
       'a committed number for each origin',
       ({ have, committed }) => have.length === committed.length,
@@ -217,6 +244,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         returned: logEnds,
         ends: deadEnds,
         closed,
+        roster,
       }),
       'as many items in each list',
       ({ members, target, holders, decided, deciders, views }) =>
@@ -227,7 +255,7 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
   install: [8, shape<'install'>({ id: viewId })],
   want: [9, shape<'want'>({ wants: list(want, originsMax) })],
   copies: [10, copies],
-  leave: [11, shape<'leave'>({})],
+  leave: [11, shape<'leave'>({ promised: viewId })],
   relay: [12, shape<'relay'>({ from: nodeId, to: nodeId, message: direct })],
   follow: [13, shape<'follow'>({ number: count, have: logEnds })],
   unfollow: [14, shape<'unfollow'>({})],
@@ -266,9 +294,10 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
     }),
   ],
   forwarded: [19, shape<'forwarded'>({ observer: nodeId, number: count, outcome })],
-  observers: [20, shape<'observers'>({ observers: list(observer, nodesMax) })],
+  observers: [20, shape<'observers'>({ observers })],
   ping: [21, shape<'ping'>({ sentMs: count })],
   pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count })],
+  directory: [23, shape<'directory'>({ observers })],
 }
 
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as Message['type']]))

@@ -1,16 +1,13 @@
 import { type Failure, parseJson } from './failure.js'
 import type { Feed } from './feed.js'
 import type { Attempt, Exchange, Network } from './network.js'
-import { type Member, normal } from './pool.js'
+import type { Member } from './pool.js'
 import type { Tokens } from './tokens.js'
 
 /** Time limit for a response. A node that exceeds it is left. */
 const timeoutMs = 3000
 /** The same while the client has nothing else to do, so that it does not keep a process alive. */
 const idleTimeoutMs = 200
-
-/** A node lists only the observers behind it. So every third check also asks another member. */
-const widerEvery = 3
 
 interface Directory {
   readonly members: readonly Member[]
@@ -54,7 +51,11 @@ export class Discovery {
     if (token === undefined) return
     // Each interval is randomly up to half longer or shorter, so that clients do not check together.
     this.#nextMs = now.ms + options.checkMs * (0.5 + network.random())
-    this.#check(feed.server ?? pool.pick(now.ms), token)
+    const server = feed.server ?? pool.pick(now.ms)
+    // If every new client made the same number of requests, a round robin could send all their streams to one node.
+    if (this.#checks === 0 && pool.urls.length === 1 && network.random() < 0.5)
+      this.#ask({ server, token }, directoryPath(server), () => {})
+    this.#check(server, token)
   }
 
   close(): void {
@@ -62,20 +63,14 @@ export class Discovery {
   }
 
   #check(server: string, token: string): void {
-    const { pool, random } = this.network
-    const isWider = ++this.#checks % widerEvery === 0
+    const { pool } = this.network
+    this.#checks++
     this.#ask({ server, token }, directoryPath(server), (text, failure) => {
       if (failure) return this.#failed(server, failure)
       const { members, observers } = directoryOf(text)
       // Behind a proxy, nodes name no addresses, and there is nothing to choose from.
       if (members.length === 0 && pool.urls.length === 1) this.#nextMs = Number.POSITIVE_INFINITY
-      const learn = (wider = ''): void =>
-        this.#learn(server, [...members, ...directoryOf(wider).observers, ...observers])
-      const isMember = (url: string): boolean => members.some((each) => each.ready && normal(each.url) === url)
-      const others = isWider ? pool.urls.filter((url) => url !== server && isMember(url)) : []
-      const other = others[Math.floor(random() * others.length)]
-      if (other === undefined) learn()
-      else this.#ask({ server: other, token }, directoryPath(other), learn)
+      this.#learn(server, [...members, ...observers])
     })
   }
 
@@ -97,10 +92,7 @@ export class Discovery {
     const { pool, now } = this.network
     for (const url of pool.learn(members))
       this.#ask({ server: url, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(url))
-    const better = pool.better(server, now.ms)
-    if (better === undefined) return
-    pool.move(better)
-    this.feed.leave(server)
+    if (pool.hasObserverFor(server, now.ms)) this.feed.leave(server)
   }
 
   /** Leaves a node that did not respond, unless it is the only one: its stream may still work. */

@@ -147,11 +147,20 @@ export class Feed {
     this.#reviewMs = 0
   }
 
-  /** Leaves this server if it is in use: for a better one, or because of a failure. */
+  /** Leaves this server if it is in use: for an observer, or because of a failure. */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
     if (failure) this.#failOver(this.#connection, failure)
-    else this.#disconnect(undefined)
+    else this.#move(server)
+  }
+
+  /** Continues at a node that the pool chooses. Nothing has failed, so the subscriptions are not told to wait. */
+  #move(server: string): void {
+    const { network } = this
+    network.pool.release(server)
+    this.#disconnect(undefined)
+    // A node moves many clients in the same moment.
+    this.#failover.retryMs = network.now.ms + network.backoffMs(0)
   }
 
   evaluate(): void {
@@ -269,9 +278,9 @@ export class Feed {
           connection.isOpen = true
           this.review()
         }
-        return network.connect(attempt, `${network.path}/socket`, { opened, frames, failed })
+        return network.connect(attempt, `${network.path}/socket?resumes=1`, { opened, frames, failed })
       }
-      const path = `${network.path}/${transport === 'sse' ? 'events' : 'poll'}`
+      const path = `${network.path}/${transport === 'sse' ? 'events?resumes=1' : 'poll'}`
       if (transport === 'sse')
         return network.fetch(attempt, { path, body: JSON.stringify({ subscriptions }) }, attemptMs, { frames, failed })
       // A poll with a new subscription returns at once. Its cursor ensures that later messages are not missed.
@@ -288,7 +297,7 @@ export class Feed {
   }
 
   #polled(connection: Connection, reply: HttpReply): void {
-    const { frames } = (parseJson(reply.text) ?? {}) as { readonly frames?: unknown }
+    const { frames, moved } = (parseJson(reply.text) ?? {}) as { readonly frames?: unknown; readonly moved?: true }
     if (!Array.isArray(frames) || frames.length === 0) {
       this.#failed(connection, failureOfReply(connection.exchange.path, reply))
       return
@@ -301,7 +310,8 @@ export class Feed {
       if (entry && this.#entries.get(entry.subscriber) === entry && this.#entries.delete(entry.subscriber))
         this.#entries.set(entry.subscriber, entry)
     }
-    this.#disconnect(connection.server)
+    if (moved) this.#move(connection.server)
+    else this.#disconnect(connection.server)
   }
 
   #receive(connection: Connection, texts: readonly string[]): void {
@@ -404,7 +414,8 @@ export class Feed {
   #endedByNode(connection: Connection, frame: Frame): void {
     const failure = failureOfFrame(frame)
     const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
-    if (isAboutToken) {
+    if (failure.code === 'moved') this.#move(connection.server)
+    else if (isAboutToken) {
       // The next request shows whether the client may continue. It may have a newer token or cookie.
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)

@@ -25,7 +25,7 @@ export interface ConnectOptions {
    * it fails or hangs, it is called again.
    */
   readonly token?: Token | undefined
-  /** Finds the other nodes and balances clients between them. Nodes behind a proxy name none. Default: true. */
+  /** Finds the other nodes, to fail over to them and to move to them for an even load. Nodes behind a proxy name none. Default: true. */
   readonly discover?: boolean | undefined
   /** Time limit for one node before another is tried, and for the token function. Default: 5 s. */
   readonly attemptMs?: number | undefined

@@ -1,11 +1,12 @@
 /** A node in the response of `/cluster`. */
 export interface Member {
   readonly url: string
-  /** `alive`, `suspect`, `down` or `apart`. */
+  /** `alive`, `suspect`, `down`, `left` or `apart`. */
   readonly state?: string
   readonly ready?: boolean
-  /** Number of waiting subscribers, which is the load. */
   readonly subscribers?: number
+  /** Processes that serve clients. The load of a node is its subscribers for each of them. */
+  readonly weight?: number
   /** True if it only follows the members. Subscribers go there, so that members have time for publishes. */
   readonly observes?: boolean
 }
@@ -13,10 +14,6 @@ export interface Member {
 export const poolSettings = {
   /** How long a failed node is avoided if others are available. */
   avoid: { firstMs: 1000, maxMs: 30_000 },
-  /** Clients stay if the load of their node exceeds the average by no more than this share. */
-  tolerance: 0.1,
-  /** Share of the excess clients that move at each check. Below 1, so that they do not overload the other nodes. */
-  gain: 0.5,
   nodesMax: 256,
 }
 
@@ -56,7 +53,7 @@ const preferred = (nodes: readonly Node[]): readonly Node[] => {
  * The nodes that a client knows, and the one it uses.
  * 1. Nodes named by the user are never removed. Others are used only after they responded once.
  * 2. There is always a node to try. If all fail, it is the one with the shortest remaining pause.
- * 3. The client stays at its node until that fails or is overloaded.
+ * 3. The client stays at its node until that fails, or asks it to move because other nodes have fewer subscribers.
  * 4. Nodes are chosen partly at random. Loads are slightly outdated, and otherwise all clients would move to the same
  * node.
  */
@@ -92,9 +89,9 @@ export class Pool {
     return this.#home
   }
 
-  /** Switches to the node that `better` returned. */
-  move(url: string): void {
-    if (this.#nodes.has(url)) this.#home = url
+  /** Leaves this node, although it works. It stays a candidate, because another of its workers may have room. */
+  release(url: string): void {
+    if (this.#home === url) this.#home = undefined
   }
 
   #choose(nowMs: number, besides: ReadonlySet<string>): string {
@@ -134,8 +131,8 @@ export class Pool {
       reported.add(url)
       const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
       if (!node) continue
-      node.available = member.ready !== false && member.state !== 'down' && member.state !== 'suspect'
-      node.load = node.available ? member.subscribers : undefined
+      node.available = member.ready !== false && !/^(down|left|suspect)$/.test(member.state ?? '')
+      node.load = node.available ? member.subscribers && member.subscribers / (member.weight || 1) : undefined
       node.observes = member.observes === true
     }
     for (const node of this.#nodes.values()) {
@@ -148,21 +145,12 @@ export class Pool {
     return [...this.#nodes.values()].filter((node) => !node.proven && node.available).map(({ url }) => url)
   }
 
-  /** Returns a less loaded node if a client at `url` should move there. Mostly returns undefined. */
-  better(url: string, nowMs: number): string | undefined {
-    const { tolerance, gain } = poolSettings
-    const able = [...this.#nodes.values()].filter(
-      (node) => node.proven && node.available && node.load !== undefined && node.avoidUntilMs <= nowMs,
-    )
-    const loaded = preferred(able)
-    const own = loaded.find((node) => node.url === url)?.load
-    const isAtMember = able.some((node) => node.url === url && !loaded.includes(node))
-    if (own === undefined) return isAtMember && this.#random() < gain ? this.#twoChoices(loaded).url : undefined
-    const mean = loaded.reduce((sum, { load = 0 }) => sum + load, 0) / loaded.length
-    // One client more or less does not justify a move.
-    if (own <= mean * (1 + tolerance) || own < mean + 1) return undefined
-    if (this.#random() >= (gain * (own - mean)) / own) return undefined
-    return this.#twoChoices(loaded.filter(({ load = 0 }) => load < mean)).url
+  /** True if this is a member, and the client could use an observer instead. */
+  hasObserverFor(url: string, nowMs: number): boolean {
+    const isUsable = (node: Node): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
+    const nodes = [...this.#nodes.values()].filter(isUsable)
+    // A URL without a load is not a node of the cluster, but a proxy.
+    return nodes.some((node) => node.url === url && node.load !== undefined && !preferred(nodes).includes(node))
   }
 
   #add(url: string, given: boolean): Node | undefined {

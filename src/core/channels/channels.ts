@@ -251,6 +251,17 @@ export class Channels extends ChannelMap {
     else this.#discard(entry)
   }
 
+  /** Undoes as much of `keep` as has happened before it threw. The key is released, so that a retry is stored. */
+  abandon(entry: Entry): void {
+    if (entry.kept) return
+    for (const name of namesIn(entry.channel)) {
+      const ring = this.find(entry.database, name)?.ring
+      if (ring?.at(ring.find(entry))?.is(entry)) ring.remove(entry)
+    }
+    this.keys.release(entry)
+    entry.origin.drop(entry.seq)
+  }
+
   #insert(entry: Entry): void {
     const { channelRef } = entry
     // Usually the channel existed when the message arrived.

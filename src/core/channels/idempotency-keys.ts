@@ -90,6 +90,10 @@ export class IdempotencyKeys {
       if (holder.origin === origin && holder.seq <= seq) this.#release(name, holder)
   }
 
+  release(entry: Entry): void {
+    if (this.holds(entry)) this.#release(nameOf(entry), entry)
+  }
+
   #release(name: string, holder: Entry): void {
     this.#holders.delete(name)
     this.count(holder.database, -costs.key - name.length)

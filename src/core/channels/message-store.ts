@@ -1,5 +1,6 @@
 import { auditChannels, auditCommitted, auditMemory } from '../invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
+import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import type { MessageStoreOptions } from './answer-builder.js'
@@ -11,6 +12,8 @@ export interface CommitListener {
   commit(entry: Entry, nowMs: number): void
   /** The last one repeats a key. */
   repeats(): void
+  /** The log has changed in another way than by a commit. */
+  restart(): void
 }
 
 /** Messages in one order, with their channels and subscribers. */
@@ -32,6 +35,7 @@ export class MessageStore {
       context.onPresence,
     )
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
+    orderedLog.slabs.onFailure = (error) => context.results.contain(error)
   }
 
   commit(entry: Entry): Entry | undefined {
@@ -42,15 +46,37 @@ export class MessageStore {
     if (entry.extra.ttlMs !== undefined && this.hasClusterClock)
       entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
     results.counters.committed++
-    this.listener?.commit(entry, results.nowMs)
-    const first = this.channels.keep(entry, results.nowMs)
-    if (first) this.listener?.repeats()
-    return first
+    try {
+      if (entry.contentBytes === 0) return this.#lose(entry)
+      this.listener?.commit(entry, results.nowMs)
+      const first = this.channels.keep(entry, results.nowMs)
+      if (first) this.listener?.repeats()
+      return first
+    } catch (error) {
+      results.contain(error)
+      return this.#lose(entry)
+    }
+  }
+
+  /** A bug keeps this message from its subscribers, so they receive a gap. Observers learn of it when they follow again. */
+  #lose(entry: Entry): undefined {
+    const { origin, seq } = entry
+    origin.failedSeq = Math.max(origin.failedSeq, seq)
+    this.channels.abandon(entry)
+    this.skip(origin, [], seq)
+    this.listener?.restart()
   }
 
   /** Adds a message that other nodes have committed. What they decided about its key stands. */
   adopt(entry: Entry): void {
-    this.channels.adopt(entry, this.context.results.nowMs)
+    const { results } = this.context
+    try {
+      if (entry.contentBytes === 0 && entry.seq <= entry.origin.failedSeq) this.#lose(entry)
+      else this.channels.adopt(entry, results.nowMs)
+    } catch (error) {
+      results.contain(error)
+      this.#lose(entry)
+    }
   }
 
   /** Other nodes evicted messages that never came here: those below the floors, and all up to `lost`. */
@@ -59,6 +85,12 @@ export class MessageStore {
     if (lost <= origin.evictedUpTo) return
     origin.evictedUpTo = lost
     this.channels.touchAll()
+  }
+
+  /** Cursors older than `horizon` get a gap from now on, and so do the subscribers that have been waiting at `before`. */
+  raiseHorizon(horizon: number, before: Position): void {
+    this.orderedLog.raiseHorizon(horizon)
+    if (before.time < horizon) this.channels.touchAll()
   }
 
   /** Evicts old messages and removes idle channels. */

@@ -80,6 +80,19 @@ export class Subscribers {
   }
 
   poll(poll: Poll): void {
+    try {
+      this.#poll(poll)
+    } catch (error) {
+      this.#fail(error, [poll.subscriber])
+    }
+  }
+
+  #fail(error: unknown, subscribers: readonly Subscriber[]): void {
+    for (const subscriber of subscribers) this.cancel(subscriber)
+    this.#results.contain(error, subscribers)
+  }
+
+  #poll(poll: Poll): void {
     const last = this.#last && isSame(this.#last.poll, poll) ? this.#last : undefined
     if (last?.answer) {
       this.#results.answer([poll.subscriber], last.answer)
@@ -264,7 +277,16 @@ export class Subscribers {
     }
   }
 
-  #wakeAudience({ channels, subscriptions }: Audience, before: Position): void {
+  #wakeAudience(audience: Audience, before: Position): void {
+    try {
+      this.#deliver(audience, before)
+    } catch (error) {
+      const subscribers = audience.subscriptions.map(({ subscriber }) => subscriber)
+      this.#fail(error, subscribers)
+    }
+  }
+
+  #deliver({ channels, subscriptions }: Audience, before: Position): void {
     const streams: Subscriber[] = []
     const groups = new Map<number, Group>()
     for (const subscription of subscriptions) {

@@ -2,10 +2,13 @@ import type { MessageStore } from '../channels/message-store.js'
 import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
+import type { NodeId } from '../log/node-id.js'
+import { shownMs } from '../options.js'
 import {
   byName,
   type MemberStatus,
   type Now,
+  noInfo,
   ownStatus,
   type Poll,
   type Publish,
@@ -20,6 +23,7 @@ const tooManyDatabases = overloaded('databases', 'there are too many databases')
 /** The log on NATS JetStream: one stream for each database. */
 export class JetStreamLog implements ReplicatedLog {
   draining = false
+  info = noInfo
   readonly #databases = new Map<string, Database>()
   /** The database that each subscriber asked last. */
   readonly #asked = new WeakMap<Subscriber, Database>()
@@ -211,18 +215,10 @@ export class JetStreamLog implements ReplicatedLog {
   /** What this node tells the others. */
   get announcement(): Announcement {
     const { self, options } = this.context
-    const subscribers = this.#sum(({ waiting }) => waiting)
+    const { name, url } = options
     const ready = this.unready === undefined
     const leaseDatabases = [...this.#databases.keys()].filter(isLeaseDatabase)
-    return {
-      id: self,
-      name: options.name,
-      url: options.url,
-      ready,
-      leaving: this.#leaving,
-      subscribers,
-      leaseDatabases,
-    }
+    return { id: self, name, url, ready, leaving: this.#leaving, info: this.info, leaseDatabases }
   }
 
   status(now: Now): LogState {
@@ -270,11 +266,13 @@ const othersMax = 4096
 interface Other {
   announcement: Announcement
   heardMs: number
+  /** True once its silence has been logged. */
+  isLost?: true
 }
 
 /** The other nodes on the same log. Clients spread over them, and the oldest one announces the members of presence channels. */
 class KnownNodes {
-  readonly #others = new Map<string, Other>()
+  readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
 
   constructor(readonly log: JetStreamLog) {}
@@ -291,15 +289,37 @@ class KnownNodes {
   tick(nowMs: number): void {
     if (nowMs < this.nextMs) return
     this.announce(nowMs)
-    const { retentionMs } = this.log.context.options
-    for (const [id, { heardMs }] of this.#others) if (nowMs - heardMs > retentionMs) this.#others.delete(id)
+    const { options } = this.log.context
+    const announced = [...this.#others.values()].map(({ announcement }) => announcement)
+    const removed = [this.log, ...announced].flatMap(({ info }) => info.removed)
+    for (const [id, other] of this.#others) {
+      if (this.#isAlive(other, nowMs)) continue
+      this.#reportLoss(other)
+      const isOver = nowMs - other.heardMs >= shownMs(other.announcement.leaving, options)
+      if (isOver || removed.includes(id)) this.#others.delete(id)
+    }
+  }
+
+  #isAlive({ announcement, heardMs }: Other, nowMs: number): boolean {
+    return !announcement.leaving && nowMs - heardMs < this.log.context.options.suspectMs
+  }
+
+  /** While this node cannot reach NATS, the silence of the others says nothing about them. */
+  #reportLoss(other: Other): void {
+    const { leaving, name } = other.announcement
+    if (leaving || other.isLost || this.log.away) return
+    other.isLost = true
+    this.log.context.results.report('member_lost', { name, why: 'it is silent' })
   }
 
   heard(announcement: Announcement, nowMs: number): void {
     if (announcement.id === this.log.announcement.id) return
     // A restarted node replaces its entry from before.
     for (const [id, other] of this.#others)
-      if (other.announcement.name === announcement.name && id < announcement.id) this.#others.delete(id)
+      if (other.announcement.name === announcement.name && id < announcement.id) {
+        this.#reportLoss(other)
+        this.#others.delete(id)
+      }
     if (this.#others.size < othersMax || this.#others.has(announcement.id))
       this.#others.set(announcement.id, { announcement, heardMs: nowMs })
   }
@@ -313,14 +333,14 @@ class KnownNodes {
   }
 
   statuses(nowMs: number): MemberStatus[] {
-    const rest = { ...ownStatus, address: '' }
-    const { leaving: _, leaseDatabases: _own, ...own } = this.log.announcement
-    const others = [...this.#others.values()].map(({ announcement, heardMs }): MemberStatus => {
-      const { leaving, leaseDatabases: _, ...announced } = announcement
-      const isAlive = !leaving && nowMs - heardMs < this.log.context.options.suspectMs
-      const state = leaving ? 'down' : isAlive ? 'alive' : 'suspect'
-      return { ...announced, ...rest, self: false, state, inView: isAlive, heardMs: Math.round(nowMs - heardMs) }
+    const describe = ({ id, name, url, ready, info }: Announcement): MemberStatus => {
+      return { id, name, address: '', url, ready, ...info, ...ownStatus }
+    }
+    const others = [...this.#others.values()].map((other): MemberStatus => {
+      const inView = this.#isAlive(other, nowMs)
+      const state = other.announcement.leaving ? 'left' : inView ? 'alive' : 'suspect'
+      return { ...describe(other.announcement), self: false, state, inView, heardMs: Math.round(nowMs - other.heardMs) }
     })
-    return [{ ...own, ...rest }, ...others].sort(byName)
+    return [describe(this.log.announcement), ...others].sort(byName)
   }
 }

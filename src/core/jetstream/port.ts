@@ -1,6 +1,7 @@
 import type { Code } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OwnedMessage } from '../log/record.js'
+import type { NodeInfo } from '../peer-messages.js'
 
 /** Maximum number of messages in a `Batch`. */
 export const messagesMax = 1000
@@ -48,7 +49,7 @@ export interface Announcement {
   readonly url: string
   readonly ready: boolean
   readonly leaving: boolean
-  readonly subscribers: number
+  readonly info: NodeInfo
   /** The databases in which it has opened leases. The announcer must read them, too. */
   readonly leaseDatabases: readonly string[]
 }

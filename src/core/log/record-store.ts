@@ -77,6 +77,8 @@ export class RecordStore {
   /** Cells that were released in this step. */
   #gone: number[] = []
   count = 0
+  /** Is told of a bug that has cost a record its content. */
+  onFailure: (error: unknown) => void = () => {}
 
   get size(): number {
     return this.#slabs.length - this.#numbers.length
@@ -333,6 +335,16 @@ export class Entry {
     this.origin.slabs.arena.release(this.slab, this.index)
   }
 
+  /** Drops the content, because storing or reading it has thrown. Every node that commits it without content reports a gap. */
+  fail(error: unknown): void {
+    const { slab, index, origin } = this
+    this.strip()
+    slab.lengths[index] = 0
+    slab.headLengths[index] = 0
+    origin.failedSeq = Math.max(origin.failedSeq, this.seq)
+    origin.slabs.onFailure(error)
+  }
+
   record(): Record {
     const { database, channel, head, tail, seq, time, extra } = this
     const { key, digest = '', traceparent, ttlMs, seen, holdMs, more } = extra
@@ -382,7 +394,11 @@ export const entryOf = (
   slab.headLengths[index] = head.length
   if (key !== undefined || traceparent !== undefined || ttlMs !== undefined || more !== undefined)
     setExtra(slab, index, extraOf(message))
-  if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
+  try {
+    if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
+  } catch (error) {
+    entry.fail(error)
+  }
   return entry
 }
 
@@ -400,6 +416,8 @@ export class OriginLog {
   committed = 0
   /** All channels: records up to here may be evicted, and no channel remembers it. An older cursor hears of a gap. */
   evictedUpTo = 0
+  /** The latest record that a bug has cost its content at this node. */
+  failedSeq = 0
   /** The origin was forgotten up to here before it returned. A cursor that does not name it has read these records. */
   forgotten = 0
   /** Lamport time of the last record. */

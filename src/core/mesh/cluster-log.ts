@@ -9,11 +9,22 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import { Followers } from '../observer/followers.js'
 import type { CoreOptions } from '../options.js'
-import type { Direct, Forward, KnownMember, ObserverState, Pulse, SourceClocks, View } from '../peer-messages.js'
-import type { Now, Poll, Resubscribe, Subscriber } from '../protocol.js'
+import type {
+  Direct,
+  Forward,
+  KnownMember,
+  ObserverState,
+  Pulse,
+  Roster,
+  SourceClocks,
+  View,
+  ViewId,
+} from '../peer-messages.js'
+import { type Now, noInfo, type Poll, type Resubscribe, type Subscriber } from '../protocol.js'
 import { stopping } from '../publishing.js'
 import type { Results } from '../results.js'
 import type { FailureDetector } from './failure-detector.js'
+import type { Quorum } from './quorum.js'
 import type { Staging } from './state-transfer.js'
 import { Tombstones } from './tombstones.js'
 
@@ -23,6 +34,7 @@ const newsMs = 2000
 /** What members and observers have in common: one store has all messages of the cluster, and observers may follow. */
 export abstract class ClusterLog {
   draining = false
+  info = noInfo
   /** True while this node has all messages that it should have. */
   isCaughtUp = false
   /** Why this node serves no clients although it is caught up. */
@@ -74,6 +86,8 @@ export abstract class ClusterLog {
   /** What observers learn of the clocks. */
   abstract readonly clockTimes: SourceClocks
   abstract readonly viewMembers: readonly KnownMember[]
+  /** Observers that do not follow this node, as far as other nodes have reported them. */
+  protected abstract readonly reportedObservers: readonly ObserverState[]
   /** This node knows all members that there were at this time. */
   abstract readonly currentMs: number
   /** See `Pong`. */
@@ -161,15 +175,14 @@ export abstract class ClusterLog {
     return auditOrigins(this.orderedLog)
   }
 
-  /** Subscribers that wait at this node, also at its workers. Workers are observers with the URL of this node. */
-  get waiting(): number {
-    const workers = this.followers.known.filter(({ url }) => url === this.options.url)
-    return workers.reduce((sum, { subscribers }) => sum + subscribers, this.store.subscribers.waiting)
-  }
-
-  /** The observers behind this node, without its workers. */
+  /** The observers behind this node, without its workers. Workers are observers with the URL of this node. */
   get otherObservers(): readonly ObserverState[] {
     return this.followers.known.filter(({ url }) => url !== this.options.url)
+  }
+
+  /** All observers of the cluster. One that has just changed its source is reported twice, and the newer report counts. */
+  get allObservers(): readonly ObserverState[] {
+    return [...new Map([...this.reportedObservers, ...this.otherObservers].map((each) => [each.id, each])).values()]
   }
 }
 
@@ -182,9 +195,12 @@ export interface MemberContext extends ClusterLog {
   readonly staging: Staging
   readonly viewChange: {
     readonly view: View
+    readonly promised: ViewId
+    readonly roster: Roster
     readonly frozen: boolean
     readonly isOut: boolean
     readonly tooFew: number | undefined
+    quorumWith(members: readonly NodeId[]): Quorum
   }
   send(to: readonly NodeId[], message: Direct): void
 }

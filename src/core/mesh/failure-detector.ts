@@ -1,5 +1,5 @@
 import type { NodeId } from '../log/node-id.js'
-import type { CoreOptions } from '../options.js'
+import { type CoreOptions, shownMs } from '../options.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 
 /** What this node knows about another one. */
@@ -21,6 +21,10 @@ export class Member {
   neighbour: NodeId | undefined
   /** True if the node was restarted. This life is dead, whatever others report. */
   superseded = false
+  /** True if an operator has removed it. A sign of life undoes that. */
+  isRemoved = false
+  /** What the log and the dialer were last told of it, so that each change is reported once. */
+  reported: 'alive' | 'lost' | 'forgotten' = 'alive'
   /** True if its state was not passed on yet. */
   isNew = true
   /** It joins no view before this time. */
@@ -51,6 +55,8 @@ export class Member {
     this.state = state
     this.aliveMs = nowMs
     this.refusals = 0
+    this.isRemoved = false
+    this.reported = 'alive'
     this.hears.clear()
     for (const id of state.hears) this.hears.add(id)
     return true
@@ -97,6 +103,8 @@ export class FailureDetector {
   readonly #peers = new Map<NodeId, Member>()
   /** A link may be up before its first heartbeat. */
   readonly #links = new Set<NodeId>()
+  /** Removed nodes that this node has never heard of. The roster of `--min-members` may still list them. */
+  readonly #removedUnknown = new Set<NodeId>()
 
   constructor(
     readonly self: NodeId,
@@ -111,6 +119,28 @@ export class FailureDetector {
   /** False if the node leaves, refuses connections, or has been silent for `silenceMs`. */
   showsLife(peer: Member, nowMs: number, silenceMs = this.options.suspectMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
+  }
+
+  /** True if this incarnation will not return: it has left, was removed, or has been silent for `goneMs`. */
+  isGone(id: NodeId, nowMs: number): boolean {
+    const peer = this.#peers.get(id)
+    if (!peer) return this.#removedUnknown.has(id)
+    return peer.state.leaving || this.isForgotten(peer, nowMs)
+  }
+
+  /** True if the status no longer shows this node. Its entry stays, so that old gossip cannot bring it back. */
+  isForgotten(peer: Member, nowMs: number): boolean {
+    const isOver = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
+    return peer.isRemoved || (isOver && !this.showsLife(peer, nowMs))
+  }
+
+  /** Applies the removals that an operator has asked for at any node. A node that shows life is not removed. */
+  remove(ids: readonly NodeId[], nowMs: number): void {
+    for (const id of ids) {
+      const peer = this.#peers.get(id)
+      if (peer) peer.isRemoved = !this.isAlive(peer, nowMs)
+      else this.#removedUnknown.add(id)
+    }
   }
 
   get(id: NodeId): Member | undefined {
@@ -164,7 +194,8 @@ export class FailureDetector {
   /** This node was paused, so the silence of the others does not count. */
   resetTimers(nowMs: number): void {
     for (const peer of this.#peers.values()) {
-      if (peer.aliveMs > Number.NEGATIVE_INFINITY) peer.aliveMs = nowMs
+      // A node that was already missing before the pause must not look alive again.
+      if (peer.reported === 'alive' && !peer.state.leaving) peer.aliveMs = nowMs
       if (peer.linked) peer.heardMs = nowMs
     }
   }
@@ -318,9 +349,8 @@ export class FailureDetector {
    * here. A silent node may be cut off, until `goneMs` have passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
-    for (const { state, superseded, refused, id, aliveMs } of this.#peers.values())
-      if (!state.leaving && !superseded && !refused && !view.includes(id) && nowMs - aliveMs < this.options.goneMs)
-        return true
+    for (const { superseded, refused, id } of this.#peers.values())
+      if (!superseded && !refused && !view.includes(id) && !this.isGone(id, nowMs)) return true
     return false
   }
 

@@ -72,13 +72,16 @@ export class Gossip {
 const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: number): MemberState => {
   const { self, options, lamport, viewChange, now } = mesh
   const { name, address, url } = options
-  const { id: view, members } = viewChange.view
+  const { roster, isOut, promised } = viewChange
+  const { members } = viewChange.view
+  // As in `Leave`, a node that leaves names the last view that it may have joined.
+  const view = isOut ? promised : viewChange.view.id
   const ready = mesh.isCaughtUp && !mesh.draining
-  const own = { id: self, name, address, url, counter, ready, leaving: viewChange.isOut }
+  const own = { id: self, name, address, url, counter, ready, leaving: isOut, roster, info: mesh.info }
   // A node that joins may hold copies from a former cluster with a later clock. Others check them against this time.
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
-  return { ...own, view, members, hears, have: reachOf(mesh), subscribers: mesh.waiting, clocks }
+  return { ...own, view, members, hears, have: reachOf(mesh), observers: mesh.otherObservers, clocks }
 }
 
 /** Returns the median. Of an even number it is the greater middle value, because time should not go back. */

@@ -2,7 +2,7 @@ import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
-import type { Sync } from '../peer-messages.js'
+import type { LogEnd, Sync } from '../peer-messages.js'
 import type { CatchUp, Decision } from './catch-up.js'
 import type { MemberContext } from './cluster-log.js'
 import type { OwnLog, Replication } from './replication.js'
@@ -21,6 +21,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
+  // A joining node may have copied an origin that the members have forgotten since. Its ids must not name that origin.
+  if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
   // The holes of closed logs are passed last. Nodes know their times differently, so ids would differ otherwise.
   const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, open)
@@ -33,17 +35,22 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
     const origin = tombstones.returned(id, seq)
     if (origin) store.channels.forget(origin, seq)
   }
-  for (const [id, seq] of sync.forget) {
-    const origin = members.includes(id) ? undefined : tombstones.forget(id, seq, now.ms)
-    if (origin) store.channels.forget(origin)
-  }
+  forget(mesh, sync)
   tombstones.begin(members)
-  orderedLog.raiseHorizon(sync.horizon)
+  store.raiseHorizon(sync.horizon, before)
   lamport.witness(Math.max(sync.time, sync.horizon))
   lamport.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0
   mesh.replication.begin(sync.target)
   store.subscribers.wake(before)
+}
+
+const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: readonly LogEnd[] = []): void => {
+  for (const [id, seq] of sync.forget) {
+    const isKept = sync.members.includes(id) || except.some(([kept]) => kept === id)
+    const origin = isKept ? undefined : tombstones.forget(id, seq, now.ms)
+    if (origin) store.channels.forget(origin)
+  }
 }
 
 /**

@@ -14,13 +14,15 @@ import {
   knownMember,
   type MemberMessage,
   type MemberState,
+  type ObserverState,
   type Pulse,
   type SourceClocks,
   type Sync,
   sameView,
+  type ViewId,
   viewText,
 } from '../peer-messages.js'
-import { byName, type MemberStatus, type Now, ownStatus, type Publish } from '../protocol.js'
+import { byName, flattenInfo, type MemberStatus, type Now, ownStatus, type Publish } from '../protocol.js'
 import { Publishing } from '../publishing.js'
 import { ForwardedPublisher } from '../results.js'
 import { CatchUp, type Decision } from './catch-up.js'
@@ -115,6 +117,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const state = id === this.self ? this.options : this.members.get(id)?.state
       return state ? [knownMember(id, state)] : []
     })
+  }
+
+  protected get reportedObservers(): readonly ObserverState[] {
+    return this.members.living(this.now.ms).flatMap(({ state }) => state.observers)
   }
 
   /** A new member needs a new view. While all members report this one, there is none. */
@@ -268,7 +274,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         this.#takeCopies(from, message)
         break
       case 'leave':
-        this.#takeLeave(from)
+        this.#takeLeave(from, message.promised)
         break
       default:
         message satisfies never
@@ -298,10 +304,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     }
   }
 
-  #takeLeave(from: NodeId): void {
+  #takeLeave(from: NodeId, view: ViewId): void {
     const { members, gossip, viewChange, now } = this
     const peer = members.get(from)
-    peer?.update({ ...peer.state, leaving: true, counter: Number.MAX_SAFE_INTEGER }, now.ms)
+    peer?.update({ ...peer.state, leaving: true, ready: false, view, counter: Number.MAX_SAFE_INTEGER }, now.ms)
     gossip.touch()
     viewChange.check()
   }
@@ -326,6 +332,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     const { replicator } = replication
     for (const id of members.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     members.noteOtherViews(viewChange.view.members, nowMs)
+    this.#checkDepartures(nowMs)
     this.tombstones.findLaterRecords(nowMs)
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
     viewChange.tick()
@@ -334,6 +341,25 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.staging.clear(nowMs - leaseMs)
     if (this.readiness.check()) this.clocks.start()
     this.clocks.check()
+  }
+
+  /** Applies removals, warns of members that have failed, and stops dialling those that will not return. */
+  #checkDepartures(nowMs: number): void {
+    const { members, results } = this
+    for (const { info } of [this, ...members.living(nowMs).map(({ state }) => state)])
+      members.remove(info.removed, nowMs)
+    for (const peer of members.all()) {
+      const { id, state, reported } = peer
+      if (reported === 'forgotten' || members.isAlive(peer, nowMs)) continue
+      peer.reported = 'lost'
+      const why = peer.refused || peer.superseded ? 'its process has ended without a goodbye' : 'it is silent'
+      if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
+        results.report('member_lost', { name: state.name, why })
+      // A node that is merely silent is dialled for ever, so that even a very long split heals.
+      if (!(state.leaving || peer.isRemoved) || !members.isForgotten(peer, nowMs)) continue
+      peer.reported = 'forgotten'
+      results.emit({ type: 'forget', peer: id, address: state.address })
+    }
   }
 
   /** Sends a message directly if both ends hear each other, and otherwise through one neighbour. */
@@ -359,8 +385,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #sayGoodbye(): void {
-    this.viewChange.isOut = true
-    this.results.emit({ type: 'send', to: this.members.links, message: { type: 'leave' } })
+    const { viewChange, results, members } = this
+    viewChange.isOut = true
+    results.emit({ type: 'send', to: members.links, message: { type: 'leave', promised: viewChange.promised } })
   }
 
   install(sync: Sync, decisions: readonly Decision[]): void {
@@ -372,6 +399,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.isCaughtUp ||= sync.ready
     const members = view.members.map((id) => this.#nameOf(id))
     this.results.report('view_installed', { view: viewText(view.id), members })
+    if (sync.roster.hasLoss) this.results.report('majority_lost', { effect: 'every subscriber receives a gap' })
     this.readiness.checkService()
     this.publishing.release()
     this.replication.commit()
@@ -395,7 +423,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   status(now: Now): LogState {
-    const { draining, viewChange, publishing, otherObservers: observers } = this
+    const { draining, viewChange, publishing, allObservers } = this
     const { refusals } = this.readiness.dialled
     const { aheadSeconds } = this.clocks
     const { id, members } = viewChange.view
@@ -406,7 +434,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       ...(refusals.length > 0 && { refusals }),
       ...(aheadSeconds !== undefined && { clockAheadSeconds: aheadSeconds }),
       log: { kind: 'mesh' },
-      ...(observers.length > 0 && { observers }),
+      ...(allObservers.length > 0 && { observers: allObservers.map(flattenInfo) }),
       counters: { views: viewChange.installs },
       gauges: {
         subscribers: this.store.subscribers.waiting,
@@ -414,18 +442,18 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         unacknowledged_bytes: this.own.uncommittedBytes,
         queued_bytes: publishing.queue.bytes,
         staged_bytes: this.staging.bytes,
-        observers: observers.length,
+        observers: this.otherObservers.length,
       },
     }
   }
 
   /** Returns all known nodes, sorted by name. */
   #memberStatuses(nowMs: number): MemberStatus[] {
-    const { self, members, viewChange, replication, serves: ready, waiting: subscribers } = this
+    const { self, members, viewChange, replication, serves: ready, info } = this
     const alive = [self, ...members.living(nowMs).map((peer) => peer.id)]
     const unheardBy = (id: NodeId, hears: ReadonlySet<NodeId>): NodeId[] =>
       alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : []
-    const others = [...members.all()].filter(({ superseded }) => !superseded)
+    const others = [...members.all()].filter((peer) => !peer.superseded && !members.isForgotten(peer, nowMs))
     const statuses = others.map(
       (peer): MemberStatus => ({
         ...knownMember(peer.id, peer.state),
@@ -434,19 +462,25 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         ready: peer.state.ready,
         inView: viewChange.view.members.includes(peer.id),
         lag: replication.replicator.lag(peer.id),
-        subscribers: peer.state.subscribers,
+        ...peer.state.info,
         heardMs: Math.round(nowMs - peer.aliveMs),
         unheard: unheardBy(peer.id, peer.hears),
       }),
     )
     const unheard = unheardBy(self, new Set(members.heard(nowMs)))
-    const own = { ...knownMember(self, this.options), ...ownStatus, ready, subscribers, unheard }
-    return [own, ...statuses].sort(byName)
+    const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
+    // A node that started after a crash knows the crashed node only from a roster. Operators must be able to remove it.
+    const all: MemberStatus[] = [own, ...statuses]
+    const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, inView: false } as const
+    for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes])
+      if (!members.isGone(id, nowMs) && all.every((known) => known.name !== name))
+        all.push({ id, name, address: '', url: '', ...absent })
+    return all.sort(byName)
   }
 
   #stateOf(peer: Member, nowMs: number): MemberStatus['state'] {
     if (this.members.isAlive(peer, nowMs)) return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'apart'
-    return peer.state.leaving || peer.refused ? 'down' : 'suspect'
+    return peer.state.leaving ? 'left' : peer.refused ? 'down' : 'suspect'
   }
 
   /** Only tests call this. I2 and I4 are checked where they could break, and reported as `invariant_broken`. */

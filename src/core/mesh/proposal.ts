@@ -5,6 +5,7 @@ import {
   compareViews,
   type DeadEnd,
   type LogEnd,
+  type Roster,
   type State,
   type Sync,
   sameView,
@@ -133,8 +134,9 @@ export class Proposal {
   }
 
   /** All states are here. Returns the target of the view. `ends`: what this node knows of dead origins. */
-  conclude(self: NodeId, ends: readonly DeadEnd[], closesLogs: boolean): Sync {
+  conclude(self: NodeId, ends: readonly DeadEnd[], roster: Roster): Sync {
     const states = [...this.states.values()]
+    const time = Math.max(...states.map((state) => state.time))
     // Of equal numbers, that of this node wins.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
@@ -166,13 +168,15 @@ export class Proposal {
       decided: wanted.map(({ committed }) => committed.seq),
       deciders: wanted.map(({ committed }) => committed.by),
       views: this.members.map((id) => this.states.get(id)?.view ?? this.id),
-      time: Math.max(...states.map(({ time }) => time)),
+      time,
       ready: states.some(({ ready }) => ready),
       forget: [...done, ...[...forgotten].filter((end) => !isInTarget(end))],
-      horizon: this.#horizon(done),
+      // R11: a horizon beyond all times so far gives every existing cursor a gap.
+      horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
-      closed: closesLogs ? this.#closed(wanted) : [],
+      closed: roster.nodes.length > 0 ? this.#closed(wanted) : [],
+      roster,
     }
     return this.sync
   }

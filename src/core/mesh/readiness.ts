@@ -1,6 +1,6 @@
 import type { Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
-import { sameView } from '../peer-messages.js'
+import { type NamedNode, sameView } from '../peer-messages.js'
 import type { Dialled } from '../protocol.js'
 import type { CatchUp } from './catch-up.js'
 import type { MemberContext } from './cluster-log.js'
@@ -13,6 +13,14 @@ export const tooFewMembers = (count: number, { minMembers }: CoreOptions): Refus
   reason: `this node has ${count} of the ${minMembers} members that --min-members demands`,
 })
 
+const awaiting = (nodes: readonly NamedNode[]): Refusal => {
+  const names = nodes.map(({ name }) => name)
+  const reason =
+    `too few members remember the latest messages (--min-members), so this node waits for ${names.join(' and ')}. ` +
+    `To go on without ${nodes.length > 1 ? 'them' : 'that node'}, run: carillon remove ${names.join(' ')}`
+  return { code: 'not_ready', reason }
+}
+
 type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
 
 /**
@@ -22,6 +30,8 @@ type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
  */
 export class Readiness {
   dialled: Dialled = { refusals: [], isUndecided: false }
+  /** The absent nodes that keep this node from being ready. See `Quorum`. */
+  awaited: readonly NamedNode[] = []
   readonly #mesh: ReadinessContext
   readonly #startedMs: number
   #hadPeer = false
@@ -51,8 +61,16 @@ export class Readiness {
     const members = Math.min(length, viewChange.tooFew ?? length)
     this.#hadPeer ||= length > 1
     const isRefused = isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
-    const lack = members < options.minMembers ? tooFewMembers(members, options) : undefined
+    const lack = members < options.minMembers ? this.#explainLack(members) : undefined
+    if (!lack) this.awaited = []
     this.#mesh.hinder(isRefused ? notCaughtUp : lack)
+  }
+
+  #explainLack(count: number): Refusal {
+    const { viewChange, members, options, now, self } = this.#mesh
+    const reachable = [self, ...members.reachable(now.ms).map(({ id }) => id)]
+    this.awaited = reachable.length < options.minMembers ? [] : viewChange.quorumWith(reachable).awaited
+    return this.awaited.length > 0 ? awaiting(this.awaited) : tooFewMembers(count, options)
   }
 
   /** Returns true if this node has just become the first ready node of its cluster. */

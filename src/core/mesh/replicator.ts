@@ -128,7 +128,12 @@ export class Replicator {
       if (entry === undefined) break
       bytes += entry.size
       if (records.length > 0 && bytes > this.options.frameBytes) break
-      records.push(entry.record())
+      try {
+        records.push(entry.record())
+      } catch (error) {
+        entry.fail(error)
+        records.push(entry.record())
+      }
     }
     return records
   }

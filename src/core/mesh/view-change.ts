@@ -1,8 +1,18 @@
 import type { NodeId } from '../log/node-id.js'
-import { compareViews, type Direct, type State, type Sync, sameView, type View, type ViewId } from '../peer-messages.js'
+import {
+  compareViews,
+  type Direct,
+  type Roster,
+  type State,
+  type Sync,
+  sameView,
+  type View,
+  type ViewId,
+} from '../peer-messages.js'
 import { type CatchUp, type Decision, decisionsOf, reachOf } from './catch-up.js'
 import type { MemberContext } from './cluster-log.js'
 import { Proposal, TargetView } from './proposal.js'
+import { assessQuorum, type Quorum } from './quorum.js'
 
 /** A difference between the view and the reachable nodes must last this long before it counts. */
 const settleMs = 100
@@ -19,6 +29,9 @@ const rankMs = 1500
 const forgetMs = 10_000
 const excludeLeastMs = 1000
 const excludeMostMs = 30_000
+
+/** What a node remembers of the last view whose messages it has held, whether or not that view was installed. */
+type Accepted = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
   readonly catchUp: CatchUp
@@ -37,9 +50,11 @@ export class ViewChange {
   isOut = false
   /** This node was paused for so long that the others may have evicted what it still receives in this view. */
   pausedTooLong = false
-  /** Set while this node would propose a view, but reaches only so many members. */
+  /** Set while this node would propose a view, but has too few members, or too few with a vote: at most this many. */
   tooFew: number | undefined
-  #accepted: Pick<State, 'accepted' | 'closed'>
+  #accepted: Accepted
+  /** The value of `frozen` before the current promise. */
+  #wasFrozen = false
   readonly #mesh: ViewChangeContext
   readonly #targetView: TargetView
   #promisedMs = 0
@@ -59,7 +74,11 @@ export class ViewChange {
     this.#targetView = new TargetView(mesh.members)
     this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
     this.promised = this.view.id
-    this.#accepted = { accepted: this.view.id, closed: [] }
+    this.#accepted = { accepted: this.view.id, closed: [], roster: { founder: mesh.self, nodes: [], hasLoss: false } }
+  }
+
+  get roster(): Roster {
+    return this.#accepted.roster
   }
 
   get #nowMs(): number {
@@ -108,6 +127,8 @@ export class ViewChange {
   #mayForget(): boolean {
     const { options, tombstones, members } = this.#mesh
     const ids = this.view.members
+    // A removed node leaves the roster only with a view. Until then the cluster would count with its old size.
+    if (this.roster.nodes.some(({ id }) => members.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     return this.#nowMs - this.#installedMs > restMs && tombstones.expired(members, ids, ids, this.#nowMs).length > 0
   }
@@ -125,8 +146,8 @@ export class ViewChange {
 
   #propose(members: readonly NodeId[]): void {
     const mesh = this.#mesh
-    if (members.length < mesh.options.minMembers) {
-      this.tooFew = members.length
+    if (members.length < mesh.options.minMembers || this.quorumWith(members).awaited.length > 0) {
+      this.tooFew = Math.min(members.length, mesh.options.minMembers - 1)
       return
     }
     this.#attempts++
@@ -137,13 +158,38 @@ export class ViewChange {
     this.#promise(id, members)
     this.#proposal = proposal
     this.#broadcast({ type: 'propose', id, members }, proposal)
-    this.onState(mesh.self, viewState(mesh, id, members, this.#accepted))
+    this.onState(mesh.self, this.#describe(id, members))
+  }
+
+  /**
+   * Assesses a view of this node and these members. `states` are their answers to the proposal. Without them, the
+   * states come from gossip, which may be a heartbeat old.
+   */
+  quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
+    const { self, options, members } = this.#mesh
+    const { view, roster } = this
+    const others = ids.flatMap((id) => {
+      const known = members.get(id)?.state
+      return known ? { ...known, ...states?.get(id), id } : []
+    })
+    const staysInView = (id: NodeId): boolean => {
+      const known = members.get(id)?.state
+      const gossiped = { view: known?.view ?? view.id, wasFrozen: id === self && this.frozen }
+      const { view: its, wasFrozen } = states?.get(id) ?? gossiped
+      return (known?.leaving || ids.includes(id)) && !wasFrozen && sameView(its, view.id)
+    }
+    return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
+      minMembers: options.minMembers,
+      isHandedOver: view.members.length >= options.minMembers && view.members.every(staysInView),
+      isGone: (id) => members.isGone(id, this.#nowMs),
+    })
   }
 
   #promise(id: ViewId, members: readonly NodeId[]): void {
     this.#mesh.catchUp.begin(members)
     this.#mesh.staging.begin(members)
     this.promised = id
+    this.#wasFrozen = this.frozen
     this.frozen = true
     this.#promisedMs = this.#nowMs
     this.#proposal = undefined
@@ -160,7 +206,8 @@ export class ViewChange {
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer || !members.includes(this.#mesh.self) || !members.includes(from)) return
     if (this.#mesh.members.get(from)?.superseded) return
-    if (!this.frozen && this.#rejects(from, members)) {
+    // The goodbye of a node tells the others that it takes part in no later view. `quorumWith` relies on that.
+    if (this.isOut || (!this.frozen && this.#rejects(from, members))) {
       this.#mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
     }
@@ -168,7 +215,7 @@ export class ViewChange {
     if (order < 0) this.#mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
     if (order < 0 || (order === 0 && !this.frozen)) return
     if (order > 0) this.#promise(id, members)
-    if (!this.#sync) this.#mesh.send([from], viewState(this.#mesh, id, members, this.#accepted))
+    if (!this.#sync) this.#mesh.send([from], this.#describe(id, members))
   }
 
   /** True if the proposer is excluded, or leaves out a reachable member that is older or, unlike it, ready. */
@@ -201,8 +248,9 @@ export class ViewChange {
     proposal.states.set(from, state)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
-    const { self, tombstones, isCaughtUp, options } = this.#mesh
-    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], options.minMembers > 1)
+    const { self, tombstones, isCaughtUp } = this.#mesh
+    const { roster } = this.quorumWith(proposal.members, proposal.states)
+    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], roster)
     proposal.sentMs = this.#nowMs
     this.#broadcast(sync, proposal)
     this.onSync(self, sync)
@@ -228,7 +276,7 @@ export class ViewChange {
     if (!sync) return
     this.#synced ||= this.#mesh.catchUp.target(sync, this.#decisions)
     if (!this.#synced) return
-    this.#accepted = { accepted: sync.id, closed: sync.closed }
+    this.#accepted = { accepted: sync.id, closed: sync.closed, roster: sync.roster }
     if (sync.id.proposer === this.#mesh.self) this.onSynced(this.#mesh.self, sync.id)
     else this.#mesh.send([sync.id.proposer], { type: 'synced', id: sync.id })
   }
@@ -251,7 +299,8 @@ export class ViewChange {
     this.frozen = false
     this.pausedTooLong = false
     this.tooFew = undefined
-    this.#accepted = { accepted: id, closed: sync.closed.filter(({ origin }) => !sync.members.includes(origin)) }
+    const closed = sync.closed.filter(({ origin }) => !sync.members.includes(origin))
+    this.#accepted = { accepted: id, closed, roster: { ...sync.roster, hasLoss: false } }
     this.#proposal = undefined
     this.#sync = undefined
     this.#installedMs = this.#nowMs
@@ -298,28 +347,24 @@ export class ViewChange {
       this.#mesh.results.report('member_stalled', { node: id })
     }
   }
-}
 
-/** Describes what this node holds, during a change to a view with these members. */
-const viewState = (
-  mesh: MemberContext,
-  id: ViewId,
-  members: readonly NodeId[],
-  accepted: Pick<State, 'accepted' | 'closed'>,
-): State => {
-  const { orderedLog, lamport, tombstones, isCaughtUp, now } = mesh
-  return {
-    type: 'state',
-    id,
-    view: mesh.viewChange.view.id,
-    have: orderedLog.reach(),
-    committed: orderedLog.committed.slice(),
-    // The clock of a node that is not ready does not count yet.
-    time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
-    ready: isCaughtUp,
-    expired: tombstones.expired(mesh.members, mesh.viewChange.view.members, members, now.ms),
-    horizon: orderedLog.horizon,
-    forgotten: tombstones.forgotten,
-    ...accepted,
+  /** Describes what this node holds, during a change to a view with these members. */
+  #describe(id: ViewId, members: readonly NodeId[]): State {
+    const { orderedLog, lamport, tombstones, isCaughtUp, now } = this.#mesh
+    return {
+      type: 'state',
+      id,
+      view: this.view.id,
+      have: orderedLog.reach(),
+      committed: orderedLog.committed.slice(),
+      // The clock of a node that is not ready does not count yet.
+      time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
+      ready: isCaughtUp,
+      expired: tombstones.expired(this.#mesh.members, this.view.members, members, now.ms),
+      horizon: orderedLog.horizon,
+      forgotten: tombstones.forgotten,
+      wasFrozen: this.#wasFrozen,
+      ...this.#accepted,
+    }
   }
 }

@@ -75,7 +75,7 @@ export class FollowedLog {
     const named = new Set(committed.map(([id]) => id))
     for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id), nowMs)
     tombstones.learnEnds(committed, deadEnds)
-    orderedLog.raiseHorizon(horizon)
+    store.raiseHorizon(horizon, before)
     orderedLog.passTime(time)
     store.subscribers.wake(before)
     return true

@@ -36,6 +36,7 @@ interface FollowedNode extends TransferContext {
   readonly refusal: Refusal | undefined
   readonly clockTimes: SourceClocks
   readonly viewMembers: readonly KnownMember[]
+  readonly allObservers: readonly ObserverState[]
   readonly behindMs: number
   readonly rank: number
   pulse(): Pulse
@@ -80,9 +81,15 @@ export class Followers implements CommitListener {
   receive(from: NodeId, message: ObserverMessage): void {
     if (message.type === 'follow') this.#follow(from, message)
     else if (message.type === 'unfollow') this.#unfollow(from)
-    else if (message.type === 'observers') this.#announced.set(from, message.observers)
+    else if (message.type === 'observers') this.#announce(from, message.observers)
     else if (message.type === 'forward') this.#forward(from, message)
     else if (message.type === 'ping') this.#pong(from, message.sentMs)
+  }
+
+  #announce(from: NodeId, observers: readonly ObserverState[]): void {
+    const { results } = this.#log
+    this.#announced.set(from, observers)
+    results.emit({ type: 'send', to: [from], message: { type: 'directory', observers: this.#log.allObservers } })
   }
 
   #pong(from: NodeId, sentMs: number): void {

@@ -18,7 +18,7 @@ import {
   type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
-import { byName, type DialRefusal, type Now, ownStatus, type Publish } from '../protocol.js'
+import { byName, type DialRefusal, flattenInfo, type Now, ownStatus, type Publish } from '../protocol.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 
@@ -139,6 +139,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly log: FollowedLog
   readonly source: Source
   readonly forwards: Forwards
+  /** All observers of the cluster, as the source named them last. */
+  #directory: readonly ObserverState[] = []
   /** When this node last sent its observers. */
   #presentMs = Number.NEGATIVE_INFINITY
   #pingedMs = Number.NEGATIVE_INFINITY
@@ -204,11 +206,13 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     return this.behindMs > this.options.suspectMs ? 1 : 2 * this.viewMembers.length
   }
 
-  /** This node and the observers that follow it. */
-  get observers(): readonly ObserverState[] {
-    const { self: id, options } = this
-    const { name, url } = options
-    return [{ id, name, url, ready: this.serves, subscribers: this.waiting }, ...this.otherObservers]
+  get #ownState(): ObserverState {
+    const { self: id, options, serves: ready, info } = this
+    return { id, name: options.name, url: options.url, ready, info }
+  }
+
+  protected get reportedObservers(): readonly ObserverState[] {
+    return [this.#ownState, ...this.#directory.filter(({ id }) => id !== this.self)]
   }
 
   /**
@@ -296,6 +300,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       case 'committed':
         if (isComplete) this.#commit(message)
         break
+      case 'directory':
+        this.#directory = message.observers
+        break
       case 'unfollowed':
         if (message.ready) this.#follow()
         else this.#leaveSource()
@@ -324,7 +331,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #present(): void {
     this.#presentMs = this.now.ms
-    this.send({ type: 'observers', observers: this.observers })
+    this.send({ type: 'observers', observers: [this.#ownState, ...this.otherObservers] })
     this.#ping([...this.source.candidates.keys()])
   }
 
@@ -412,7 +419,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = this
-    const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, subscribers: this.waiting }
+    const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, ...this.info }
     const behindMs = Math.round(now.ms - this.#completeMs)
     const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
     const member = { ...ownStatus, self: false, ready: true, state, heardMs: behindMs } as const
@@ -426,7 +433,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         isCaughtUp: source.isComplete,
         ...(Number.isFinite(behindMs) && { behindMs }),
       },
-      observers: this.observers,
+      observers: this.allObservers.map(flattenInfo),
       ...(refusals.length > 0 && { refusals }),
       log: { kind: 'mesh' },
       counters: {},

@@ -1,6 +1,7 @@
 import type { Channel } from '../channels/channel.js'
 import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
 import type { CoreOptions } from '../options.js'
+import type { Results } from '../results.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** Minimum time between two lists of a room. */
@@ -47,7 +48,10 @@ export class Rooms {
   /** Until then nobody is removed, because other nodes may have leases that this one has not seen. */
   #cautiousUntilMs = 0
 
-  constructor(private readonly options: CoreOptions) {}
+  constructor(
+    private readonly options: CoreOptions,
+    private readonly results: Pick<Results, 'contain'>,
+  ) {}
 
   changed(channel: Channel, isKept: boolean): void {
     const isLease = isLeaseDatabase(channel.database)
@@ -94,7 +98,12 @@ export class Rooms {
         return
       }
       if (room.isWriting || nowMs < room.dueMs || nowMs < room.listedMs + listPauseMs) continue
-      this.#check(room, nowMs, out)
+      try {
+        this.#check(room, nowMs, out)
+      } catch (error) {
+        room.listedMs = nowMs + this.options.presenceGraceMs
+        this.results.contain(error)
+      }
       left -= room.leases.size + 4
     }
   }

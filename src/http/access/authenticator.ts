@@ -34,6 +34,8 @@ export interface Identity {
   readonly untilMs?: number
   /** The subject of its token. */
   readonly subject?: string | undefined
+  /** Set if the client came with a ticket: the fingerprint of the key that signed it. */
+  readonly ticketKey?: string | undefined
   /** May read the whole state of the node. */
   readonly isAdmin?: boolean
   /** A trusted backend: `--publish-rate` does not apply. */

@@ -54,7 +54,7 @@ export class Connection {
   protocol: Protocol
   /** True when the last bytes are written, or the socket has closed. Further input is dropped. */
   ended = false
-  /** True if it closes after the next response; see `Connections.move`. */
+  /** True if it closes after the next response; see `HttpServer.move`. */
   isLeaving = false
   #held: Buffer | undefined
   #pauses = 0
@@ -341,12 +341,6 @@ export class Connections {
   /** Ends connections that have exceeded a time limit. Many may do so in the same moment. */
   check(nowMs: number): void {
     for (const connection of this) if (connection.isLate(nowMs)) this.workQueue.later(() => connection.expire())
-  }
-
-  /** Closes this many connections after their next response. Their clients then connect again. */
-  move(count: number): void {
-    const staying = [...this].filter(({ isLeaving }) => !isLeaving)
-    for (const connection of staying.slice(0, count)) connection.isLeaving = true
   }
 
   /** Closes idle connections now, and all others after their response. Resolves when none is left. */

@@ -62,7 +62,7 @@ class InProcessRequest extends HttpRequest {
     const { url, method = 'GET', headers = {} } = effect
     const body = Buffer.from(effect.body ?? '')
     const head = { method, url, headers, isHttp10: false, isLast: false, length: body.length, size: 0 }
-    super(context, { connection, finished() {} }, head)
+    super(context, { connection, hasPolled: false, finished() {} }, head)
     this.#body = body
   }
 

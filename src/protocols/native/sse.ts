@@ -8,7 +8,7 @@ import { Fields, refuse } from '../../json/fields.js'
 import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText } from '../subscribing.js'
 import { readQuery } from './poll.js'
-import { Frames, Subscriptions, subscriptionsOf } from './subscriptions.js'
+import { Frames, promisesToResume, Subscriptions, subscriptionsOf } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g
 
@@ -95,14 +95,17 @@ const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
 /** HTTP/1.0 has no chunks. PHP asks for a closed connection, and holds back events that come in chunks. */
 const formatFor = ({ head }: HttpRequest): EventFormat => (head.isHttp10 || head.isLast ? plainEvents : chunkedEvents)
 
+/** An `EventSource` says so by its header `Accept`, and reconnects by itself. A program such as curl does neither. */
+const isEventSource = ({ head, headers }: HttpRequest): boolean =>
+  head.method === 'GET' && /\btext\/event-stream\b/i.test(headers.accept ?? '')
+
 /**
  * Returns a temporary refusal as an event stream that breaks off after one event. An EventSource never reconnects
  * after an error status; after a stream that breaks off it does.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const isTemporary = refusal.status === 429 || refusal.status === 503
-  const asksForEvents = request.head.method === 'GET' && /\btext\/event-stream\b/i.test(request.headers.accept ?? '')
-  if (!isTemporary || !asksForEvents) return undefined
+  if (!isTemporary || !isEventSource(request)) return undefined
   const format = formatFor(request)
   return framed(streamHead(request, format), format.end(refusal, request.context.options))
 }
@@ -121,10 +124,13 @@ export const eventsRoute = (streams: Streams): Route => {
       const authorized = authorize(request, wanted)
       const lastId = request.headers['last-event-id']
       const from = typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from
-      new ResponseStream(request, streams, format, counts).follow(authorized, from)
+      const response = new ResponseStream(request, streams, format, counts)
+      response.resumes = isEventSource(request)
+      response.follow(authorized, from)
     } else {
       const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, streams.options)
       const response = new ResponseStream(request, streams, format, counts)
+      response.resumes = promisesToResume(request)
       response.begin('')
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // They start one at a time, because each may have messages to read.

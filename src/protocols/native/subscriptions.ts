@@ -22,6 +22,9 @@ export const fromOf = (reader: JsonReader): From => {
   return fromText(reader.string())
 }
 
+/** With `resumes=1` in its query, a client allows the node to end its stream for the sake of an even load. */
+export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
+
 /** Reads the number that the client has given a subscription. */
 export const subscriptionIdOf = (reader: JsonReader): number =>
   wholeOf(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
@@ -283,6 +286,7 @@ export class PollOfMany implements Framing {
     const { request } = this
     const allowance = new Allowance(request)
     request.stream = this
+    request.session.hasPolled = true
     this.#open = all.flatMap((wanted, i) => {
       try {
         return new Part(this, wanted, allowance.take(wanted), i === 0 ? request.headBytes : 0)
@@ -356,7 +360,7 @@ export class PollOfMany implements Framing {
   }
 
   wrap(frames: Body): Body {
-    return framed('{"frames":[', frames, ']}')
+    return framed('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
   }
 
   #respondIfDue(): void {

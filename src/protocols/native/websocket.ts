@@ -13,7 +13,7 @@ import { JsonReader } from '../../json/reader.js'
 import { authorize, channelsOf, interestReaders, namesOf } from '../subscribing.js'
 import { readQuery, type StreamQuery } from './poll.js'
 import { publish } from './publish.js'
-import { fromOf, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
+import { fromOf, promisesToResume, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
 import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
@@ -34,6 +34,8 @@ export const closeCodes = {
 
 const codes: { readonly [code in Code]?: number } = {
   draining: closeCodes.goingAway,
+  moved: closeCodes.goingAway,
+  internal: closeCodes.tryLater,
   not_ready: closeCodes.tryLater,
   overloaded: closeCodes.tryLater,
   auth_unavailable: closeCodes.tryLater,
@@ -159,6 +161,11 @@ class WebSocketSession implements StreamTransport, FrameListener {
     ws.on('pong', () => {
       this.#isResponsive = true
     })
+  }
+
+  /** The outcome of a publish would be lost with the connection. */
+  get resumes(): boolean {
+    return promisesToResume(this.request) && this.#publishing === 0
   }
 
   get #isOpen(): boolean {

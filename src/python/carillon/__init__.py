@@ -32,6 +32,8 @@ _Self = TypeVar('_Self')
 _REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
              'not_found', 'key_conflict', 'too_large', 'headers_too_large', 'wrong_host')
 _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
+# A server that has failed is tried last for this long, because a frozen one costs a whole attempt each time.
+_AVOID_SECONDS = 60
 
 
 class CarillonError(Exception):
@@ -190,7 +192,7 @@ class _Stream(io.RawIOBase):
 class Client:
     """A client for all threads of a process. It also works after a fork.
 
-    `servers` are URLs of nodes or proxies, in the order in which to try them. `token` is a token, an API key, or a
+    `servers` are URLs of nodes or proxies, over which the client spreads its requests. `token` is a token, an API key, or a
     function that returns one. A server has `attempt_timeout` to respond, and a poll waits `poll_wait` for a message.
     """
 
@@ -203,6 +205,8 @@ class Client:
             raise ValueError('servers must be URLs like http://127.0.0.1:7400')
         if any(url.scheme == 'https' for url in self._servers):
             self._tls = ssl_context or ssl.create_default_context()
+        random.shuffle(self._servers)
+        self._avoid_until = dict.fromkeys(self._servers, -math.inf)
         self._database, self._attempt_timeout, self._poll_wait = database, attempt_timeout, poll_wait
         self._token_source, self._token, self._refresh_at = token, '', 0.0
         # One lock for each process: after a fork, nobody would release a lock that another thread held.
@@ -270,6 +274,16 @@ class Client:
         return self.request('/poll', {**interest, 'cursor': cursor, 'timeout': wait}, ['messages', 'cursor'], timeout,
                             wait=wait, closed=closed)
 
+    def _choose_servers(self, takes_turn: bool) -> list[SplitResult]:
+        """Return the servers in the order in which to try them. Those that have failed lately come last.
+
+        Publishes and waiting polls take turns. A read stays at the last server, which surely shows the last publish.
+        """
+        now = time.monotonic()
+        servers = self._servers[1:] + self._servers[:1] if takes_turn else self._servers
+        self._servers = sorted(servers, key=lambda url: max(now, self._avoid_until[url]))
+        return self._servers
+
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0,
                 keys: Sequence[str] = (), closed: Callable[[], bool] = lambda: False) -> dict[str, Any]:
         """POST `body` to `/{database}/bus{path}` until a server responds with the members in `expect`.
@@ -278,12 +292,13 @@ class Client:
         """
         data, end = _dump(body), time.monotonic() + (timeout or math.inf)
         failures: dict[SplitResult, _Reply] = {}
-        retry_at = dict.fromkeys(self._servers, -math.inf)
+        servers = self._choose_servers(takes_turn=bool(keys or wait))
+        retry_at = dict.fromkeys(servers, -math.inf)
         # A retry at the last moment would only make a known outcome unknown.
         last_retry = end - 0.25 if timeout else -math.inf
         in_doubt, was_denied, is_refused, backoff = False, False, False, 0.1
         while _step(end, closed) and min(retry_at.values()) <= last_retry:
-            url = min(self._servers, key=retry_at.__getitem__)
+            url = min(servers, key=retry_at.__getitem__)
             while step := _step(retry_at[url], closed):
                 time.sleep(step)
             try:
@@ -311,9 +326,9 @@ class Client:
             backoff = min(backoff * 1.5, 3)
             if reply.code in ('too_many_requests', 'no_token'):  # Another server would not help.
                 retry_at = {each: max(at, resume_at) for each, at in retry_at.items()}
-            else:  # All later calls try this server last.
+            else:
                 retry_at[url] = resume_at
-                self._servers = sorted(self._servers, key=lambda each: each == url)
+                self._avoid_until[url] = time.monotonic() + _AVOID_SECONDS
         why = '; '.join(f'{each.geturl()}: {failure.why}' for each, failure in failures.items())
         status = failures[url].status if is_refused else 0
         if in_doubt and keys:

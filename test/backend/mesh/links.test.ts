@@ -23,7 +23,7 @@ test('one dials, both are linked, and messages pass both ways', async (t) => {
   const { a, b } = await pairOf(t)
   b.links.seeds([a.address])
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
-  const leave: Message = { type: 'leave' }
+  const leave: Message = { type: 'leave', promised: { ballot: 0, proposer: b.id } }
   a.links.send([b.id, idOf(9)], heartbeat)
   b.links.send([a.id], leave)
   await Promise.all([a.had('message', b.id), b.had('message', a.id)])

@@ -21,6 +21,10 @@ const records = [
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const pulse = { member: a, counter: 9 }
 const closed = [{ origin: b, seq: 2, view }]
+const roster = { founder: a, nodes: [{ id: b, name: 'two' }], hasLoss: true }
+const rates = { publishedPerSecond: 5, deliveredPerSecond: 6 }
+const info = { version: '1.2.3', uptimeSeconds: 9, subscribers: 2, weight: 1, ...rates, settings: [7], removed: [b] }
+const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 
 const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { type: Type }>, 'type'> } = {
@@ -35,7 +39,9 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
         members: [a, b],
         hears: [b],
         have,
-        subscribers: 2,
+        roster,
+        info,
+        observers,
         clocks: { wallMs: 10, clusterMs: 11 },
       },
     ],
@@ -54,6 +60,8 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     horizon: 4,
     forgotten: [[b, 2]],
     accepted: view,
+    roster,
+    wasFrozen: true,
     closed,
   },
   sync: {
@@ -70,6 +78,7 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     horizon: 4,
     returned: [[b, 2]],
     ends: deadEnds,
+    roster,
     closed,
   },
   synced: { id },
@@ -85,7 +94,7 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     lost: 2,
     last: true,
   },
-  leave: {},
+  leave: { promised: id },
   relay: { from: a, to: b, message: { type: 'install', id } },
   follow: { number: 1, have },
   unfollow: {},
@@ -111,7 +120,8 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     ...forwardId,
     outcome: { ok: false, code: 'overloaded', reason: 'full', unknown: true, limit: 'memory' },
   },
-  observers: { observers: [{ id: b, name: 'two', url: 'http://two', ready: true, subscribers: 2 }] },
+  observers: { observers },
+  directory: { observers },
 }
 
 const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as Message)

@@ -25,6 +25,25 @@ const name = fc.oneof(
   fc.constantFrom('main', 'user:1', 'x'.repeat(256), `\ufeff${'é'.repeat(126)}`),
 )
 
+const roster = fc.record({
+  founder: id,
+  nodes: fc.array(fc.record({ id, name: text }), { maxLength: 3 }),
+  hasLoss: fc.boolean(),
+})
+
+const info = fc.record({
+  version: fc.string({ maxLength: 20 }),
+  uptimeSeconds: count,
+  subscribers: count,
+  weight: count,
+  publishedPerSecond: count,
+  deliveredPerSecond: count,
+  settings: fc.array(small, { maxLength: 16 }),
+  removed: ids,
+})
+
+const observers = fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), info }), { maxLength: 3 })
+
 const state: Arbitrary<MemberState> = fc.record({
   id,
   name: text,
@@ -37,7 +56,9 @@ const state: Arbitrary<MemberState> = fc.record({
   members: ids,
   hears: ids,
   have: reaches,
-  subscribers: count,
+  roster,
+  info,
+  observers,
   clocks: fc.record({ wallMs: small, clusterMs: small }),
 })
 
@@ -116,6 +137,8 @@ const direct: readonly Arbitrary<Direct>[] = [
       horizon: count,
       forgotten: reaches,
       accepted: viewId,
+      roster,
+      wasFrozen: fc.boolean(),
       closed: fc.array(fc.record({ origin: id, seq: count, view: viewId }), { maxLength: 3 }),
     }),
   ),
@@ -134,6 +157,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       forget: reaches,
       horizon: count,
       returned: reaches,
+      roster,
       closed: fc.array(fc.record({ origin: id, seq: count, view: viewId }), { maxLength: 3 }),
       ends: fc.array(fc.record({ id, seq: count, after: reaches }), { maxLength: 3 }),
     }),
@@ -154,7 +178,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       last: fc.boolean(),
     }),
   ),
-  fc.record({ type: fc.constant('leave') }),
+  fc.record({ type: fc.constant('leave'), promised: viewId }),
 ]
 
 export const anyDirect: Arbitrary<Direct> = fc.oneof(...direct)
@@ -162,5 +186,5 @@ export const anyDirect: Arbitrary<Direct> = fc.oneof(...direct)
 export const anyMessage: Arbitrary<Message> = fc.oneof(
   anyDirect,
   fc.record({ type: fc.constant('relay'), from: id, to: id, message: anyDirect }),
-  observerMessages({ id, count, text, ends: reaches, message, records }),
+  observerMessages({ observers, id, count, text, ends: reaches, message, records }),
 )

@@ -1,7 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { OwnedMessage, Record } from '../../../src/core/log/record.js'
-import type { LogEnd, ObserverMessage } from '../../../src/core/peer-messages.js'
+import type { LogEnd, ObserverMessage, ObserverState } from '../../../src/core/peer-messages.js'
 import type { Outcome } from '../../../src/core/protocol.js'
 
 interface Parts {
@@ -10,11 +10,13 @@ interface Parts {
   readonly text: Arbitrary<string>
   readonly ends: Arbitrary<readonly LogEnd[]>
   readonly message: Arbitrary<OwnedMessage>
+  readonly observers: Arbitrary<readonly ObserverState[]>
   records(first: number): Arbitrary<readonly Record[]>
 }
 
 /** What observers and their sources may send. */
-export const observerMessages = ({ id, count, text, ends, message, records }: Parts): Arbitrary<ObserverMessage> => {
+export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
+  const { id, count, text, ends, message, observers, records } = parts
   const pulse = fc.record({ member: id, counter: count })
   const clock = fc.nat(2 ** 40)
   const run = fc
@@ -44,12 +46,8 @@ export const observerMessages = ({ id, count, text, ends, message, records }: Pa
       isFollowed: fc.boolean(),
       rank: count,
     }),
-    fc.record({
-      type: fc.constant('observers' as const),
-      observers: fc.array(fc.record({ id, name: text, url: text, ready: fc.boolean(), subscribers: count }), {
-        maxLength: 3,
-      }),
-    }),
+    fc.record({ type: fc.constant('observers' as const), observers }),
+    fc.record({ type: fc.constant('directory' as const), observers }),
     ends.chain((committed) =>
       fc.record({
         type: fc.constant('following' as const),

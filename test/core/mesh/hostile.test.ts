@@ -114,8 +114,10 @@ test('unrequested copies are ignored, and impossible ones are a fault', (t) => {
 test('view changes that are not the sender’s to make', (t) => {
   const { net, a, b, say } = pair()
   const id = { ballot: 50, proposer: nodeId(9) }
+  const roster = { founder: b.id, nodes: [], hasLoss: false }
   const sync: Sync = {
     type: 'sync',
+    roster,
     id,
     members: [a.id, b.id].sort(),
     target: [],
@@ -148,6 +150,8 @@ test('view changes that are not the sender’s to make', (t) => {
     horizon: 0,
     forgotten: [],
     accepted: id,
+    roster,
+    wasFrozen: false,
     closed: [],
   })
   say({ type: 'nack', id, ballot: 1e9 })
@@ -176,7 +180,7 @@ test('relays go one hop, and only for the neighbour that sends them', (t) => {
   net.until(() => c.engine.ready)
   const effects = (from: SimulatedNode, message: Message): string[] =>
     a.engine.step({ type: 'received', from: from.id, message }, net.now).map(({ type }) => type)
-  const leave = { type: 'leave' } as const
+  const leave = { type: 'leave', promised: { ballot: 0, proposer: b.id } } as const
   t.same(effects(b, { type: 'relay', from: b.id, to: c.id, message: leave }), ['send'])
   t.same(effects(b, { type: 'relay', from: c.id, to: b.id, message: leave }), [], 'in the name of another')
   t.same(effects(b, { type: 'relay', from: b.id, to: nodeId(99), message: leave }), [], 'to nobody')

@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { ObserverState } from '../../../src/core/peer-messages.js'
+import { flattenInfo, noInfo } from '../../../src/core/protocol.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 
 const stateOf = (name: string): ObserverState => ({
@@ -8,7 +9,7 @@ const stateOf = (name: string): ObserverState => ({
   name,
   url: `http://${name}`,
   ready: true,
-  subscribers: 0,
+  info: noInfo,
 })
 
 test('observers that follow each other in a ring are known once each', (t) => {
@@ -19,9 +20,9 @@ test('observers that follow each other in a ring are known once each', (t) => {
     net.step(a, { type: 'received', from, message: { type: 'observers', observers } })
   announce(b.id, [b, { ...stateOf('itself'), id: a.id }, c, b])
   announce(c.id, [c])
-  t.same(a.status.observers, [b, c])
+  t.same(a.status.observers, [b, c].map(flattenInfo))
   net.step(a, { type: 'unlinked', peer: b.id })
-  t.same(a.status.observers, [c])
+  t.same(a.status.observers, [c].map(flattenInfo))
   t.end()
 })
 
@@ -35,6 +36,22 @@ test('a member stops listing an observer that follows another member', (t) => {
   net.lose = (from, to) => from.name === 'a' && to === observer
   net.pass(6000)
   t.same(counts(), [0, 1])
+  t.end()
+})
+
+test('members and observers know all observers of the cluster, until one of them dies', (t) => {
+  const net = new SimulatedNetwork()
+  const members = net.start(['a', 'b'])
+  const observers = members.map((member) => net.observe(`at-${member.name}`, [member]))
+  const known = (): string[] =>
+    [...members, ...observers]
+      .filter(({ up }) => up)
+      .map(({ status }) => String(status.observers?.map(({ name }) => name).sort()))
+  net.pass(3000)
+  t.same(known(), Array(4).fill('at-a,at-b'))
+  for (const observer of observers.slice(1)) net.kill(observer)
+  net.pass(3000)
+  t.same(known(), Array(3).fill('at-a'))
   t.end()
 })
 

@@ -1,4 +1,5 @@
 import { coreDefaults } from '../../../src/core/options.js'
+import { noInfo } from '../../../src/core/protocol.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { read, type Scenario, tipOf } from '../mesh/scenarios.js'
@@ -197,7 +198,7 @@ export const memberReturnsDuringPublish: Scenario = () => {
   return ids.every((id) => id && id === ids[0]) ? undefined : `one message has the ids ${ids.join(', ')}`
 }
 
-/** The exception of the guarantees. The other side's messages come late, but none is lost. */
+/** An operator removes a node that is only cut off. Its messages come late when it returns, but none is lost. */
 export const emptyNodeCompletesMajority: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
@@ -212,6 +213,7 @@ export const emptyNodeCompletesMajority: Scenario = () => {
   const empty = net.add('b', { ...majority, founder: false })
   net.cut(empty, a)
   net.link(empty, c)
+  net.step(c, { type: 'info', info: { ...noInfo, removed: [a.id] } })
   net.until(() => c.engine.ready)
   c.publish(message('a', 'third'))
   for (const other of [empty, c]) net.mend(a, other)

@@ -62,6 +62,8 @@ http:
   services:
     carillon:
       loadBalancer:
+        # The less busy of two random nodes.
+        strategy: p2c
         servers:
           - url: http://127.0.0.1:7400
           - url: http://127.0.0.1:7401

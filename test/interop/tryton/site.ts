@@ -97,7 +97,7 @@ export class Site {
   async nginx(nodes: readonly string[], trytond: string, text = proxyFile('nginx.conf')): Promise<string> {
     const port = await freePort()
     const server = adapted(text, port, nodes, trytond)
-    const events = `pid ${this.folder}/nginx.pid;\nerror_log stderr;\nevents {}\n`
+    const events = `pid ${this.folder}/nginx.pid;\nerror_log stderr;\nevents { worker_connections 16000; }\n`
     const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
       .map((kind) => `${kind}_temp_path ${this.folder}/nginx-${kind};`)
       .join('\n')

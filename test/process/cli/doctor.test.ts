@@ -1,4 +1,4 @@
-import { createServer } from 'node:http'
+import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type Test, test } from 'tap'
 import { examineCluster, type Report } from '../../../src/cli/doctor.js'
@@ -6,9 +6,12 @@ import type { Finding } from '../../../src/protocols/tryton/doctor.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
+import { serve as serveProgram } from '../../support/embedded.js'
 import { FakeServer } from '../../support/fake-server.js'
 import { freePort } from '../../support/free-port.js'
+import { ask } from '../../support/request.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
 
 const examine = (url: string): Promise<readonly Finding[]> =>
   examineCluster({ server: [url], database: 'main', timeout: 2 })
@@ -147,4 +150,39 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   const env = { CARILLON_TOKEN: token, NODE_EXTRA_CA_CERTS: authority.file }
   t.match((await run(['doctor', '--server', server], '', env)).stdout, /^check +Nodes without TLS were not asked/m)
   t.same(member.asked, [])
+})
+
+test('the doctor asks every URL, and reports separate clusters and settings that differ', async (t) => {
+  const a = await startNode(t, { name: 'a', secret })
+  const b = await startNode(t, { name: 'b', secret, join: [a.address], retentionSeconds: 60 })
+  const alone = await startNode(t, { name: 'c', secret })
+  await until('a and b have compared their settings', () =>
+    [a, b].every((node) => node.ready && node.status().warnings),
+  )
+  const { code, stdout } = await run(['doctor', '--server', [a.url, alone.url, 'http://127.0.0.1:2'].join()])
+  t.equal(code, 1)
+  t.match(stdout, /^wrong +These are 2 separate clusters, .*\(a, b\) \(c\)/m)
+  t.match(stdout, /^wrong +b: its settings differ from those of a in --retention-seconds/m, 'a named b')
+  t.match(stdout, /^wrong .*127\.0\.0\.1:2.*refused/m)
+  t.notMatch(stdout, /are ready/)
+})
+
+test('the doctor notices separate clusters behind a proxy, which hides their state', async (t) => {
+  const nodes = [await startNode(t), await startNode(t)]
+  let turn = 0
+  const { host } = await serveProgram(t, ({ url: path, method, headers }, response) => {
+    const target = `${nodes[turn++ % nodes.length]?.url}${path}`
+    const forwarded = request(target, { method, headers: { ...headers, 'x-forwarded-for': '192.0.2.1' } }, (reply) =>
+      reply.pipe(response.writeHead(reply.statusCode ?? 502, reply.headers)),
+    )
+    forwarded.on('error', () => {}).end()
+  })
+  t.match(await run(['doctor', '--server', host]), { code: 1, stdout: /2 separate clusters/ })
+})
+
+test('status and the doctor give the reason of /readyz', async (t) => {
+  const node = await startNode(t, { minMembers: 2 })
+  const { message } = JSON.parse((await ask(node.url, 'GET', '/readyz')).text).error
+  t.match(message, '1 of the 2 members')
+  for (const command of ['status', 'doctor']) t.match((await run([command, '--server', node.url])).stdout, message)
 })

@@ -1,0 +1,120 @@
+// The one rule that evens out subscribers, between the nodes of a cluster and between the workers of a node.
+//
+// A cursor lets a client continue at any node, so a node with more than its share simply ends some connections. It
+// cannot choose where those clients go: a proxy or the client library decides. So it moves them in rounds, and checks
+// after each round that the emptier nodes have gained. If they have not, the clients are coming straight back, and the
+// node backs off. `node/monitor.ts` and `node/workers.ts` call the rule once a second.
+
+/** The load of a node, or of a worker. */
+export interface Load {
+  readonly id: string
+  readonly subscribers: number
+  /** Its share of all subscribers is proportional to this. Must be positive. */
+  readonly weight: number
+}
+
+export const balancerLimits = {
+  /** Balancing begins above the first skew, and goes on until the skew is below the second. See `measureSkew`. */
+  startSkew: 0.1,
+  stopSkew: 0.05,
+  /** A node that differs from its share by no more than this many subscribers counts as even. */
+  slack: 3,
+  /** How long a skew must last. Counts from different nodes are up to a few seconds apart. */
+  settleMs: 4000,
+  /** Long enough for most clients of a round to reconnect, and for their new nodes to report them. */
+  roundMs: 6000,
+  /** The part of its subscribers that a node may move in one round. It triples after a round that has helped. */
+  part: { first: 0.12, min: 0.005, max: 0.4 },
+  /** The pause after a round that has not helped. It triples each time. */
+  pauseMs: { first: 10_000, max: 300_000 },
+  /** For each process that serves clients. A faster pace would delay the other clients of the receiving nodes. */
+  movesPerSecond: 200,
+  /** After being even for this long, a node forgets that it had backed off. */
+  forgetMs: 60_000,
+}
+
+const countAll = (loads: readonly Load[]): number => loads.reduce((sum, { subscribers }) => sum + subscribers, 0)
+
+/** Returns the fair number of subscribers for one of the loads. */
+const shareOf = ({ weight }: Load, loads: readonly Load[], total = countAll(loads)): number =>
+  (total * weight) / loads.reduce((sum, load) => sum + load.weight, 0)
+
+/** Returns the largest difference between a node's subscribers and its share, as a fraction of that share. */
+export const measureSkew = (loads: readonly Load[]): number =>
+  loads.reduce((skew, load) => {
+    const share = shareOf(load, loads)
+    const difference = Math.abs(load.subscribers - share)
+    return difference > balancerLimits.slack ? Math.max(skew, difference / share) : skew
+  }, 0)
+
+/** Returns how many subscribers the nodes below their share lack. */
+const measureDeficit = (loads: readonly Load[], total: number): number =>
+  loads.reduce((sum, load) => sum + Math.max(0, shareOf(load, loads, total) - load.subscribers), 0)
+
+interface Round {
+  readonly endMs: number
+  /** The loads when the round began. */
+  readonly loads: readonly Load[]
+  readonly budget: number
+  moved: number
+}
+
+/** Decides for one node or worker how many subscribers it moves. */
+export class Balancer {
+  #ids = ''
+  #isUneven = false
+  /** When the load was last even, and last uneven. */
+  #evenMs = 0
+  #unevenMs = 0
+  #round: Round | undefined
+  #part = 0
+  #pauseMs = 0
+  #pausedUntilMs = 0
+
+  /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
+  check(own: Load, loads: readonly Load[], nowMs: number): number {
+    const { startSkew, stopSkew, settleMs, roundMs, movesPerSecond, forgetMs } = balancerLimits
+    const ids = String(loads.map(({ id }) => id).sort())
+    if (ids !== this.#ids || nowMs - this.#unevenMs > forgetMs) this.#reset(ids, nowMs)
+    if (this.#round && nowMs >= this.#round.endMs) this.#judge(this.#round, loads, nowMs)
+    this.#isUneven = measureSkew(loads) > (this.#isUneven ? stopSkew : startSkew)
+    if (this.#isUneven) this.#unevenMs = nowMs
+    else this.#evenMs = nowMs
+    const excess = own.subscribers - shareOf(own, loads)
+    if (excess < 1 || nowMs < Math.max(this.#evenMs + settleMs, this.#pausedUntilMs)) return 0
+    this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
+    const { budget, moved } = this.#round
+    // A third of the excess, because the clients of the last seconds have not been counted elsewhere yet.
+    const count = Math.ceil(
+      Math.min(excess / 3, (budget * 1000) / roundMs, budget - moved, movesPerSecond * own.weight),
+    )
+    this.#round.moved += count
+    return count
+  }
+
+  /** What the node has learnt about its clients may no longer hold, for instance because a new node has joined. */
+  #reset(ids: string, nowMs: number): void {
+    this.#ids = ids
+    this.#evenMs = nowMs
+    this.#unevenMs = nowMs
+    this.#round = undefined
+    this.#part = balancerLimits.part.first
+    this.#pauseMs = balancerLimits.pauseMs.first
+    this.#pausedUntilMs = 0
+  }
+
+  #judge({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
+    const { part, pauseMs } = balancerLimits
+    // Clients that are still reconnecting lower the total. That alone must not look like progress.
+    const total = Math.max(countAll(before), countAll(loads))
+    const gain = measureDeficit(before, countAll(before)) - measureDeficit(loads, total)
+    this.#round = undefined
+    // A round robin sends one in N clients to an empty node. A quarter of that allows for those still on their way.
+    if (gain >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
+    else {
+      this.#part = Math.max(part.min, this.#part / 5)
+      this.#pausedUntilMs = nowMs + this.#pauseMs
+      this.#pauseMs = Math.min(pauseMs.max, this.#pauseMs * 3)
+    }
+  }
+}

@@ -1,0 +1,60 @@
+// Decides whether a set of nodes may form a view under `--min-members` (rule R11 in ARCHITECTURE.md).
+//
+// Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
+// restarted node has lost its memory, so it cannot play that part. As in the recovery protocol of Viewstamped
+// Replication (Liskov and Cowling, 2012, section 4.3), it therefore gets a vote only after a quorum has admitted it to a
+// view. `ViewChange` asks twice: before it proposes, with the states from gossip, and when all members have answered.
+import type { NodeId } from '../log/node-id.js'
+import type { NamedNode, Roster, ViewId } from '../peer-messages.js'
+
+/** A node that would be a member of the proposed view. */
+export interface Voter extends NamedNode {
+  /** The view that it installed last. The ballot is 0 if it has never installed one. */
+  readonly view: ViewId
+  readonly roster: Roster
+}
+
+export interface QuorumRules {
+  readonly minMembers: number
+  /** True if every member of the proposer's view is a voter or has said goodbye, so that no later view can exist. */
+  readonly isHandedOver: boolean
+  /** True if this incarnation has left, was removed, or has been silent for `--gone-timeout`. */
+  isGone(id: NodeId): boolean
+}
+
+export interface Quorum {
+  /** Absent nodes that may hold acknowledged messages. The view must wait until they return or are removed. */
+  readonly awaited: readonly NamedNode[]
+  /** The roster of the new view. */
+  readonly roster: Roster
+}
+
+/** Counts the voters that this roster lists. A voter from a cluster that was founded separately does not count. */
+const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): number =>
+  voters.filter(
+    ({ id, roster }) =>
+      nodes.some((node) => node.id === id) && (roster.founder === founder || roster.nodes.length === 0),
+  ).length
+
+/** `voters` begins with the proposer, which becomes the founder if no voter has a roster yet. */
+export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
+  const { minMembers, isHandedOver, isGone } = rules
+  if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: false } }
+  const rosters = voters.map(({ roster }) => roster)
+  const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
+  const votes = countVotes(best, voters)
+  const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
+  const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
+  // In a small cluster, such as 2 of 2 or 3 of 4, fewer votes already overlap every earlier view. But a new name needs
+  // the full quorum, because an absent node would otherwise go on counting with the old size.
+  const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
+  const remembers = known.size === 0 || votes >= minMembers || (votes + minMembers > known.size && keepsSize)
+  const isSafe = remembers || isHandedOver
+  // With `minMembers` as a majority, the cluster has at most this many nodes, so there is nobody left to wait for.
+  const isComplete = voters.length >= 2 * minMembers - 1
+  const isForeign = ({ view, roster }: Voter): boolean =>
+    view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== best.founder
+  const hasLoss = !isSafe || voters.some(isForeign) || rosters.some((roster) => roster.hasLoss)
+  const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name }))
+  return { awaited: isSafe || isComplete ? [] : absent, roster: { founder: best.founder, nodes, hasLoss } }
+}

@@ -1,0 +1,116 @@
+// Looks at a node and its cluster once a second. It tells the other nodes how this one is doing, moves subscribers if
+// this node has more than its share, and notices what an operator should know: a lasting skew, and settings that differ.
+import type { MonitorLimits } from '../config/limits.js'
+import { compareSettings } from '../config/shared-settings.js'
+import { Balancer, type Load, measureSkew } from '../core/balancer.js'
+import type { InnerBus } from '../core/bus.js'
+import type { NodeId } from '../core/log/node-id.js'
+import type { Status } from '../core/protocol.js'
+import { version } from '../runtime/version.js'
+import type { ClientPort } from './client-port.js'
+
+interface MonitoredNode extends InnerBus {
+  readonly http: ClientPort
+  readonly balances: boolean
+  /** See `digestSettings`. */
+  readonly settings: ReadonlyMap<string, number>
+}
+
+/** Returns the loads that this node compares itself with. Observers compare among themselves, and so do members. */
+const loadsIn = ({ members, observers = [], observer }: Status): readonly (Load & { readonly name: string })[] => {
+  const nodes = observer ? observers : members.filter(({ state }) => state === 'alive')
+  return nodes.flatMap(({ id, name, ready, subscribers = 0, weight = 0 }) =>
+    ready && weight > 0 ? { id, name, subscribers, weight } : [],
+  )
+}
+
+export class Monitor {
+  /** Ends this many connections of subscribers. A node with workers replaces it. */
+  move = (count: number): void => this.node.http.server.move(count)
+  /** Differences between the settings of this node and those of others. */
+  warnings: readonly string[] = []
+  /** See `measureSkew`. */
+  skew = 0
+  /** Describes a skew that has lasted. */
+  lastingSkew: string | undefined
+  readonly #balancer = new Balancer()
+  /** When each node was removed. */
+  readonly #removals = new Map<NodeId, number>()
+  readonly #startedMs = performance.now()
+  #evenMs = this.#startedMs
+  #last = { ms: this.#startedMs, published: 0, delivered: 0 }
+  #rates = { publishedPerSecond: 0, deliveredPerSecond: 0 }
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(
+    private readonly node: MonitoredNode,
+    private readonly limits: MonitorLimits,
+  ) {}
+
+  start(): void {
+    this.#timer = setInterval(() => this.#check(performance.now()), this.limits.checkMs).unref()
+    this.#announce(performance.now())
+  }
+
+  stop(): void {
+    clearInterval(this.#timer)
+  }
+
+  /** Makes all nodes forget a crashed node. */
+  remove(id: NodeId): void {
+    this.#removals.set(id, performance.now())
+    this.#announce(performance.now())
+  }
+
+  #check(nowMs: number): void {
+    const { published = 0, delivered = 0 } = this.node.http.state().status.counters
+    const perSecond = (count: number): number => Math.max(0, Math.round((count * 1000) / (nowMs - this.#last.ms)))
+    this.#rates = {
+      publishedPerSecond: perSecond(published - this.#last.published),
+      deliveredPerSecond: perSecond(delivered - this.#last.delivered),
+    }
+    this.#last = { ms: nowMs, published, delivered }
+    this.#announce(nowMs)
+    const status = this.node.status()
+    this.#compareSettings(status)
+    this.#balance(status, nowMs)
+  }
+
+  #announce(nowMs: number): void {
+    const { http, settings } = this.node
+    const { status, traffic } = http.state()
+    for (const [id, ms] of this.#removals) if (nowMs - ms > this.limits.removalMs) this.#removals.delete(id)
+    const processes = status.workers?.filter(({ ready }) => ready).length ?? 1
+    const info = {
+      version,
+      uptimeSeconds: Math.round((nowMs - this.#startedMs) / 1000),
+      subscribers: traffic.subscribers,
+      weight: http.isReachable && !http.admin.isStopping ? processes : 0,
+      ...this.#rates,
+      settings: [...settings.values()],
+      removed: [...this.#removals.keys()],
+    }
+    this.node.step({ type: 'info', info })
+  }
+
+  #compareSettings({ members, observers = [] }: Status): void {
+    const running = members.filter(({ state }) => state === 'alive' || state === 'apart')
+    const warnings = compareSettings(this.node.settings, [...running, ...observers])
+    for (const reason of warnings)
+      if (!this.warnings.includes(reason)) this.node.report({ event: 'settings_differ', detail: { reason } })
+    this.warnings = warnings
+  }
+
+  #balance(status: Status, nowMs: number): void {
+    const loads = loadsIn(status)
+    const own = loads.find(({ id }) => id === status.id)
+    if (own && this.node.balances) this.move(this.#balancer.check(own, loads, nowMs))
+    this.skew = measureSkew(loads)
+    if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs
+    const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')
+    const isLasting = nowMs - this.#evenMs >= this.limits.skewMs
+    this.lastingSkew = isLasting
+      ? `Subscribers are spread unevenly (${counts}). See docs/load-balancing.md.`
+      : undefined
+  }
+}

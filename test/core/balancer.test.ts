@@ -1,0 +1,136 @@
+import { test } from 'tap'
+import { Balancer, balancerLimits, type Load, measureSkew } from '../../src/core/balancer.js'
+import { Prng } from '../../src/verify/prng.js'
+
+interface Client {
+  moves: number
+  readonly home: number
+}
+
+/** Returns the node to which a proxy sends a client. */
+type Route = (client: Client, crowd: Crowd) => number
+
+const roundRobin = (): Route => {
+  let next = 0
+  return (_, { nodes }) => next++ % nodes.length
+}
+const leastConnections: Route = (_, { counts }) => counts.indexOf(Math.min(...counts))
+const sticky: Route = ({ home }) => home
+
+/** Nodes behind a proxy. A client takes two seconds to reconnect, and the counts of other nodes are two seconds old. */
+class Crowd {
+  readonly nodes: Client[][]
+  readonly clients: readonly Client[]
+  readonly #balancers: readonly Balancer[]
+  readonly #away: Client[][] = [[], []]
+  readonly #reported: (readonly number[])[]
+  #second = 0
+
+  constructor(
+    counts: readonly number[],
+    public route: Route,
+    readonly weights = counts.map(() => 1),
+  ) {
+    this.nodes = counts.map((length, home) => Array.from({ length }, () => ({ moves: 0, home })))
+    this.clients = this.nodes.flat()
+    this.#balancers = counts.map(() => new Balancer())
+    this.#reported = [counts, counts]
+  }
+
+  get counts(): number[] {
+    return this.nodes.map(({ length }) => length)
+  }
+
+  get skew(): number {
+    return measureSkew(this.#loadsOf(this.counts))
+  }
+
+  #loadsOf(counts: readonly number[]): Load[] {
+    return counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: this.weights[i] ?? 1 }))
+  }
+
+  /** Returns the number of moves. `noise` is added to each count that a node reports. */
+  run(seconds: number, noise = () => 0): number {
+    let moves = 0
+    for (const end = this.#second + seconds; this.#second < end; this.#second++) {
+      for (const client of this.#away.shift() ?? []) this.nodes[this.route(client, this)]?.push(client)
+      const counts = this.counts.map((count) => Math.max(0, count + noise()))
+      const old = this.#reported.shift() ?? []
+      this.#reported.push(counts)
+      const moved = this.nodes.flatMap((node, i) => {
+        const loads = this.#loadsOf(old.with(i, counts[i] ?? 0))
+        return node.splice(0, this.#balancers[i]?.check(loads[i] as Load, loads, this.#second * 1000))
+      })
+      for (const client of moved) client.moves++
+      this.#away.push(moved)
+      moves += moved.length
+    }
+    return moves
+  }
+}
+
+const uneven = [
+  [1890, 1110, 0],
+  [1000, 1000, 1000, 0],
+  [3000, 0, 0],
+  [40, 0],
+]
+
+test('the load evens out within a minute, and then stays where it is', (t) => {
+  for (const counts of uneven)
+    for (const [name, route] of Object.entries({ roundRobin: roundRobin(), leastConnections })) {
+      const crowd = new Crowd(counts, route)
+      crowd.run(55)
+      t.ok(crowd.skew <= 0.15, `${name}: ${counts} becomes ${crowd.counts}`)
+      crowd.run(30)
+      t.ok(Math.max(...crowd.clients.map(({ moves }) => moves)) <= 3, 'nobody moves more than three times')
+      t.equal(crowd.run(300), 0)
+    }
+  t.end()
+})
+
+test("a node's share follows its weight", (t) => {
+  const crowd = new Crowd([1500, 1500], roundRobin(), [4, 1])
+  crowd.run(90)
+  t.ok(Math.abs((crowd.counts[1] ?? 0) - 600) <= 60, `${crowd.counts}`)
+  t.end()
+})
+
+test('an even load, and a difference of a few clients, moves nobody', (t) => {
+  for (const counts of [[1080, 960, 960], [5, 0, 1], [0, 0], [7]]) t.equal(new Crowd(counts, sticky).run(300), 0)
+  t.end()
+})
+
+test('if the clients come straight back, less than one percent moves in a minute from the third minute on', (t) => {
+  for (const counts of [...uneven.slice(0, 3), [1120, 940, 940], [1500, 1500, 0]]) {
+    const crowd = new Crowd(counts, sticky)
+    crowd.run(120)
+    const minutes = Array.from({ length: 60 }, () => crowd.run(60))
+    t.ok(Math.max(...minutes) < 30, `${counts}: at most ${Math.max(...minutes)}`)
+  }
+  t.end()
+})
+
+test('clients that come and go by themselves do not keep a node from backing off', (t) => {
+  const prng = new Prng('noise')
+  const crowd = new Crowd([1890, 1110, 300], sticky)
+  crowd.run(120)
+  const moves = crowd.run(3600, () => prng.whole(-20, 20))
+  t.ok(moves / 60 < 33, `${moves} in an hour`)
+  t.end()
+})
+
+test('a node that has backed off notices when its clients can move after all', (t) => {
+  const crowd = new Crowd([1000, 1000, 1000, 0], sticky)
+  crowd.run(600)
+  crowd.route = roundRobin()
+  crowd.run(balancerLimits.pauseMs.max / 1000 + 90)
+  t.ok(crowd.skew <= 0.15, `${crowd.counts}`)
+  t.end()
+})
+
+test('a large node moves no faster than the others can take its clients', (t) => {
+  const crowd = new Crowd([50_000, 0], leastConnections)
+  t.equal(Math.max(...Array.from({ length: 30 }, () => crowd.run(1))), balancerLimits.movesPerSecond)
+  t.end()
+})

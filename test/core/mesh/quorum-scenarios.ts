@@ -1,0 +1,137 @@
+// Two faults at once under `--min-members` (rule R11). Each scenario returns what went wrong, or undefined.
+import { coreDefaults } from '../../../src/core/options.js'
+import { noInfo } from '../../../src/core/protocol.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message } from '../../support/single-node.js'
+import { read, type Scenario, tipOf } from './scenarios.js'
+
+type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+
+const majority = { minMembers: 2 }
+const noticeMs = coreDefaults.suspectMs + 1500
+
+/** Starts a new incarnation that reaches all running nodes except `cutOff`. */
+const restart = (old: SimulatedNode, minMembers = 2, cutOff?: SimulatedNode): SimulatedNode => {
+  const { net } = old
+  const node = net.add(old.name, { minMembers, founder: false })
+  if (cutOff) net.cut(node, cutOff)
+  for (const other of net.boxes) net.link(node, other)
+  return node
+}
+
+const stopCleanly = (node: SimulatedNode): void => {
+  for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
+  node.net.pass(100)
+  node.net.kill(node)
+}
+
+/** c is cut off while a and b acknowledge a message. Then b crashes, and its next incarnation reaches only c. */
+const hideMessageFromC = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  const cursor = tipOf(c)
+  for (const other of [a, b]) net.cut(c, other)
+  net.pass(noticeMs)
+  b.publish(message('a', 'acknowledged'))
+  net.pass(100)
+  net.kill(b)
+  const empty = restart(b, 2, a)
+  net.pass(20_000)
+  return { net, a, empty, c, cursor }
+}
+
+export const restartedNodeWaits: Scenario = () => {
+  const { net, a, empty, c, cursor } = hideMessageFromC()
+  for (const { status } of [empty, c])
+    if (!status.unready?.endsWith('carillon remove a')) return `${status.name} does not wait for a: ${status.unready}`
+  if (!empty.status.members.some(({ name }) => name === 'a')) return 'the restarted node cannot be asked to remove a'
+  for (const other of [empty, c]) net.mend(a, other)
+  net.until(() => c.engine.ready)
+  const { gap, texts } = read(c, cursor)
+  return !gap && texts.length === 1 ? undefined : 'the message is lost, or has a gap'
+}
+
+/** The last holder of the message dies, too. The cluster goes on when it returns or is removed. */
+export const holderDiesToo: Scenario = () => {
+  for (const isRemoved of [false, true]) {
+    const { net, a, empty, c, cursor } = hideMessageFromC()
+    net.kill(a)
+    if (isRemoved) net.step(empty, { type: 'info', info: { ...noInfo, removed: [a.id] } })
+    else restart(a)
+    net.until(() => c.engine.ready)
+    const first = read(c, cursor)
+    if (!first.gap) return 'an acknowledged message is lost without a gap'
+    if (read(c, first.cursor).gap) return 'the gap is reported twice'
+  }
+  return undefined
+}
+
+/** b and c both restart while a is cut off, and found a new cluster. Then a returns with a message of the old one. */
+export const separateFoundersMeet: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  a.publish(message('a', 'old'))
+  net.pass(100)
+  for (const node of [b, c]) net.kill(node)
+  const [newB, newC] = [restart(b, 2, a), restart(c, 2, a)]
+  net.until(() => newB.engine.ready && newC.engine.ready)
+  const waiting = newB.poll({ cursor: tipOf(newB) }, ['quiet'], { waitMs: 60_000 })
+  for (const other of [newB, newC]) net.mend(a, other)
+  net.until(() => newB.view === 'abc')
+  return newB.answers.get(waiting)?.gap ? undefined : 'late messages may follow, but a waiting subscriber gets no gap'
+}
+
+export const plannedRestartWhileOneIsDown: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  const cursor = tipOf(a)
+  net.kill(c)
+  net.pass(noticeMs)
+  a.publish(message('a', 'kept'))
+  let nodes = [a, b]
+  for (const old of [b, a]) {
+    net.pass(1000)
+    stopCleanly(old)
+    net.pass(1000)
+    const node = restart(old)
+    nodes = [...nodes.filter((other) => other !== old), node]
+    net.pass(5000)
+    if (!nodes.every(({ engine }) => engine.ready)) return `after the restart of ${old.name}: ${node.status.unready}`
+    const { gap, texts } = read(node, cursor)
+    if (gap || texts.length !== 1) return `the restart of ${old.name} causes a gap or a loss`
+  }
+  return undefined
+}
+
+/** In 2 of 2 and 3 of 4, every view overlaps the survivors, so the cluster goes on without a gap. */
+export const evenClustersRecover: Scenario = () => {
+  for (const names of ['ab', 'abcd']) {
+    const net = new SimulatedNetwork()
+    const minMembers = names.length / 2 + 1
+    const nodes = net.start([...names], { minMembers })
+    const [survivor, crashed] = [nodes.at(-1), nodes[0]] as [SimulatedNode, SimulatedNode]
+    const cursor = tipOf(survivor)
+    for (const node of nodes.slice(0, minMembers - 1)) net.kill(node)
+    net.pass(1000)
+    const node = restart(crashed, minMembers)
+    net.pass(10_000)
+    if (!node.engine.ready) return `${minMembers} of ${names.length}: ${node.status.unready}`
+    if (read(node, cursor).gap) return `${minMembers} of ${names.length} reports a needless gap`
+  }
+  return undefined
+}
+
+export const removalKeepsMinMembers: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  const cursor = tipOf(a)
+  net.kill(c)
+  net.step(b, { type: 'info', info: { ...noInfo, removed: [c.id] } })
+  net.pass(noticeMs)
+  net.kill(b)
+  net.pass(noticeMs)
+  if (a.engine.ready) return 'one node serves alone'
+  const node = restart(b)
+  net.until(() => node.engine.ready)
+  return read(node, cursor).gap ? 'the remaining two nodes do not recover like a cluster of two' : undefined
+}

@@ -1,0 +1,35 @@
+import { spawnSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import tap, { test } from 'tap'
+import { carillon } from '../../support/paths.js'
+import { codeBlocks, read } from './markdown.js'
+
+tap.setTimeout(300_000)
+
+/** In namespaces of its own, the guide may use the default ports, and none of its processes outlives it. */
+const namespaces = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc']
+
+test('the commands of docs/cluster.md work as they are written', (t) => {
+  const folder = t.testdir({})
+  writeFileSync(join(folder, 'carillon'), `#!/bin/sh\nexec "${process.execPath}" "${carillon}" "$@"\n`, { mode: 0o755 })
+  const blocks = codeBlocks(read('docs/cluster.md')).filter(({ notRun }) => notRun?.includes('cluster.test.ts'))
+  const script = ['ip link set lo up\n', ...blocks.map(({ code }) => code)].join('echo ==\n')
+  const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', '-c', script], {
+    cwd: folder,
+    env: { PATH: `${folder}:${process.env['PATH']}`, HOME: folder },
+    encoding: 'utf8',
+    timeout: 280_000,
+  })
+  t.equal(status, 0, 'all commands succeed', { stdout, stderr })
+  const [, , started, received, added, left, removed, restarted, examined] = stdout.split('==\n')
+  t.match(started, /is ready: [23] nodes/)
+  t.match(received, '"order":17')
+  t.match(added, /^d +\S+/m)
+  t.match(left, /^d +left /m)
+  t.match(removed, 'd is removed')
+  t.match(restarted, '"order":17', 'the message has survived the restart of every node')
+  t.match(examined, 'All 3 nodes are ready and connected.')
+  t.notMatch(examined, /^(check|wrong) /m)
+  t.end()
+})

@@ -1,0 +1,52 @@
+import tap, { test } from 'tap'
+import { Arena } from '../../../src/core/log/arena.js'
+import { run } from '../../support/cli.js'
+import { Crowd, crowdKinds } from '../../support/crowd.js'
+import { StartedNode } from '../../support/started-node.js'
+import { poll, publish, startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { startNats, urlsOf } from './nats.js'
+
+tap.setTimeout(300_000)
+
+test('on JetStream, nodes even out their load, compare their settings, leave and are removed', async (t) => {
+  const jetstream = urlsOf(await startNats(t))
+  const [a, b] = [await startNode(t, { jetstream, name: 'a' }), await startNode(t, { jetstream, name: 'b' })]
+  const members = () => a.status().members
+  await until('both are ready', () => members().filter(({ ready }) => ready).length === 2)
+  const crowd = new Crowd(t, [a.url])
+  await crowd.open(a.url, 40, [crowdKinds.ws, crowdKinds.sse, crowdKinds.poll])
+  await until('the load is even', () => members().every(({ subscribers = 0 }) => subscribers >= 15), 180_000)
+  await crowd.publish()
+  await until('everybody has the message once', () => crowd.wronged.length === 0)
+  t.same(crowd.left, [])
+
+  const c = await StartedNode.start(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5'])
+  await until('a warns', () => String(a.status().warnings).includes('those of c in --retention-count'), 60_000)
+  await c.cli.kill()
+  await until('c is silent', () => members()[2]?.state === 'suspect')
+  t.equal((await run(['remove', 'c', '--server', b.url])).code, 0)
+  await until('a forgets c', () => members().length === 2)
+  await b.close()
+  await until('b has left', () => members()[1]?.state === 'left')
+})
+
+test('on JetStream, a message that throws when it is read back gives a gap, also after a restart', async (t) => {
+  const jetstream = urlsOf(await startNats(t))
+  const node = await startNode(t, { jetstream, name: 'a' })
+  await until('it is ready', () => node.ready)
+  const { hold } = Arena.prototype
+  t.capture(Arena.prototype, 'hold', function (this: Arena, ...args: Parameters<typeof hold>) {
+    if (String(args[2]).includes('poison')) throw new Error('planted')
+    hold.apply(this, args)
+  })
+  const { message_id: cursor } = JSON.parse((await publish(node, 'a', { n: 1 })).text)
+  t.equal((await publish(node, 'a', { poison: 1 })).status, 500)
+  await publish(node, 'a', { n: 2 })
+  const later = await startNode(t, { jetstream, name: 'b' })
+  await until('the later node is ready', () => later.ready)
+  for (const each of [node, later]) {
+    const { gap, messages } = await poll(each, { channels: ['a'], cursor })
+    t.ok(gap || messages.some(({ message }) => message['poison']), 'the stream may still have the message')
+  }
+})

@@ -1,0 +1,104 @@
+// 3,000 clients of all transports behind the documented proxies. It prints how long the load takes to even out.
+import { setTimeout as sleep } from 'node:timers/promises'
+import tap, { type Test, test } from 'tap'
+import { type Edit, type ProxyName, startProxy } from '../interop/proxies/proxy.js'
+import { Site } from '../interop/tryton/site.js'
+import { Crowd } from '../support/crowd.js'
+import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(1_190_000)
+
+const clients = 3000
+const publishEveryMs = 3000
+
+const asDocumented: Edit = (text) => text
+const roundRobin: Edit = (text) => text.replace('least_conn;', '').replaceAll('leastconn', 'roundrobin')
+const ipHash: Edit = (text) => text.replace('least_conn;', '').replace(/^upstream \w+ \{$/gm, '$& ip_hash;')
+
+const countsAt = async (nodes: readonly TestProcess[]): Promise<readonly number[]> => {
+  const members = (await nodes[0]?.status())?.members ?? []
+  return nodes.map((node) => members.find(({ name }) => name === node.name)?.subscribers ?? 0)
+}
+
+const movedAt = async (nodes: readonly TestProcess[]): Promise<number> => {
+  const statuses = await Promise.all(nodes.map((node) => node.status()))
+  return statuses.reduce((sum, status) => sum + (status?.counters['moved'] ?? 0), 0)
+}
+
+/** Waits until every node is within 15 % of the mean, with nearly all clients connected. */
+const evensOut = async (t: Test, when: string, nodes: readonly TestProcess[]): Promise<void> => {
+  const [startMs, before] = [performance.now(), await countsAt(nodes)]
+  const check = async (): Promise<readonly number[] | false> => {
+    await sleep(500)
+    const counts = await countsAt(nodes)
+    const mean = counts.reduce((a, b) => a + b) / counts.length
+    return (
+      mean * counts.length > 0.95 * clients && counts.every((count) => Math.abs(count - mean) <= 0.15 * mean) && counts
+    )
+  }
+  const after = await until(`the load is even ${when}`, check, 180_000)
+  t.pass(`${when}: from ${before} to ${after} in ${Math.round((performance.now() - startMs) / 1000)} s`)
+}
+
+/** Three running nodes and a fourth that the proxy knows already. Messages flow until `finish`. */
+const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
+  const cluster = await TestProcesses.launch(4)
+  t.teardown(() => cluster.stop())
+  const [three, fourth] = [cluster.nodes.slice(0, 3), cluster.nodes[3] as TestProcess]
+  await fourth.stop()
+  const addFourth = (line: string): string =>
+    `${line}\n${line.replace('7402', `${fourth.port}`).replaceAll('node-3', 'node-4')}`
+  const url = await startProxy(Site.bare(t), proxy, cluster.urls, (text) =>
+    edit(text).replace(/^.*:7402 ?.*$/gm, addFourth),
+  )
+  const crowd = new Crowd(t, cluster.urls)
+  await crowd.open(url, clients)
+  await until('all clients are connected', () => crowd.isReady, 120_000)
+  let isOver = false
+  const publishing = (async () => {
+    for (; !isOver; await sleep(publishEveryMs)) await crowd.publish()
+  })()
+  const finish = async (): Promise<void> => {
+    isOver = true
+    await publishing
+    await until('every client has every message once', () => crowd.wronged.length === 0, 60_000)
+    t.same(crowd.left, [], 'no member has left a room')
+  }
+  t.teardown(() => {
+    isOver = true
+  })
+  return { three, fourth, crowd, finish }
+}
+
+for (const proxy of ['nginx', 'haproxy'] as const)
+  for (const [policy, edit] of Object.entries({ asDocumented, roundRobin }))
+    test(`the load evens out behind ${proxy}: ${policy}`, { timeout: 600_000 }, async (t) => {
+      const { three, fourth, crowd, finish } = await setUp(t, proxy, edit)
+      for (const node of three) {
+        await node.stop()
+        node.start()
+        await until(`${node.name} is back`, () => node.joined(3), 60_000)
+      }
+      await evensOut(t, 'after a rolling restart', three)
+      await sleep(10_000)
+      fourth.start()
+      await until('the fourth node has joined', () => fourth.joined(4), 60_000)
+      await evensOut(t, 'after a fourth node has joined', [...three, fourth])
+      await sleep(20_000)
+      t.ok(crowd.mostMoves <= 3, `a client has moved ${crowd.mostMoves} times at most`)
+      await finish()
+    })
+
+for (const [policy, edit] of Object.entries({ ipHash, asDocumented }))
+  test(`few clients move if moving is useless: ${policy}`, { timeout: 600_000 }, async (t) => {
+    const { three, finish } = await setUp(t, 'nginx', edit)
+    await sleep(120_000)
+    const before = await movedAt(three)
+    await sleep(60_000)
+    const moved = (await movedAt(three)) - before
+    t.ok(moved < clients / 100, `${moved} moved in the third minute, ${before} before; ${await countsAt(three)}`)
+    const { skew } = (await three[0]?.status()) ?? {}
+    t.equal(skew !== undefined, policy === 'ipHash', skew ?? 'no skew is shown')
+    await finish()
+  })
