@@ -53,6 +53,7 @@ paths:
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
+        - $ref: '#/components/parameters/resumes'
         - name: Last-Event-ID
           in: header
           schema: { $ref: '#/components/schemas/From' }

@@ -2,6 +2,7 @@ import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/protocol.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
+import { isForwarded } from '../http/access/client-address.js'
 import { isSameOrigin } from '../http/access/cors.js'
 import { errorResponseFor } from '../http/errors.js'
 import type { HttpRequest, RequestContext, Route } from '../http/request.js'
@@ -54,16 +55,13 @@ const notReady = 'the node is not ready; `carillon status` and the log of the no
 const forAdminsOnly =
   'only an admin may see this: use an API key with the right admin (--token-file), a token with the claim admin, or --admin-listen'
 
-const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
-
-const isForwarded = ({ headers }: HttpRequest): boolean => forwarding.some((name) => headers[name] !== undefined)
-
 /** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
-const isLocal = (request: HttpRequest): boolean => isLoopback(request.connection.address) && !isForwarded(request)
+const isLocal = (request: HttpRequest): boolean =>
+  isLoopback(request.connection.address) && !isForwarded(request.headers)
 
 /** The reason why a node is not ready may name inner addresses, and `/readyz` takes no token. */
 const knowsReason = (request: HttpRequest): boolean =>
-  request.context.authenticator ? isLocal(request) : !isForwarded(request)
+  request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
 
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
 
@@ -72,7 +70,7 @@ const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.
  * access control, it must show by `?server=URL` that it reaches a node under that node's own address.
  */
 const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Status): boolean => {
-  if (isForwarded(request)) return false
+  if (isForwarded(request.headers)) return false
   if (!request.context.authenticator) return true
   const server = sameUrl(new URLSearchParams(request.query).get('server') ?? '')
   return [...members, ...observers].some(({ url }) => url !== '' && sameUrl(url) === server)

@@ -96,14 +96,13 @@ const checkMember = (member: Member, answer: Answer | undefined): readonly Findi
     const remedy = `If it is gone for good, run: carillon remove ${name}`
     if (state === 'down') return [wrong(`${name} is down. Its log says why. Start it again. ${remedy}`)]
     if (state === 'suspect') return [wrong(`${name} is silent. Check its process, machine and network. ${remedy}`)]
+    if (state === 'apart')
+      return [wrong(`${name} is separated from the others. Check the network between their peer ports.`)]
     if (!answer || isHidden(answer)) return member.ready ? [] : [wrong(`${name} is not ready. Its log says why.`)]
     return [wrong(`${name} runs, but clients can't use it: ${answer.message}. ${remedyFor(answer, url)}`)]
   }
   const { refusals = [], warnings = [], clockAheadSeconds: ahead = 0, unready } = answer
   const found = [
-    ...(state === 'apart'
-      ? [wrong(`${name} is separated from the others. Check the network between their peer ports.`)]
-      : []),
     ...refusals.map(({ address, reason }) => wrong(`${name} can't connect to the node at ${address}: ${reason}.`)),
     ...warnings.map((warning) => wrong(`${name}: ${warning}.`)),
   ]

@@ -21,10 +21,12 @@ export const balancerLimits = {
   slack: 3,
   /** How long a skew must last. Counts from different nodes are up to a few seconds apart. */
   settleMs: 4000,
+  /** The wait after a node has joined or left. In a rolling restart, the next node is about to send its clients away. */
+  afterChangeMs: 10_000,
   /** Long enough for most clients of a round to reconnect, and for their new nodes to report them. */
   roundMs: 6000,
   /** The part of its subscribers that a node may move in one round. It triples after a round that has helped. */
-  part: { first: 0.12, min: 0.005, max: 0.4 },
+  part: { first: 0.15, min: 0.005, max: 0.4 },
   /** The pause after a round that has not helped. It triples each time. */
   pauseMs: { first: 10_000, max: 300_000 },
   /** For each process that serves clients. A faster pace would delay the other clients of the receiving nodes. */
@@ -47,9 +49,14 @@ export const measureSkew = (loads: readonly Load[]): number =>
     return difference > balancerLimits.slack ? Math.max(skew, difference / share) : skew
   }, 0)
 
-/** Returns how many subscribers the nodes below their share lack. */
-const measureDeficit = (loads: readonly Load[], total: number): number =>
-  loads.reduce((sum, load) => sum + Math.max(0, shareOf(load, loads, total) - load.subscribers), 0)
+/** Returns how many subscribers the nodes that were below their share have gained, beyond their part of any growth. */
+const measureGain = (before: readonly Load[], loads: readonly Load[]): number => {
+  // Clients that are still reconnecting lower the total. That alone must not look like a gain.
+  const growth = Math.max(0, countAll(loads) - countAll(before))
+  const emptier = before.filter((load) => load.subscribers < shareOf(load, before))
+  const now = loads.filter(({ id }) => emptier.some((load) => load.id === id))
+  return countAll(now) - countAll(emptier) - emptier.reduce((sum, load) => sum + shareOf(load, before, growth), 0)
+}
 
 interface Round {
   readonly endMs: number
@@ -75,6 +82,7 @@ export class Balancer {
   check(own: Load, loads: readonly Load[], nowMs: number): number {
     const { startSkew, stopSkew, settleMs, roundMs, movesPerSecond, forgetMs } = balancerLimits
     const ids = String(loads.map(({ id }) => id).sort())
+    if (ids !== this.#ids) this.#pausedUntilMs = nowMs + balancerLimits.afterChangeMs
     if (ids !== this.#ids || nowMs - this.#unevenMs > forgetMs) this.#reset(ids, nowMs)
     if (this.#round && nowMs >= this.#round.endMs) this.#judge(this.#round, loads, nowMs)
     this.#isUneven = measureSkew(loads) > (this.#isUneven ? stopSkew : startSkew)
@@ -100,17 +108,13 @@ export class Balancer {
     this.#round = undefined
     this.#part = balancerLimits.part.first
     this.#pauseMs = balancerLimits.pauseMs.first
-    this.#pausedUntilMs = 0
   }
 
   #judge({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
     const { part, pauseMs } = balancerLimits
-    // Clients that are still reconnecting lower the total. That alone must not look like progress.
-    const total = Math.max(countAll(before), countAll(loads))
-    const gain = measureDeficit(before, countAll(before)) - measureDeficit(loads, total)
     this.#round = undefined
     // A round robin sends one in N clients to an empty node. A quarter of that allows for those still on their way.
-    if (gain >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
+    if (measureGain(before, loads) >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
     else {
       this.#part = Math.max(part.min, this.#part / 5)
       this.#pausedUntilMs = nowMs + this.#pauseMs

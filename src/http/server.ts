@@ -25,7 +25,7 @@ import type { HttpRequest, RequestContext } from './request.js'
 import { json, Responses } from './response.js'
 import { Router } from './router.js'
 import { HttpSession, type SessionContext } from './session.js'
-import { type Stream, Streams } from './stream.js'
+import { Streams } from './stream.js'
 
 export interface HttpServerOptions {
   readonly bus: InnerBus
@@ -37,7 +37,10 @@ export interface HttpServerOptions {
   readonly privateCounters?: Counters
 }
 
+/** Counting the polls visits all connections, so it is done at most this often. */
 const recountMs = 500
+/** How long the highest number of polls is remembered. See `subscribers`. */
+const peakMs = 4500
 
 const tooMany = (limit: Limit): ErrorResponse => errorResponseOf('overloaded', 'too many connections', { limit })
 
@@ -57,7 +60,7 @@ export class HttpServer {
   usesInternals = false
   /** Counts the connections that `move` has ended. */
   moved = 0
-  #counted = { ms: Number.NEGATIVE_INFINITY, count: 0 }
+  #pollCounts: { readonly ms: number; count: number }[] = []
   readonly #server: Server
   /** Listen on the other addresses of the host, and pass their connections to `#server`. */
   #otherServers: readonly Server[] = []
@@ -194,28 +197,34 @@ export class HttpServer {
     }
   }
 
-  /** Connections that hold a stream, or poll. The count is up to half a second old, because it visits all connections. */
+  /**
+   * Connections that hold a stream, or poll. A message ends many polls together, and their clients return within a moment,
+   * so the highest recent number of polls counts. Otherwise each message would look like a skew between the nodes.
+   */
   get subscribers(): number {
-    const nowMs = performance.now()
-    if (nowMs - this.#counted.ms > recountMs) this.#counted = { ms: nowMs, count: this.#findSubscribers().length }
-    return this.#counted.count
+    const ms = performance.now()
+    if (ms - (this.#pollCounts.at(-1)?.ms ?? -recountMs) >= recountMs)
+      this.#pollCounts = [
+        ...this.#pollCounts.filter((each) => ms - each.ms < peakMs),
+        { ms, count: this.#polling().length },
+      ]
+    return this.streams.connections + Math.max(0, ...this.#pollCounts.map(({ count }) => count))
   }
 
-  #findSubscribers(): readonly (Stream | HttpSession)[] {
+  #polling(): readonly HttpSession[] {
     const nowMs = performance.now()
-    const found: (Stream | HttpSession)[] = [...this.streams.all]
-    for (const { protocol, ended } of this.connections)
-      if (protocol instanceof HttpSession && !ended && protocol.isPolling(nowMs)) found.push(protocol)
-    return found
+    const sessions = Array.from(this.connections, ({ protocol, ended }) => (ended ? undefined : protocol))
+    return sessions.filter((each): each is HttpSession => each instanceof HttpSession && each.isPolling(nowMs))
   }
 
   /** Ends the oldest connections whose clients will continue from their cursor, most likely at another node or worker. */
   move(count: number): void {
     if (count === 0) return
-    const movable = this.#findSubscribers().filter(({ canMove }) => canMove)
+    const movable = [...this.streams.all, ...this.#polling()].filter(({ canMove }) => canMove)
     for (const subscriber of movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)) {
       subscriber.move()
       this.moved++
+      if (subscriber instanceof HttpSession) for (const recent of this.#pollCounts) recent.count--
     }
   }
 

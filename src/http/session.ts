@@ -1,6 +1,7 @@
 import type { Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Identity } from './access/authenticator.js'
+import { isForwarded } from './access/client-address.js'
 import type { Connection, Protocol } from './connections/connection.js'
 import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
@@ -53,7 +54,7 @@ export class HttpSession implements Protocol {
   #isNew = true
   /** True if the last request was a poll. */
   hasPolled = false
-  readonly openedMs = this.#sinceMs
+  readonly #connectedMs = this.#sinceMs
 
   constructor(
     private readonly context: SessionContext,
@@ -74,7 +75,12 @@ export class HttpSession implements Protocol {
   }
 
   get canMove(): boolean {
-    return !this.connection.isLeaving && this.request?.hasNoPosition !== true
+    return !this.connection.isLeaving && this.request?.isPolling === true && !this.request.hasNoPosition
+  }
+
+  /** When the client came to this node. An HTTP proxy chooses a node for each poll, and shares its connections among clients. */
+  get openedMs(): number {
+    return this.request && isForwarded(this.request.headers) ? this.#sinceMs : this.#connectedMs
   }
 
   /** Answers the poll with a cursor and closes the connection, so that even a TCP balancer chooses a node again. */

@@ -375,6 +375,10 @@ export class Streams {
     return [...this.#all].filter(({ parent }) => !parent)
   }
 
+  get connections(): number {
+    return [...this.counts.values()].reduce((sum, { open }) => sum + open, 0)
+  }
+
   /** Returns the counters of a transport, such as `sse`. Metrics list it from the first call on. */
   countsOf(transport: string): TransportCounts {
     const counts = this.counts.get(transport) ?? { open: 0, delivered: 0 }

@@ -143,7 +143,7 @@ test('a response that closes the connection arrives whole, although more request
   }
   const wire = await stage.open()
   await wire.write(get('/livez')).reply()
-  stage.server.server.move(1)
+  stage.server.server.stopListening()
   const reply = await wire.write(poll + publish.repeat(1000)).reply()
   t.equal(reply.headers.get('connection'), 'close')
   await wire.closed

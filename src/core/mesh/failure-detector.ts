@@ -266,7 +266,7 @@ export class FailureDetector {
   gossip(nowMs: number): MemberState[] {
     const recentMs = nowMs - gossipLives * this.options.suspectMs
     return [...this.#peers.values()]
-      .filter((peer) => !peer.superseded && peer.aliveMs > recentMs)
+      .filter((peer) => !peer.superseded && !peer.isRemoved && peer.aliveMs > recentMs)
       .map((peer) => peer.state)
   }
 

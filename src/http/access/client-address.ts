@@ -60,3 +60,9 @@ export const customerOf = (address: string): string => {
 /** Returns the name of a client in the rate limit: the subject of its token, or else its address. */
 export const clientNameOf = ({ subject }: Identity, address: string): string =>
   subject === undefined ? customerOf(address) : `subject ${subject}`
+
+const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
+
+/** True if the request says that it has passed a proxy. */
+export const isForwarded = (headers: IncomingHttpHeaders): boolean =>
+  forwarding.some((name) => headers[name] !== undefined)

@@ -101,11 +101,11 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
 
 /**
  * Returns a temporary refusal as an event stream that breaks off after one event. An EventSource never reconnects
- * after an error status; after a stream that breaks off it does.
+ * after an error status; after a stream that breaks off it does. A proxy that handles the status for it adds `resumes=1`.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const isTemporary = refusal.status === 429 || refusal.status === 503
-  if (!isTemporary || !isEventSource(request)) return undefined
+  if (!isTemporary || !isEventSource(request) || promisesToResume(request)) return undefined
   const format = formatFor(request)
   return framed(streamHead(request, format), format.end(refusal, request.context.options))
 }
@@ -125,7 +125,7 @@ export const eventsRoute = (streams: Streams): Route => {
       const lastId = request.headers['last-event-id']
       const from = typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from
       const response = new ResponseStream(request, streams, format, counts)
-      response.resumes = isEventSource(request)
+      response.resumes = isEventSource(request) || promisesToResume(request)
       response.follow(authorized, from)
     } else {
       const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, streams.options)

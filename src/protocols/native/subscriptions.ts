@@ -22,7 +22,7 @@ export const fromOf = (reader: JsonReader): From => {
   return fromText(reader.string())
 }
 
-/** With `resumes=1` in its query, a client allows the node to end its stream for the sake of an even load. */
+/** With `resumes=1` in its query, a client promises to reconnect however its stream ends, so the node may move it. */
 export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
 
 /** Reads the number that the client has given a subscription. */

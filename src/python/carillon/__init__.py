@@ -274,14 +274,10 @@ class Client:
         return self.request('/poll', {**interest, 'cursor': cursor, 'timeout': wait}, ['messages', 'cursor'], timeout,
                             wait=wait, closed=closed)
 
-    def _choose_servers(self, takes_turn: bool) -> list[SplitResult]:
-        """Return the servers in the order in which to try them. Those that have failed lately come last.
-
-        Publishes and waiting polls take turns. A read stays at the last server, which surely shows the last publish.
-        """
+    def _order_servers(self) -> list[SplitResult]:
+        """Return the servers in the order in which to try them. Those that have failed lately come last."""
         now = time.monotonic()
-        servers = self._servers[1:] + self._servers[:1] if takes_turn else self._servers
-        self._servers = sorted(servers, key=lambda url: max(now, self._avoid_until[url]))
+        self._servers = sorted(self._servers, key=lambda url: max(now, self._avoid_until[url]))
         return self._servers
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0,
@@ -292,13 +288,16 @@ class Client:
         """
         data, end = _dump(body), time.monotonic() + (timeout or math.inf)
         failures: dict[SplitResult, _Reply] = {}
-        servers = self._choose_servers(takes_turn=bool(keys or wait))
-        retry_at = dict.fromkeys(servers, -math.inf)
+        # Publishes and waiting polls take turns. A read stays at the last server, which surely shows the last publish.
+        if keys or wait:
+            first, *others = self._servers
+            self._servers = [*others, first]
+        retry_at = dict.fromkeys(self._servers, -math.inf)
         # A retry at the last moment would only make a known outcome unknown.
         last_retry = end - 0.25 if timeout else -math.inf
         in_doubt, was_denied, is_refused, backoff = False, False, False, 0.1
         while _step(end, closed) and min(retry_at.values()) <= last_retry:
-            url = min(servers, key=retry_at.__getitem__)
+            url = min(self._order_servers(), key=retry_at.__getitem__)
             while step := _step(retry_at[url], closed):
                 time.sleep(step)
             try:

@@ -14,7 +14,7 @@ nodes() {
     runuser -u carillon -- ${command/carillon.toml/$name.toml} 2> "/etc/carillon/$name.log" &
     echo $! >> "$pids"
   done
-  until [ "$(carillon status --server http://127.0.0.1:7490 2>&1 | grep -c ' ready  ')" = 3 ]; do sleep 0.5; done
+  until [ "$(carillon status --server http://127.0.0.1:7490 2>&1 | grep -Ec '^\w[ *]+ready ')" = 3 ]; do sleep 0.5; done
 }
 
 case $1 in

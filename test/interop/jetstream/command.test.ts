@@ -39,7 +39,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
 
   await t.test('the status names the log and its position', async (t) => {
     const status = await run(['status', '--server', cluster.urls[0] ?? ''])
-    t.match(status.stdout, /^node-1 is ready/)
+    t.match(status.stdout, /^node-1 at \S+ is ready/)
     t.match(status.stdout, /^main +carillon_main +following/m)
     const { log } = JSON.parse((await ask(cluster.urls[0] ?? '', 'GET', '/cluster')).text)
     t.match(log, { kind: 'jetstream', state: 'connected', streams: [{ database: 'main', lag: 0, replicas: 1 }] })

@@ -68,7 +68,9 @@ class Server(http.server.ThreadingHTTPServer):
 
 
 def connect(*servers, **options):
-    return carillon.Client([server.url for server in servers], **options)
+    """The first publish tries the servers in the given order."""
+    with mock.patch('random.shuffle', lambda urls: urls.insert(0, urls.pop())):
+        return carillon.Client([server.url for server in servers], **options)
 
 
 def attempts(*servers):
@@ -76,6 +78,20 @@ def attempts(*servers):
 
 
 class Failover(unittest.TestCase):
+    def test_publishes_take_turns_and_a_read_follows_the_last_one(self):
+        servers = [Server(STORED, STORED, EMPTY) for _ in range(3)]
+        client = connect(*servers)
+        for _ in range(6):
+            client.publish('a', {})
+        client.history('a')
+        self.assertEqual(attempts(*servers), [2, 2, 3])
+
+    def test_new_clients_begin_at_different_servers(self):
+        servers = Server(STORED), Server(STORED)
+        for _ in range(40):
+            carillon.Client([server.url for server in servers]).publish('a', {})
+        self.assertNotIn(0, attempts(*servers))
+
     def test_responses_that_are_not_from_a_node_lead_to_the_next_server(self):
         others = [Server(response) for response in [
             (502, 'Bad Gateway'), (200, '<h1>Log in</h1>'), (200, '{}'), (200, '[]'), (302, ''), (413, ''),

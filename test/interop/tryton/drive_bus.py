@@ -2,6 +2,7 @@
 import collections
 import json
 import os
+import random
 import sys
 import types
 
@@ -57,6 +58,9 @@ module('werkzeug')
 module('werkzeug.exceptions', ServiceUnavailable=Unavailable)
 
 import carillon_bus  # noqa: E402
+
+# The first publish tries the servers in the given order.
+random.shuffle = lambda urls: urls.insert(0, urls.pop())
 
 for name, value in settings.get('constants', {}).items():
     setattr(carillon_bus, name, value)

@@ -43,7 +43,7 @@ test('a cluster of three, from the command line', async (t) => {
       ready: true,
       members: [{ url: one }, { url: two }, { url: last }],
     })
-    await watching.shows(/(node-3 is [\s\S]*){3}/)
+    await watching.shows(/(node-3 at [\s\S]*){3}/)
     watching.process.kill('SIGINT')
     t.equal((await watching.ended).code, 130)
   })

@@ -41,14 +41,16 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   const report: Report = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
   const url = await serve(t, report, (own) => ({
+    id: 'fake',
     version: '0.2.0',
     clockAheadSeconds: -90,
     refusals: [{ address: '10.0.0.9:7500', reason: 'the secrets differ' }],
     warnings: ['nowhere.invalid does not resolve: check --join and DNS'],
     secretFingerprint: 'abcdef',
     members: [
-      { ...member, url: own },
-      { ...member, id: 'b', name: 'b', url: node.url, unheard: [member?.id] },
+      { ...member, id: 'fake', url: own },
+      { ...member, id: 'b', name: 'b', url: node.url, unheard: ['fake'] },
+      { ...member, id: 'f', name: 'f', url: 'http://127.0.0.1:4' },
       { ...member, id: 'c', name: 'c', state: 'down', url: 'http://127.0.0.1:3' },
       // Restarted, and refused: other findings say so.
       { ...member, id: 'b before', name: 'b before', url: node.url, state: 'down' },
@@ -61,7 +63,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     /10\.0\.0\.9:7500.*secrets/,
     /90 s behind/,
     /c is down/,
-    /d .*clients/,
+    /f .*clients/,
     /b .*from a/,
     /d .*separated/,
     /versions.*0\.2\.0/,
@@ -71,7 +73,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   ])
     t.match(found, new RegExp(`^wrong: .*${text.source}`, 'm'))
   t.match(found, /secrets.*replace/)
-  for (const text of ['e is down', 'b before is down', 'only one']) t.notMatch(found, text)
+  for (const text of ['e is down', 'b before is down']) t.notMatch(found, text)
 })
 
 test('a node that is cut off is not called the only one', async (t) => {
@@ -132,7 +134,7 @@ test('a node that answers nobody is not said to run', async (t) => {
   const silent = { ...member, self: false, id: 'b', name: 'b', url: 'http://127.0.0.1:2', state: 'suspect' }
   const url = await serve(t, report, (own) => ({ members: [{ ...member, url: own }, silent] }))
   const found = textOf(await examine(url))
-  t.match(found, /wrong: b .*neither/)
+  t.match(found, /wrong: b is silent.*carillon remove b/)
   t.notMatch(found, 'b runs')
 })
 

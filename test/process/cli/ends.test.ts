@@ -37,7 +37,7 @@ test('one node: status 3 until it is ready, 1 where its port is taken, 0 or 130 
     run(['cluster', '--port', port, '--peer-port', '0']),
     run(['publish', 'a', '{}', '--timeout', '5', '--server', first.url]),
   ])
-  t.match(status, { code: 3, stdout: /joining/, stderr: /joining/ })
+  t.match(status, { code: 3, stdout: /joining/, stderr: /not ready/ })
   t.match(taken, {
     code: 1,
     stdout: '',

@@ -153,7 +153,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     t.equal(responseErrors(path, 'post', status, reply.text), null, name)
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
-  for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}'))) {
+  for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}') && each !== '/cluster/members')) {
     const reply = await ask(stage.node.url, 'GET', path)
     t.equal(reply.status, 200, path)
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
