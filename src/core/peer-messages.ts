@@ -142,8 +142,6 @@ export interface State {
   readonly accepted: ViewId
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
-  /** True if the sender has answered another proposal since it installed `view`. */
-  readonly wasFrozen: boolean
 }
 
 /**

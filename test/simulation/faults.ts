@@ -37,7 +37,7 @@ export type Fault = { readonly atMs: number; readonly forMs: number } /**
   | { readonly kind: 'leave'; readonly host: number; readonly drainMs: number }
 )
 
-export type FaultKind = Fault['kind'] | 'swizzle' | 'twice' | 'blackout'
+export type FaultKind = Fault['kind'] | 'swizzle' | 'twice' | 'blackout' | 'amnesia'
 
 /** All that a swarm draws from; a blackout it may come to by itself. */
 export const faultKinds: readonly FaultKind[] = [
@@ -91,6 +91,8 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
       const laterMs = span.atMs + prng.scaled(1, 2000)
       return [crash(host, span, prng), crash(other, { atMs: laterMs, forMs: span.forMs }, prng)]
     }
+    case 'amnesia':
+      return amnesia(span, plan, prng)
     case 'blackout':
       return Array.from({ length: plan.hosts }, (_, i) =>
         crash(i, { atMs: span.atMs + prng.scaled(0.1, 50), forMs: span.forMs + prng.scaled(1, 500) }, prng),
@@ -164,6 +166,18 @@ const crash = (host: number, span: Span, prng: Prng): Fault => ({
   effects: prng.chance(0.5) ? 0 : prng.whole(1, 12),
   ...span,
 })
+
+/** A minority is cut off while the others go on. Then one of those restarts, and reaches only the minority. */
+const amnesia = ({ atMs, forMs }: Span, { hosts }: FaultPlan, prng: Prng): Fault[] => {
+  const restarted = prng.below(hosts)
+  const side = Array.from({ length: Math.floor((hosts - 1) / 2) }, (_, i) => (restarted + 1 + i) % hosts)
+  const awayMs = prng.between(2000, 6000)
+  return [
+    { kind: 'partition', side, atMs, forMs: awayMs },
+    crash(restarted, { atMs: atMs + awayMs, forMs: prng.scaled(1, 500) }, prng),
+    { kind: 'partition', side: [...side, restarted], atMs: atMs + awayMs, forMs: 2000 + forMs },
+  ]
+}
 
 const someHosts = (hosts: number, prng: Prng): number[] =>
   prng.some(

@@ -249,7 +249,7 @@ export const mutants = {
   /** No view has fewer members than `minMembers`. */
   majorityViews: {
     edits: [['members.length < mesh.options.minMembers', 'false']],
-    caughtBy: ['majority', 2],
+    caughtBy: ['majority', 9],
   },
   /** R11: a restarted node has no vote until a quorum has admitted it. */
   recovery: {

@@ -276,7 +276,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   /** Members restart while others are cut off. A restarted member must not complete a majority. */
   majorityrestarts: {
     ...withObservers,
-    kinds: () => ['crash', 'crash', 'leave', 'partition', 'partition', 'cut', 'swizzle', 'pause'],
+    kinds: () => ['amnesia', 'crash', 'leave', 'amnesia', 'partition', 'cut', 'swizzle', 'pause'],
     hosts: (prng) => prng.pick([2, 3, 3, 3, 3, 4, 5]),
     observers: (prng) => prng.pick([0, 0, 0, 1]),
     everyMs: (prng) => prng.scaled(1000, 4000),

@@ -55,11 +55,12 @@ export class Views {
   died(life: Life): void {
     if (life.host.isObserver) return
     this.#dead.push(life.id)
+    const hadVote = this.#hasVote(life)
     this.#views.delete(life)
     this.#ready.delete(life)
-    if (!this.#holders.delete(life)) return
-    this.#checkMajority(life)
-    if (this.#holders.size > 0) return
+    const wasHolder = this.#holders.delete(life)
+    if (hadVote) this.#checkMajority(life)
+    if (!wasHolder || this.#holders.size > 0) return
     this.amnesiaMs = this.#world.nowMs
     for (const id of this.#dead) this.former.add(id)
     const { skewMs, faults, observers } = this.#world.scenario
@@ -69,9 +70,14 @@ export class Views {
       this.#splits(`with ${life.host.name} the last ready node dies`)
   }
 
+  /** A node votes from its first view with other nodes on, which may come before it is ready. */
+  #hasVote(life: Life): boolean {
+    return this.#holders.has(life) || this.of(life).members.length > 1
+  }
+
   /** This node has died, or has said goodbye, after which it takes part in no view. */
   #checkMajority({ host }: Life): void {
-    const remembering = [...this.#holders].filter(({ leaving }) => !leaving).length
+    const remembering = [...this.#views.keys()].filter((life) => this.#hasVote(life) && !life.leaving).length
     if (this.#minMembers === 1 || this.#world.scenario.hosts - remembering < this.#minMembers) return
     this.#hasLostMajority = true
     this.#splits(`with ${host.name}, a majority has lost its memory`)

@@ -220,7 +220,6 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
         accepted: viewId,
         closed,
         roster,
-        wasFrozen: flag,
       }),
       'a committed number for each origin',
       ({ have, committed }) => have.length === committed.length,

@@ -61,10 +61,12 @@ export class ReadPosition {
     cursor.origins.forEach((id, i) => {
       const seq = cursor.seqs[i] ?? 0
       const origin = orderedLog.get(id)
+      const mark = 'marks' in cursor ? (cursor.marks[i] ?? 0) : 0
       if (origin) {
         reading.seqs[origin.slot] = seq
-        isRelated = true
-      } else reading.#meet(id, seq, 'marks' in cursor ? (cursor.marks[i] ?? 0) : 0, unknownOrigins)
+        // With mark 1, the subscriber has since moved to a cluster that was founded without this origin.
+        isRelated ||= mark !== 1
+      } else reading.#meet(id, seq, mark, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
     // A cursor without space for all origins leaves out those whose gap was reported. So report them now.

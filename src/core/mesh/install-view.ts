@@ -114,6 +114,9 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     store.adopt(entry)
     confirm(entry, undefined)
   }
+  // Some decided records were evicted before this node could copy them. The ids of the rest must cover those, too.
+  for (const { id, to, decided } of decisions)
+    passHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
   for (const entry of entries) if (entry.positionSource === undefined) commit(entry)
   passEnds(orderedLog, decisions)
 }

@@ -53,8 +53,6 @@ export class ViewChange {
   /** Set while this node would propose a view, but has too few members, or too few with a vote: at most this many. */
   tooFew: number | undefined
   #accepted: Accepted
-  /** The value of `frozen` before the current promise. */
-  #wasFrozen = false
   readonly #mesh: ViewChangeContext
   readonly #targetView: TargetView
   #promisedMs = 0
@@ -174,9 +172,8 @@ export class ViewChange {
     })
     const staysInView = (id: NodeId): boolean => {
       const known = members.get(id)?.state
-      const gossiped = { view: known?.view ?? view.id, wasFrozen: id === self && this.frozen }
-      const { view: its, wasFrozen } = states?.get(id) ?? gossiped
-      return (known?.leaving || ids.includes(id)) && !wasFrozen && sameView(its, view.id)
+      const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? known?.view)
+      return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
       minMembers: options.minMembers,
@@ -189,7 +186,6 @@ export class ViewChange {
     this.#mesh.catchUp.begin(members)
     this.#mesh.staging.begin(members)
     this.promised = id
-    this.#wasFrozen = this.frozen
     this.frozen = true
     this.#promisedMs = this.#nowMs
     this.#proposal = undefined
@@ -248,8 +244,14 @@ export class ViewChange {
     proposal.states.set(from, state)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
-    const { self, tombstones, isCaughtUp } = this.#mesh
-    const { roster } = this.quorumWith(proposal.members, proposal.states)
+    const { self, tombstones, isCaughtUp, options } = this.#mesh
+    const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
+    // The answers can show what gossip could not: that a later view may exist, whose members are absent.
+    if (awaited.length > 0) {
+      this.tooFew = options.minMembers - 1
+      this.#abandon(holdMs)
+      return
+    }
     const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], roster)
     proposal.sentMs = this.#nowMs
     this.#broadcast(sync, proposal)
@@ -363,7 +365,6 @@ export class ViewChange {
       expired: tombstones.expired(this.#mesh.members, this.view.members, members, now.ms),
       horizon: orderedLog.horizon,
       forgotten: tombstones.forgotten,
-      wasFrozen: this.#wasFrozen,
       ...this.#accepted,
     }
   }

@@ -308,6 +308,7 @@ class Client:
                 sent_at, limit = time.time(), min(end, time.monotonic() + self._attempt_timeout + wait)
                 reply = self._attempt(url, path, data, token, expect, limit, closed)
             if isinstance(reply, dict):
+                self._avoid_until[url] = -math.inf
                 return reply
             failures[url], in_doubt = reply, in_doubt or reply.in_doubt
             if reply.code in ('unauthorized', 'forbidden') and callable(self._token_source) and not was_denied:

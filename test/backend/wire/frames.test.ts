@@ -61,7 +61,6 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
     forgotten: [[b, 2]],
     accepted: view,
     roster,
-    wasFrozen: true,
     closed,
   },
   sync: {

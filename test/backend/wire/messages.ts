@@ -138,7 +138,6 @@ const direct: readonly Arbitrary<Direct>[] = [
       forgotten: reaches,
       accepted: viewId,
       roster,
-      wasFrozen: fc.boolean(),
       closed: fc.array(fc.record({ origin: id, seq: count, view: viewId }), { maxLength: 3 }),
     }),
   ),

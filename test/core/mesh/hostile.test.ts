@@ -151,7 +151,6 @@ test('view changes that are not the sender’s to make', (t) => {
     forgotten: [],
     accepted: id,
     roster,
-    wasFrozen: false,
     closed: [],
   })
   say({ type: 'nack', id, ballot: 1e9 })

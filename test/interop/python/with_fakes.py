@@ -139,7 +139,7 @@ class Failover(unittest.TestCase):
             unused.bind(('127.0.0.1', 0))
             down = f'http://127.0.0.1:{unused.getsockname()[1]}'
             client = carillon.Client([down, Server(error(503, 'draining')).url])
-            self.assertRaisesRegex(carillon.UnreachableError, 'refused.*the text', client.publish, 'a', {}, timeout=0)
+            self.assertRaisesRegex(carillon.UnreachableError, '(?=.*refused)(?=.*the text)', client.publish, 'a', {}, timeout=0)
 
     def test_retry_after_holds_for_one_node_and_a_rate_limit_for_all(self):
         busy, node = Server(error(503, 'overloaded', ('Retry-After', '60'))), Server(cut, cut, STORED)
