@@ -77,8 +77,10 @@ const delivered = ({ status, traffic }: Snapshot): readonly Sample[] => {
   return byLabel('transport', [['poll', all - pushed], ...Object.entries(traffic.delivered)])
 }
 
-const subscribers = ({ status, traffic }: Snapshot): readonly Sample[] =>
-  byLabel('transport', [['poll', status.gauges.subscribers ?? 0], ...Object.entries(traffic.streams)])
+const subscribers = ({ status, traffic }: Snapshot): readonly Sample[] => {
+  const { subscribers: all = 0, streams = 0 } = status.gauges
+  return byLabel('transport', [['poll', all - streams], ...Object.entries(traffic.streams)])
+}
 
 const gaps = ({ status }: Snapshot): readonly Sample[] => {
   const { gaps: all = 0, gaps_unknown_origin: strange = 0, gaps_other_log: foreign = 0 } = status.counters
@@ -138,7 +140,6 @@ export const families: readonly Family[] = [
     help: 'Waiting polls and open streams at this node.' },
   measured('carillon_subscriber_skew', 'skew', "Largest difference between a node's subscribers and its fair share, as a fraction of that share."),
   counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has ended to even out the load.'),
-  measured('carillon_waiting_polls', 'subscribers', 'Waiting polls.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
   measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages, keys and subscribers; see --max-memory.'),
   { type: 'histogram', name: 'carillon_publish_duration_seconds', spread: ({ status }) => status.times.publish,

@@ -127,7 +127,7 @@ export class Admin {
 
   /** `context` is that of the client port. `snapshot` returns the state of the node, which may consist of several processes. */
   constructor(
-    private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts'>,
+    private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts' | 'authenticator'>,
     private readonly snapshot: () => Snapshot,
   ) {
     this.metrics = new Metrics(snapshot)
@@ -145,11 +145,16 @@ export class Admin {
     ]
   }
 
-  /** The routes of `--admin-listen`. Everyone who can reach that port has full access. */
+  /** The routes of `--admin-listen`. Everyone who can reach that port sees the state of the node. */
   get adminPortRoutes(): readonly Route[] {
     const routes = this.#routes((request) => {
       const { host } = request.headers
       if (!this.context.allowedHosts.isSafe(host)) request.deny('admin', wrongHost(host))
+      if (request.head.method === 'DELETE' && this.context.authenticator)
+        request.deny(
+          'admin',
+          new BusError('forbidden', 'this port only shows the state: use the client port and a key'),
+        )
       request.reportAccess('admin')
       return true
     })

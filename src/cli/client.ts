@@ -49,7 +49,8 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
   const message = needsToken ? `${error.server} refused: a token is needed` : error.message
   const words = place === undefined ? (needsToken ? tokenHint : '') : ` (${place})`
-  const isDown = error instanceof UnreachableError && error.why.includes('connection refused')
+  const isDown =
+    error instanceof UnreachableError && error.why.split('; ').every((why) => why.includes('connection refused'))
   return new Failure(error.code === 'unreachable' ? 3 : 1, message + words + (isDown ? startHint : ''), {
     cause: error,
   })

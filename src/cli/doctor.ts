@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { CarillonError } from '../client/index.js'
+import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
 import { headersFor } from '../node/ask-node.js'
 import { check, examine, type Finding, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
@@ -150,11 +150,20 @@ const checkSecrets = (reports: readonly Report[]): readonly Finding[] => {
   if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
   const list = known.map(({ name, secretFingerprint }) => `${name} ${secretFingerprint}`).join(', ')
   const advice = [
-    'Reload those that still use an old --secret-file before you remove the old secret, or they lose their links.',
+    'Give all nodes the same --secret-file. If you are changing it, reload them all before you remove the old secret.',
     'If a node is not yours, replace the secret on your nodes and reload them: that disconnects it.',
   ]
   return [wrong(`The nodes prove different secrets (${list}). ${advice.join(' ')}`)]
 }
+
+const checkMajority = ({ minMembers = 1, view }: Report): readonly Finding[] =>
+  minMembers > 1 && 2 * minMembers <= view.members.length
+    ? [
+        check(
+          `--min-members ${minMembers} is no majority of ${view.members.length} nodes: a split can give two orders.`,
+        ),
+      ]
+    : []
 
 /** A node that is cut off by an error is not the only one. */
 const checkCopies = ({ isAlone, refusals = [], warnings = [] }: Report): readonly Finding[] =>
@@ -199,14 +208,12 @@ const checkClusters = (answers: Survey): readonly Finding[] => {
 
 /** Checks each node that some report names, by its own report if there is one. */
 const checkNodes = (reports: readonly Report[], answers: Survey): readonly Finding[] => {
-  // Of several accounts of a node, the first one counts.
-  const nodes = new Map(
-    reports
-      .flatMap(nodesNamedBy)
-      .reverse()
-      .map((node) => [node.name + node.url, node]),
+  // Of several accounts of a node, the first one counts. Gossip does not always carry the URL of a dead node.
+  const all = reports.flatMap(nodesNamedBy)
+  const nodes = all.filter(
+    (node) => node === all.find(({ id, name, url }) => id === node.id || (name === node.name && url === node.url)),
   )
-  return [...nodes.values()].reverse().flatMap((node) => {
+  return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
     const own = reports.find(({ id }) => id === node.id)
     // A node may answer at its admin port while its client port cannot be reached.
@@ -218,10 +225,12 @@ const checkNodes = (reports: readonly Report[], answers: Survey): readonly Findi
 const checkReach = (given: readonly string[], reports: readonly Report[], answers: Survey): readonly Finding[] => {
   const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
+  const describe = (error: CarillonError): string =>
+    error instanceof UnreachableError ? `No node serves at ${error.why}. Start it, or correct --server.` : error.message
   const all = [...answers.values()].flat()
   const hidden = 'The state of the cluster is hidden at some addresses, so it was not checked there.'
   return [
-    ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? wrong(`${each.message}.`) : [])),
+    ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? wrong(describe(each)) : [])),
     ...(all.includes(withheld) ? [check(withheld.message)] : []),
     ...(all.some((answer) => answer !== withheld && isHidden(answer))
       ? [check(`${hidden} Run this on the machine of a node, or set CARILLON_TOKEN to an admin token.`)]
@@ -243,6 +252,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...separate,
     ...checkNodes(reports, answers),
     ...reports.flatMap(checkLinks),
+    ...reports.flatMap(checkMajority),
     ...checkVersions(reports),
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),

@@ -152,7 +152,7 @@ export const localServers = [7400, 7401, 7402].map((port) => `http://127.0.0.1:$
 export const addServerFlags = (command: Command): Command =>
   command
     .addOption(
-      new Option('--server <url,…>', 'URLs of nodes; the command uses any that answers')
+      new Option('--server <url,…>', 'URLs of nodes; most commands use the first that answers')
         .env('CARILLON_SERVER')
         .default(localServers, 'ports 7400 to 7402 of 127.0.0.1')
         .argParser(parseServers),

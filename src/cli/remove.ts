@@ -2,12 +2,12 @@
 import type { Command } from 'commander'
 import type { Status } from '../core/protocol.js'
 import { askAnyNode } from '../node/ask-node.js'
-import { adminAdviceFor, askCluster, outcomeOf, tokenOfUser } from './client.js'
+import { askCluster, outcomeOf, tokenOfUser } from './client.js'
 import { addServerFlags, commandOf, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
 const askStatus = async (servers: readonly string[], timeoutMs: number): Promise<Status> =>
-  JSON.parse((await outcomeOf(askCluster(servers, timeoutMs), adminAdviceFor)).text)
+  JSON.parse((await outcomeOf(askCluster(servers, timeoutMs))).text)
 
 /** To the other nodes, a node that is cut off looks like one that has crashed. But it may still answer at its URL. */
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
@@ -22,13 +22,13 @@ const remove = async (names: readonly string[], { server, timeout }: ServerFlags
   for (const name of names) {
     const path = `/cluster/members?name=${encodeURIComponent(name)}`
     const question = { method: 'DELETE', path, token: tokenOfUser(), timeoutMs: timeout * 1000 }
-    await outcomeOf(askAnyNode(server, question), adminAdviceFor)
+    await outcomeOf(askAnyNode(server, question))
     await print(`${name} is removed. It joins the cluster again if it is ever started.`)
   }
 }
 
 export const command = (): Command =>
   addServerFlags(commandOf('remove', ['carillon remove node-3', 'carillon remove c --server http://10.0.0.1:7400']))
-    .description('Make all nodes forget a node that has crashed. Needs admin rights, and refuses a running node.')
+    .description('Make all nodes forget a node that has crashed. Needs admin rights, and refuses a node that answers.')
     .argument('<name...>', 'the name that carillon status shows')
     .action(remove)

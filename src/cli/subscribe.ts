@@ -16,7 +16,7 @@ interface SubscribeFlags extends ServerFlags {
 const checkMs = 3000
 
 const gapWords: { readonly [reason: string]: string } = {
-  evicted: 'they were no longer retained',
+  evicted: 'they were evicted, or lost with the nodes that held them',
   unknown_origin: 'the cursor comes from nodes that this cluster no longer knows',
 }
 

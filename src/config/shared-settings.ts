@@ -28,6 +28,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
   const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl } = options
   const access = (value: unknown): number => (checksAccess ? digest(value) : irrelevant)
   const jwt = (value: unknown): number => (auth === 'jwt' ? access(value) : irrelevant)
+  const apiKeys = secrets.tokens.map((line) => line.split(/\s+/).sort()).sort()
   return new Map([
     // Each node may have its own trytond.
     ['--auth', access(auth.split('=')[0])],
@@ -35,7 +36,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
     ['--jwt-issuer', jwt(options.jwtIssuer)],
     ['--jwt-audience', jwt(options.jwtAudience)],
     ['--revoked-tokens', jwt(readEntries(secrets, options.revokedTokens))],
-    ['the API keys', auth === 'none' ? irrelevant : access(secrets.tokens.toSorted())],
+    ['the API keys', auth === 'none' ? irrelevant : access(apiKeys)],
     ['--cors-origin', access(options.corsOrigin.toSorted())],
     ['--retention-seconds', digest(options.retentionSeconds)],
     ['--retention-count', digest(options.retentionCount)],

@@ -31,6 +31,11 @@ export const balancerLimits = {
   pauseMs: { first: 10_000, max: 300_000 },
   /** For each process that serves clients. A faster pace would delay the other clients of the receiving nodes. */
   movesPerSecond: 200,
+  /**
+   * A node moves at most this many times its share, and regains half of what it has spent in `halfLifeMs`. Otherwise a
+   * client that carries many connections from node to node could keep all others moving.
+   */
+  allowance: { shares: 4, halfLifeMs: 600_000 },
   /** After being even for this long, a node forgets that it had backed off. */
   forgetMs: 60_000,
 }
@@ -77,12 +82,15 @@ export class Balancer {
   #part = 0
   #pauseMs = 0
   #pausedUntilMs = 0
+  /** Moves since a node last joined or left. See `allowance`. */
+  #spent = 0
 
   /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
   check(own: Load, loads: readonly Load[], nowMs: number): number {
-    const { startSkew, stopSkew, settleMs, roundMs, movesPerSecond, forgetMs } = balancerLimits
+    const { startSkew, stopSkew, settleMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
     const ids = String(loads.map(({ id }) => id).sort())
     if (ids !== this.#ids) this.#pausedUntilMs = nowMs + balancerLimits.afterChangeMs
+    this.#spent *= ids === this.#ids ? 0.5 ** (1000 / allowance.halfLifeMs) : 0
     if (ids !== this.#ids || nowMs - this.#unevenMs > forgetMs) this.#reset(ids, nowMs)
     if (this.#round && nowMs >= this.#round.endMs) this.#judge(this.#round, loads, nowMs)
     this.#isUneven = measureSkew(loads) > (this.#isUneven ? stopSkew : startSkew)
@@ -90,6 +98,7 @@ export class Balancer {
     else this.#evenMs = nowMs
     const excess = own.subscribers - shareOf(own, loads)
     if (excess < 1 || nowMs < Math.max(this.#evenMs + settleMs, this.#pausedUntilMs)) return 0
+    if (this.#spent >= allowance.shares * shareOf(own, loads)) return 0
     this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
     const { budget, moved } = this.#round
     // A third of the excess, because the clients of the last seconds have not been counted elsewhere yet.
@@ -97,6 +106,7 @@ export class Balancer {
       Math.min(excess / 3, (budget * 1000) / roundMs, budget - moved, movesPerSecond * own.weight),
     )
     this.#round.moved += count
+    this.#spent += count
     return count
   }
 

@@ -91,6 +91,7 @@ export const keepable = (input: Input): Input =>
 export interface NodeStatus extends Status {
   /** Names the secret that this node proves to other nodes, without revealing it. */
   readonly secretFingerprint?: string
+  readonly minMembers?: number
 }
 
 const fingerprintLength = 6
@@ -175,6 +176,7 @@ export class Node implements InnerBus {
   readonly #peerSecrets: Uint8Array[] = []
   #secrets: Secrets = { secrets: [], tokens: [] }
   #reloading: Promise<unknown> = Promise.resolve()
+  #settings: { readonly checksAccess: boolean; readonly digests: ReadonlyMap<string, number> } | undefined
   #wasReady = false
   /** Tells the other processes of this node that its readiness, configuration or known keys have changed. */
   onChange: (() => void) | undefined
@@ -259,7 +261,10 @@ export class Node implements InnerBus {
 
   get settings(): ReadonlyMap<string, number> {
     const checksAccess = this.http.isReachable && !this.#hasOwnAuthentication
-    return digestSettings(this.#options, this.#secrets, checksAccess)
+    // The list of revoked tokens may have megabytes, and the monitor asks every second.
+    if (this.#settings?.checksAccess !== checksAccess)
+      this.#settings = { checksAccess, digests: digestSettings(this.#options, this.#secrets, checksAccess) }
+    return this.#settings.digests
   }
 
   /** What this node runs with. The member passes it to its workers. */
@@ -293,6 +298,7 @@ export class Node implements InnerBus {
       counters: { ...engine.counters, ...this.#backend.counters },
       gauges: { ...engine.gauges, ...Object.fromEntries(seconds), ...processGauges(), skew },
       ...(lastingSkew && { skew: lastingSkew }),
+      minMembers: this.#options.minMembers,
       nodeInternals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
       ...(secret && { secretFingerprint: fingerprintOf(secret).slice(0, fingerprintLength) }),
@@ -376,6 +382,7 @@ export class Node implements InnerBus {
   #take(secrets: Secrets): void {
     const known = this.remoteKeys?.known
     this.#secrets = secrets
+    this.#settings = undefined
     this.#peerSecrets.splice(0, this.#peerSecrets.length, ...secrets.secrets)
     this.#certificateEnds = secrets.tls ? certificateEnds(secrets.tls) : []
     this.remoteKeys?.adopt(known)

@@ -46,7 +46,7 @@ const snapshot: Snapshot = {
       views: 2,
       duplicates: 4,
     },
-    gauges: { subscribers: 11, retained_messages: 8, retained_bytes: 800, tls_cert_seconds: -60 },
+    gauges: { subscribers: 16, streams: 5, retained_messages: 8, retained_bytes: 800, tls_cert_seconds: -60 },
     log: { kind: 'mesh' },
     times: { publish: histogramOf(0.2, 3, 20_000), delivery: histogramOf(1) },
     feeds: [
@@ -90,7 +90,6 @@ test('all counters are exported under stable names', async (t) => {
     ['carillon_subscribers{transport="poll"}', 11],
     ['carillon_subscribers{transport="sse"}', 3],
     ['carillon_subscribers{transport="ws"}', 4],
-    ['carillon_waiting_polls', 11],
     ['carillon_publish_duration_seconds_bucket{le="0.0005"}', 1],
     ['carillon_publish_duration_seconds_bucket{le="0.005"}', 2],
     ['carillon_publish_duration_seconds_bucket{le="10"}', 2],

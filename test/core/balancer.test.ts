@@ -134,3 +134,13 @@ test('a large node moves no faster than the others can take its clients', (t) =>
   t.equal(Math.max(...Array.from({ length: 30 }, () => crowd.run(1))), balancerLimits.movesPerSecond)
   t.end()
 })
+
+test('a client that carries many connections from node to node cannot keep the others moving', (t) => {
+  const crowd = new Crowd([1000, 1000, 1000], leastConnections)
+  let calls = 0
+  const hopping = (): number => (calls++ % 3 === Math.floor(calls / 45) % 3 ? 3000 : 0)
+  crowd.run(1200, hopping)
+  const moves = crowd.run(600, hopping)
+  t.ok(moves < 10_000, `${moves} in ten minutes`)
+  t.end()
+})

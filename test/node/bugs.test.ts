@@ -2,7 +2,7 @@
 import tap, { type Test, test } from 'tap'
 import type { CarillonError } from '../../src/client/index.js'
 import { AnswerBuilder } from '../../src/core/channels/answer-builder.js'
-import { Ring } from '../../src/core/channels/channel.js'
+import { Channel, Ring } from '../../src/core/channels/channel.js'
 import { Channels } from '../../src/core/channels/channels.js'
 import { Arena } from '../../src/core/log/arena.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
@@ -110,6 +110,26 @@ test('a message that throws when it is delivered fails the polls that meet it, a
   await publish(node, 'b', { n: 1 })
   t.equal((await poll(node, { channels: ['b'], cursor: 'earliest' })).messages.length, 1)
   t.equal(node.status().gauges['subscribers'], 0)
+})
+
+test('a message that throws when it is copied gives a gap at the joining node, and stops none', async (t) => {
+  const first = await startNode(t, { name: 'first', secret })
+  const { cursor } = await poll(first, { channels: ['a'], timeout: 0 })
+  for (const message of [{ poison: 1 }, { n: 1 }]) await publish(first, 'a', message)
+  plant(t, Entry.prototype, 'copy', isPoison)
+  const second = await startNode(t, { name: 'second', secret, join: [first.address] })
+  await agreed([first, second])
+  const { gap, messages } = await poll(second, { channels: ['a'], cursor, timeout: 0 })
+  t.same([gap, messages.length], [true, 1])
+})
+
+test('a message that throws when it expires is dropped with a gap', async (t) => {
+  const node = await startNode(t, { retentionSeconds: 1 })
+  const { cursor } = await poll(node, { channels: ['a'], timeout: 0 })
+  await publish(node, 'a', { poison: 1 })
+  plant(t, Channel.prototype, 'raise', () => true)
+  await until('it is gone', () => node.status().gauges['retained_bytes'] === 0)
+  t.same([(await poll(node, { channels: ['a'], cursor, timeout: 0 })).gap, node.ready], [true, true])
 })
 
 test('an exception while a publish is admitted fails only that publish', async (t) => {

@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import type { Node } from '../../src/node/node.js'
+import { reservePort } from '../../src/runtime/listening.js'
 import { ask } from '../support/request.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { agreed, reload, secret, startNode, startNodes, statusOf, type TestOptions } from '../support/test-nodes.js'
@@ -8,6 +9,18 @@ import { until } from '../support/until.js'
 const limits = { monitor: { checkMs: 20, skewMs: 100 } }
 
 const warningsOf = (node: Node): string => String(node.status().warnings ?? '')
+
+test('the settings are digested once for each reload, because a file may have megabytes', async (t) => {
+  const node = (await startNode(t)) as unknown as { readonly settings: object }
+  t.equal(node.settings, node.settings)
+  t.ok(node.settings)
+})
+
+test('with access control, the admin port refuses to remove a node', async (t) => {
+  const adminListen = `127.0.0.1:${await reservePort(0, '127.0.0.1')}`
+  await startNode(t, { auth: 'jwt', jwtSecret: 'j'.repeat(32), adminListen })
+  t.equal((await ask(`http://${adminListen}`, 'DELETE', '/cluster/members?name=b')).status, 403)
+})
 
 test('nodes warn of each setting that differs, and show no digest', async (t) => {
   const shared = { auth: 'jwt', jwtSecret: 'j'.repeat(32), token: 't'.repeat(16), secret, limits } as const

@@ -176,7 +176,7 @@ export const mutants = {
   },
   /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
   commonHistory: {
-    edits: [['isRelated = true', '']],
+    edits: [['isRelated ||= mark !== 1', '']],
     caughtBy: 'subscriberHops',
   },
   /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
@@ -254,7 +254,7 @@ export const mutants = {
   /** R11: a restarted node has no vote until a quorum has admitted it. */
   recovery: {
     edits: [['const isSafe = remembers || isHandedOver', 'const isSafe = true']],
-    caughtBy: ['majorityrestarts', 1],
+    caughtBy: ['majorityrestarts', 7],
   },
   /** R11: a view waits for absent nodes that may hold acknowledged messages. */
   awaitAbsent: {
@@ -285,6 +285,11 @@ export const mutants = {
   smallCluster: {
     edits: [['votes + minMembers > known.size && keepsSize', 'false']],
     caughtBy: 'evenClustersRecover',
+  },
+  /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
+  gapAfterVisit: {
+    edits: [['isRelated ||= mark !== 1', 'isRelated = true']],
+    caughtBy: ['majorityrestarts', 2439],
   },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {
@@ -399,7 +404,7 @@ export const mutants = {
   /** An origin is forgotten only after a later message, because observers forget it later than members. */
   forgetAfterMessage: {
     edits: [['origin.received === 0 || this.#hasLater(origin)', 'true']],
-    caughtBy: ['observers', 11044],
+    caughtBy: 'observerMissesQuietRestart',
   },
   /** An origin is not forgotten while an observer may serve that has not heard of its end. */
   forgetAfterLag: {
@@ -548,7 +553,7 @@ export const mutants = {
   /** A founder that has just restarted announces nothing. */
   founderWaits: {
     edits: [['this.now.ms < this.#startedMs + this.options.bootstrapMs', 'false']],
-    caughtBy: ['presence', 1067],
+    caughtBy: ['presence', 279],
   },
   /** After a view change, all lists are published again. */
   repeatLists: {

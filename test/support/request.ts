@@ -10,7 +10,7 @@ const agent = new Agent({ keepAlive: true })
 /** One request to one server. Rejects if no whole answer arrives in time. */
 export const ask = (
   url: string,
-  method: 'GET' | 'POST',
+  method: 'GET' | 'POST' | 'DELETE',
   path: string,
   body?: unknown,
   timeoutMs = 4000,

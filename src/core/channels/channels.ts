@@ -312,8 +312,19 @@ export class Channels extends ChannelMap {
     return true
   }
 
+  /** All nodes evict the same message at about the same time, so a bug that it causes must cost no more than a gap. */
   #evict(entry: Entry): void {
-    for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
+    try {
+      for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
+    } catch (error) {
+      const { origin } = entry
+      origin.slabs.onFailure(error)
+      if (entry.kept) this.#charge(entry, -1)
+      entry.kept = false
+      this.abandon(entry)
+      origin.evictedUpTo = Math.max(origin.evictedUpTo, entry.seq)
+      this.touchAll()
+    }
   }
 
   /** Removes a message from one ring, and remembers that it existed. The loss of one with a time to live is no gap. */

@@ -245,7 +245,9 @@ export class FailureDetector {
   #outranks(a: Member, b: Member, nowMs: number): boolean {
     const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
     if (aLives !== bLives) return aLives === true
-    return a.state.ready === b.state.ready ? a.id > b.id : a.state.ready
+    // Of two dead incarnations, the one that crashed still claims to be ready. The one that held the name last keeps it.
+    if (!aLives && a.superseded !== b.superseded) return b.superseded
+    return aLives && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
 
   #makeRoom(nowMs: number): boolean {

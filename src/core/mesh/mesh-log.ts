@@ -355,8 +355,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const why = peer.refused || peer.superseded ? 'its process has ended without a goodbye' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, why })
-      // A node that is merely silent is dialled for ever, so that even a very long split heals.
-      if (!(state.leaving || peer.isRemoved) || !members.isForgotten(peer, nowMs)) continue
+      // A silent node is dialled for ever, so that even a very long split heals. One that has left is dialled for
+      // `--gone-timeout`: it may return when the only node in its `--join` is gone, and would then found a cluster.
+      if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.goneMs)) continue
       peer.reported = 'forgotten'
       results.emit({ type: 'forget', peer: id, address: state.address })
     }

@@ -76,6 +76,7 @@ const frameOf = (
   const records: ReplicatedRecord[] = []
   // The floors of one message go together, however many channels it had.
   let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
+  let { lost } = limits
   let bytes = 0
   for (let seq = Math.max(after + 1, origin.first); seq <= to; seq++) {
     const entry = origin.at(seq)
@@ -85,11 +86,17 @@ const frameOf = (
       to = seq - 1
       break
     }
-    records.push(entry.copy(limits.nowMs))
+    try {
+      records.push(entry.copy(limits.nowMs))
+    } catch (error) {
+      // Every member would fail at the same record. So the other node gets a hole, and its subscribers get a gap.
+      origin.slabs.onFailure(error)
+      lost = Math.max(lost, seq)
+    }
   }
   const floors = own.filter((floor) => floor.seq <= to)
   const time = origin.timeAt(to)
-  return { type: 'copies', origin: origin.id, after, to, time, records, floors, lost: limits.lost, last: false }
+  return { type: 'copies', origin: origin.id, after, to, time, records, floors, lost, last: false }
 }
 
 /** What other nodes evicted. It applies when a view begins and commits the records around it. */

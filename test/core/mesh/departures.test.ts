@@ -52,3 +52,22 @@ test('a removal reaches a node that was cut off at the time, and never hides a r
   t.same([a, b].map(statesAt), ['alive,alive', 'alive,alive'])
   t.end()
 })
+
+test('a node that once crashed is shown as left after a clean stop, and is still dialled when it is forgotten', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { leftMs: 5000 }) as Three
+  net.kill(b)
+  const next = net.add('b', { founder: false })
+  net.link(a, next)
+  net.until(() => next.engine.ready)
+  for (const type of ['drain', 'leave'] as const) net.step(next, { type })
+  net.pass(200)
+  net.kill(next)
+  net.pass(4000)
+  t.equal(statesAt(a), 'alive,left')
+  const forgets = t.capture(a.engine, 'step', a.engine.step)
+  net.pass(2000)
+  t.equal(statesAt(a), 'alive')
+  t.notMatch(JSON.stringify(forgets().map((call) => 'returned' in call && call.returned)), '"forget"')
+  t.end()
+})

@@ -156,6 +156,21 @@ export const observerMissesRestart: Scenario = () => {
   return tipOf(a).includes(b.id) ? 'the dead node is never forgotten' : undefined
 }
 
+/** The same without a later message, from which the observer could tell that a cursor has passed the dead node. */
+export const observerMissesQuietRestart: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const options = { retentionMs: 1000 }
+  const [a, b] = net.start(['a', 'b'], options) as Three
+  const observer = net.observe('o', [b], options)
+  b.publish(message('a', 'old'))
+  net.pass(10_000)
+  net.kill(b)
+  net.until(() => a.view === 'a')
+  net.link(a, net.add('b', { ...options, founder: false }))
+  for (; observer.engine.ready; net.pass(100)) if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
+  return undefined
+}
+
 const majority = { minMembers: 2 }
 
 export const memberIsCutOff: Scenario = () => {
