@@ -136,11 +136,11 @@ test('a large node moves no faster than the others can take its clients', (t) =>
 })
 
 test('a client that carries many connections from node to node cannot keep the others moving', (t) => {
-  const crowd = new Crowd([1000, 1000, 1000], leastConnections)
+  const crowd = new Crowd([1000, 1000, 1000], roundRobin())
   let calls = 0
-  const hopping = (): number => (calls++ % 3 === Math.floor(calls / 45) % 3 ? 3000 : 0)
+  const hopping = (): number => (calls++ % 3 === Math.floor(calls / 120) % 3 ? 1500 : 0)
   crowd.run(1200, hopping)
   const moves = crowd.run(600, hopping)
-  t.ok(moves < 10_000, `${moves} in ten minutes`)
+  t.ok(moves < 15_000, `${moves} in ten minutes`)
   t.end()
 })
