@@ -1,3 +1,4 @@
+import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
 import type { Options } from '../config/options.js'
 import { type GivenFlags, givenOptions, unreadableFile } from '../config/sources.js'
@@ -47,8 +48,16 @@ interface Running {
   readonly workers?: Workers
 }
 
+/**
+ * A node's messages lie outside the heap, so its old generation is smaller than its young one. Under load, V8 then runs
+ * one full collection after another (findings/small-heap-is-marked-without-pause.sh). With this flag, it waits until the
+ * old generation has grown. An embedded node leaves the flags of its program alone.
+ */
+const markingFlag = '--incremental-marking-soft-trigger=80'
+
 /** Starts a node with all its processes, or one of its workers. */
 const create = async (flags: StartFlags, make: Make): Promise<Running> => {
+  setFlagsFromString(markingFlag)
   try {
     if (flags.asWorker) return { node: await startWorker() }
     const given = givenOptions(flags, process.env)

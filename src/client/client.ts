@@ -88,8 +88,6 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
-  readonly #keyPrefix = randomText()
-  #keys = 0
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #isTickQueued = false
@@ -100,7 +98,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   constructor(given: ConnectOptions, open: Open) {
     const options = withDefaults(given)
     const servers = options.servers.map(absolute)
-    this.#machine = new Machine({ ...options, servers }, Math.random, given.onPublishTrouble)
+    this.#machine = new Machine({ ...options, servers }, Math.random, randomText, given.onPublishTrouble)
     this.#options = given
     this.#openIo = open
     this.#owner = {
@@ -118,7 +116,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Publishes a JSON object. Its idempotency key ensures that it is delivered once, even after retries. Messages
+   * Publishes a JSON object. It is delivered once, even if the client has to retry at another node. Messages
    * published in the same tick share a request, and all messages of a client keep their order. A message on several
    * channels has one id, and reaches each subscription once.
    * Rejects with `UnknownOutcomeError` if it may be stored: publish it again with the `key` of that error. After
@@ -145,8 +143,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       signal?.throwIfAborted()
       checkTime('timeoutMs', options.timeoutMs)
       checkTime('ttlMs', options.ttlMs)
-      const randomKey = `${this.#keyPrefix}-${(this.#keys++).toString(36)}`
-      const publish: Publish = { channel, json: json(), options, randomKey, resolve, reject }
+      const publish: Publish = { channel, json: json(), options, resolve, reject }
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })

@@ -43,7 +43,14 @@ const protocolsFor = (token: string): string[] => {
 const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Tell): Io => {
   let socket: Socket | undefined
   let isAborted = false
-  const failed = (error: unknown): void => tell({ type: 'failed', io, failure: platform.failureOf(url, error) })
+  const texts: string[] = []
+  const flush = (): void => {
+    if (texts.length > 0) tell({ type: 'frames', io, texts: texts.splice(0) })
+  }
+  const failed = (error: unknown): void => {
+    flush()
+    tell({ type: 'failed', io, failure: platform.failureOf(url, error) })
+  }
   const abort = (): void => {
     isAborted = true
     if (socket?.terminate) socket.terminate()
@@ -52,7 +59,10 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
   const begin = async (): Promise<void> => {
     socket = await platform.openSocket(url, protocolsFor(token))
     socket.onopen = () => tell({ type: 'opened', io })
-    socket.onmessage = ({ data }: { data: unknown }) => tell({ type: 'frames', io, texts: [String(data)] })
+    // `ws` reports all frames of one read at once, and the core takes them in one step.
+    socket.onmessage = ({ data }: { data: unknown }) => {
+      if (texts.push(String(data)) === 1) queueMicrotask(flush)
+    }
     // Browsers give no reason.
     socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
     socket.onclose = ({ code, reason }: { code: number; reason: string }) => failed(reason || `closed with ${code}`)

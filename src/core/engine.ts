@@ -148,7 +148,6 @@ export class Engine {
     this.#effects = nothing
     this.#results.nowMs = now.ms
     this.#log.begin(now)
-    if (input.type !== 'poll') for (const { subscribers } of this.#log.stores) subscribers.changed()
     this.#take(input, now.ms)
     for (const { orderedLog } of this.#log.stores) orderedLog.slabs.endStep()
     return this.#effects
@@ -231,28 +230,30 @@ export class Engine {
   status(now: Now): Status {
     const { counters, gauges, ...state } = this.#log.status(now)
     const { publishTimes, deliveryTimes } = this.#results
+    const { keys, producers } = this.#usage.budgets
+    const evicted = { keys_evicted: keys.evicted, producers_evicted: producers.evicted }
     return {
       id: this.id,
       name: this.#options.name,
       ready: this.ready,
       ...(this.#log.unready !== undefined && { unready: this.#log.unready }),
       ...state,
-      counters: { ...this.#results.counters, ...counters },
+      counters: { ...this.#results.counters, ...evicted, ...counters },
       gauges: { ...this.#gauges(), ...gauges },
       times: { publish: publishTimes.data(), delivery: deliveryTimes.data() },
     }
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory, messageHeap } = this.#usage
+    const { subscriptions, memory, messageHeap, budgets } = this.#usage
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap }
-    const gauges = { ...kept, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0, keys: 0 }
+    const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
+    const gauges = { ...kept, ...claims, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0 }
     for (const { subscribers, channels } of this.#log.stores) {
       gauges.streams += subscribers.streams
       gauges.channels += channels.size
       gauges.retained_messages += channels.count
       gauges.retained_bytes += channels.bytes
-      gauges.keys += channels.keys.size
     }
     return gauges
   }

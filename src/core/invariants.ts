@@ -1,6 +1,5 @@
 import { type Channel, channelsOf } from './channels/channel.js'
 import type { Channels } from './channels/channels.js'
-import type { IdempotencyKeys } from './channels/idempotency-keys.js'
 import { precedes } from './log/lamport-order.js'
 import type { OrderedLog } from './log/ordered-log.js'
 import type { OriginLog } from './log/record-store.js'
@@ -12,7 +11,7 @@ export const auditCommitted = (orderedLog: OrderedLog): string[] =>
     : []
 
 /** Every text and every cell belongs to a record. Others would never be freed. */
-export const auditMemory = (orderedLog: OrderedLog, keys: IdempotencyKeys): string[] => {
+export const auditMemory = (orderedLog: OrderedLog): string[] => {
   const { slabs, origins } = orderedLog
   let bytes = 0
   let count = 0
@@ -22,8 +21,6 @@ export const auditMemory = (orderedLog: OrderedLog, keys: IdempotencyKeys): stri
       bytes += entry?.heldBytes ?? 0
       count += entry ? 1 : 0
     }
-  // An origin may be forgotten before its keys.
-  for (const { origin } of keys.holders()) if (orderedLog.get(origin.id) !== origin) count++
   const broken: string[] = []
   const { arena } = slabs
   if (bytes !== arena.bytes) broken.push(`I9: records own ${bytes} of ${arena.bytes} bytes in the arena`)

@@ -1,6 +1,6 @@
 import type { Outcome } from './errors.js'
 import type { NodeId } from './log/node-id.js'
-import type { OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
+import type { BorrowedRecord, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
 
 /**
  * Identifies a view. Higher ballots are newer, and equal ballots are ordered by proposer. A node starts in the view
@@ -104,7 +104,7 @@ export interface Batch {
   readonly view: ViewId
   readonly row: readonly number[]
   readonly first: number
-  readonly records: readonly Record[]
+  readonly records: readonly BorrowedRecord[]
 }
 
 /** View change, step 1: stop accepting messages, and report what you hold. Members are in ascending order. */

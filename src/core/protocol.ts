@@ -137,8 +137,8 @@ export interface DeliveredMessage extends MessageBody {
   readonly id: string
   /** True if it comes before a message that this subscriber already has. */
   readonly late: boolean
-  /** The trace that the publisher named. */
-  readonly traceparent?: string
+  /** As in `NewMessage`. */
+  readonly attributes?: string | undefined
 }
 
 /** `other_log`: the cursor comes from another kind of log. */

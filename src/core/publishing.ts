@@ -1,4 +1,5 @@
 import type { Channels } from './channels/channels.js'
+import type { Repeat } from './channels/claims.js'
 import { internalError, keyConflict, overloaded, overQuota, type Refusal } from './errors.js'
 import { idOf } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
@@ -26,8 +27,8 @@ export class PendingPublish {
   constructor(
     { publisher, minCopies, messages }: Publish,
     readonly sinceMs: number,
-    channels: Channels,
-    nowMs: number,
+    /** For each message, the stored one that it repeats. */
+    repeats: readonly (Repeat | undefined)[],
   ) {
     this.publisher = publisher
     this.minCopies = minCopies
@@ -37,9 +38,8 @@ export class PendingPublish {
     this.fresh = new Array<number>(messages.length)
     let i = 0
     let count = 0
-    for (const message of messages) {
-      const holder = message.key === undefined ? undefined : channels.keys.get(message.database, message.key, nowMs)
-      this.ids[i] = holder && idOf(holder)
+    for (const holder of repeats) {
+      this.ids[i] = holder?.id
       this.duplicates[i] = holder !== undefined
       if (!holder) this.fresh[count++] = i
       i++
@@ -52,11 +52,11 @@ export class PendingPublish {
   }
 
   /** The new message number `index` is in the order. `first` is the message whose key it repeats, if it does. */
-  confirm(index: number, entry: Entry, first: Entry | undefined): void {
+  confirm(index: number, entry: Entry, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? 0
-    this.ids[message] = idOf(first ?? entry)
+    this.ids[message] = first?.id ?? idOf(entry)
     this.duplicates[message] = first !== undefined
-    if (first && first.extra.digest !== entry.extra.digest) this.#failure = keyConflict
+    if (first?.isConflict) this.#failure = keyConflict
     if (entry.origin.failedSeq === entry.seq) this.#failure = internalError
   }
 
@@ -150,9 +150,18 @@ const late: Refusal = {
   reason: 'this node could not take the request in time; nothing was published',
 }
 
+const outOfOrder = overloaded('publish_queue', 'the previous request of this producer is not stored: send that first')
+
+/** How long a request waits for the previous one of its producer, and which part of the queue such requests may take. */
+export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
+
 /** The way of a publish into the log: it is refused, or waits until the log is open, or is appended. */
 export class Publishing {
   readonly queue: RequestQueue
+  /** Requests that a producer has sent without waiting for the result of its previous one, which is not stored yet. */
+  readonly #early = new RequestQueue(earlyLimits.waitMs)
+  /** The number of committed records when those requests were last checked. */
+  #checkedAt = 0
   readonly #context: PublishingContext
 
   constructor(context: PublishingContext) {
@@ -162,25 +171,47 @@ export class Publishing {
 
   /** Publishes without a result. */
   get size(): number {
-    return this.queue.publishes + this.#context.log.pending.size
+    return this.queue.publishes + this.#early.size + this.#context.log.pending.size
   }
 
   get nextMs(): number {
-    return Math.min(this.queue.nextMs, this.#context.log.pending.nextMs)
+    const { log, results } = this.#context
+    if (this.#early.size > 0 && results.counters.committed !== this.#checkedAt) return 0
+    return Math.min(this.queue.nextMs, this.#early.nextMs, log.pending.nextMs)
   }
 
   publish(publish: Publish, sinceMs = this.#context.results.nowMs): void {
     const { results, options } = this.#context
+    const { claims } = this.#context.channels()
+    let repeats: readonly (Repeat | undefined)[] = []
     let refusal: Refusal | undefined = internalError
     try {
-      refusal = this.#context.refusal() ?? this.#refusalOf(publish)
+      repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
+      const hasConflict = repeats.some((repeat) => repeat?.isConflict)
+      refusal = this.#context.refusal() ?? this.#refusalOf(publish) ?? (hasConflict ? keyConflict : undefined)
     } catch (error) {
       results.contain(error)
     }
     if (refusal) results.refuse(publish, refusal)
-    else if (this.#context.isOpen()) this.#append(publish, sinceMs)
+    else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
+    else if (this.#context.isOpen()) this.#append(publish, sinceMs, repeats)
     else if (this.queue.size < options.queueMax) this.queue.addPublish(publish, sinceMs)
     else results.refuse(publish, overloaded('publish_queue', 'too many publishes wait until this node can take them'))
+  }
+
+  /** A request may overtake the previous one of its producer, or outlive it. Neither must change the order. */
+  #isEarly({ messages }: Publish): boolean {
+    const { database = '', claim, number = 0 } = messages.find(({ claim }) => claim?.settled !== undefined) ?? {}
+    if (!claim || number <= (claim.settled ?? 0)) return false
+    return !this.#context.channels().claims.has(database, claim, number - 1)
+  }
+
+  #postpone(publish: Publish, sinceMs: number): void {
+    const { results, options } = this.#context
+    const bytes = this.#early.bytes + sizeOfAll(publish.messages)
+    if (this.#early.size < earlyLimits.count && bytes <= options.unacknowledgedBytes * earlyLimits.bytesShare)
+      this.#early.addPublish(publish, sinceMs)
+    else results.refuse(publish, outOfOrder)
   }
 
   /** Returns why this publish cannot be accepted, if there is a reason. */
@@ -191,22 +222,13 @@ export class Publishing {
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
     if (this.#context.unconfirmedBytes() + sizeOfAll(messages) > options.unacknowledgedBytes)
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
-    let newKeys = 0
-    let hasConflict = false
-    for (const { database, key, digest } of messages) {
-      if (key === undefined) continue
-      const holder = channels.keys.get(database, key, results.nowMs)
-      if (!holder) newKeys++
-      else if (holder.extra.digest !== digest) hasConflict = true
-    }
-    const limit = channels.reserve(messages, newKeys, results.nowMs)
-    if (limit) return overQuota(limit, 'there are too many channels')
-    return hasConflict ? keyConflict : undefined
+    const limit = channels.reserve(messages, results.nowMs)
+    return limit && overQuota(limit, 'there are too many channels')
   }
 
-  #append(publish: Publish, sinceMs: number): void {
+  #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {
     const { results, log } = this.#context
-    const pending = new PendingPublish(publish, sinceMs, this.#context.channels(), results.nowMs)
+    const pending = new PendingPublish(publish, sinceMs, repeats)
     results.counters.published += pending.fresh.length
     if (pending.fresh.length > 0) log.append(pending, publish.messages, publish.ack)
     else results.published(publish.publisher, pending.outcome(this.#context.copies()), sinceMs)
@@ -219,8 +241,13 @@ export class Publishing {
   }
 
   expire(nowMs: number): void {
-    this.#context.log.pending.expire(nowMs)
-    for (const { request } of this.queue.takeExpired(nowMs)) this.#context.results.refuse(request, late)
+    const { log, results } = this.#context
+    log.pending.expire(nowMs)
+    for (const { request } of this.queue.takeExpired(nowMs)) results.refuse(request, late)
+    for (const { request } of this.#early.takeExpired(nowMs)) results.refuse(request, outOfOrder)
+    this.#checkedAt = results.counters.committed
+    for (const { request, sinceMs } of this.#early.take((each) => each.type === 'publish' && !this.#isEarly(each)))
+      this.publish(request as Publish, sinceMs)
   }
 }
 
@@ -269,6 +296,12 @@ class RequestQueue {
     this.#requests.delete(key)
     this.bytes -= queued.bytes
     if (queued.request.type === 'publish') this.publishes--
+  }
+
+  take(isDue: (request: Poll | Publish) => boolean): readonly QueuedRequest[] {
+    const due = [...this.#requests].filter(([, { request }]) => isDue(request))
+    for (const [key] of due) this.remove(key)
+    return due.map(([, queued]) => queued)
   }
 
   takeAll(): readonly QueuedRequest[] {

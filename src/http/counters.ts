@@ -28,6 +28,8 @@ export class Counters {
   requests = 0
   /** Requests that took the fast path. */
   fastPath = 0
+  /** Requests with a JSON body that node:http has parsed. */
+  slowPath = 0
   refused = 0
   cut = 0
   /** Counts by error code and by reason. */
@@ -72,7 +74,7 @@ export class Counters {
     const { requests, fastPath, refused, cut } = this
     const limits = [...this.limits].map(([limit, count]) => [`limit_${limit}`, count] as const)
     const http = { http_requests: requests, http_fast_path: fastPath, http_refused: refused, http_cut: cut }
-    return { ...http, ...Object.fromEntries(limits) }
+    return { ...http, http_slow_path: this.slowPath, ...Object.fromEntries(limits) }
   }
 
   /** Forgets the addresses that may be reported again. */

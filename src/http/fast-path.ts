@@ -1,7 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import { tracingHeaders } from './access/cors.js'
 import type { RequestHead } from './parser.js'
-import { isJson, type PollCommand, type RequestContext, type Route } from './request.js'
+import { isJson, type RequestContext, type Route } from './request.js'
 import type { Target } from './router.js'
 
 /** A head that has passed all checks which do not depend on its client. */
@@ -9,8 +8,6 @@ export interface KnownHead extends RequestHead {
   readonly target: Target<Route>
   /** The head itself. */
   readonly text: string
-  /** False if only its own connection may keep it: it has a secret, or differs with each request. */
-  readonly isShared: boolean
   /** The options by which it was checked; see `FastPath.forget`. */
   readonly generation: number
 }
@@ -22,40 +19,35 @@ const letterP = 0x50
 
 /** Common heads are shorter. node:http parses longer ones. */
 export const textMax = 2048
-const cachedMax = 1024
-
 const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+) HTTP\/1\.1$/
-const headerLine = /^([\w-]+): ([!-~](?:[ -~]*[!-~])?)$/
+const headerLine = /^([A-Za-z\d-]+): ([!-~](?:[ -~]*[!-~])?)$/
 const hosts = /^[\w.:[\]-]+$/
 const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1\.1$/
 const lengths = /^(?:0|[1-9]\d{0,8})$/
 
-/** Headers that affect neither the length of the request nor the connection. */
-// biome-ignore format: a list of words reads better than a column
-const harmless: ReadonlySet<string> = new Set([
-  'accept', 'accept-encoding', 'accept-language', 'authorization', 'cache-control', 'cookie', 'dnt', 'forwarded',
-  'idempotency-key', 'origin', 'pragma', 'prefer', 'priority', 'referer', 'sec-ch-ua', 'sec-ch-ua-mobile',
-  'sec-ch-ua-platform', 'sec-fetch-dest', 'sec-fetch-mode', 'sec-fetch-site', 'user-agent', 'via',
-  'x-forwarded-for', 'x-forwarded-host', 'x-forwarded-proto', 'x-real-ip', 'x-requested-with',
-  ...tracingHeaders,
-])
+/**
+ * Headers that may change where a request ends or what its connection does, and one that node:http turns into a list.
+ * Except for the plain forms below, node:http handles them. Names with `_` fail `headerLine`, because some proxies take
+ * `Transfer_Encoding` for `Transfer-Encoding`.
+ */
+const critical = /^(?:transfer-encoding|content-.*|(?:proxy-)?connection|upgrade|expect|te|trailer|set-cookie)$/
 
 const isFit = (name: string, value: string): boolean => {
   if (name === 'host') return hosts.test(value)
   if (name === 'content-length') return lengths.test(value)
   if (name === 'content-type') return isJson(value)
   if (name === 'connection') return value.toLowerCase() === 'keep-alive'
-  return harmless.has(name)
+  return !critical.test(name)
 }
 
 const isFitForUpgrade = (name: string, value: string): boolean => {
   if (name === 'host') return hosts.test(value)
   if (name === 'connection') return /^(?:keep-alive, )?upgrade$/i.test(value)
   if (name === 'upgrade') return value === 'websocket'
-  return harmless.has(name) || /^sec-websocket-(?:key|version|protocol|extensions)$/.test(name)
+  return !critical.test(name)
 }
 
-/** Returns undefined if a header is unknown, repeated or written in an unusual way. */
+/** Returns undefined if a header is critical, repeated or written in an unusual way. */
 const headersOf = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
   const headers: IncomingHttpHeaders = {}
   for (const line of lines) {
@@ -68,9 +60,7 @@ const headersOf = (lines: readonly string[], fits: typeof isFit): IncomingHttpHe
   return headers
 }
 
-const unshared = ['authorization', 'cookie', 'idempotency-key', ...tracingHeaders]
-
-type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts' | 'authenticator'>
+type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts'>
 
 const parseHead = (text: string, context: Context, generation: number): KnownHead | undefined => {
   const { options, router, allowedHosts } = context
@@ -93,32 +83,17 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
     size: text.length,
     target,
     text,
-    isShared: !unshared.some((name) => headers[name] !== undefined),
     generation,
   }
 }
 
-interface RepeatedPoll {
-  /** The whole request. */
-  readonly text: string
-  readonly head: KnownHead
-  readonly command: PollCommand
-}
-
 /**
  * Recognises the most frequent requests without node:http. It takes only heads that are written exactly as most clients
- * write them, so no input has two meanings. Clients repeat their heads, so known ones are cached.
+ * write them, so no input has two meanings.
  */
 export class FastPath {
   readonly #lengthMax: number
   #generation = 0
-  readonly #known = new Map<string, KnownHead>()
-  /**
-   * The last two polls. After each message, all its subscribers send the same next poll, so it is parsed only once. A
-   * late subscriber still sends the one before.
-   */
-  #lastPoll: RepeatedPoll | undefined
-  #pollBefore: RepeatedPoll | undefined
 
   constructor(private readonly context: Context) {
     const { fastPath, headerBytes } = context.options
@@ -136,14 +111,7 @@ export class FastPath {
     const isCurrent = last?.generation === this.#generation
     if (isCurrent && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text) return last
     if (bytes[at] !== letterP) return undefined
-    const text = this.#textAt(bytes, at, size)
-    const known = this.#known.get(text)
-    if (known) return known
-    const head = parseHead(text, this.context, this.#generation)
-    if (!head?.isShared) return head
-    if (this.#known.size >= cachedMax) this.#known.clear()
-    this.#known.set(text, head)
-    return head
+    return parseHead(this.#textAt(bytes, at, size), this.context, this.#generation)
   }
 
   /** Recognises the head that opens a WebSocket. Its route is not checked yet. */
@@ -158,23 +126,8 @@ export class FastPath {
     return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }
   }
 
-  repeatedPoll(text: string): RepeatedPoll | undefined {
-    if (this.#lastPoll?.text === text) return this.#lastPoll
-    return this.#pollBefore?.text === text ? this.#pollBefore : undefined
-  }
-
-  rememberPoll(text: string, head: KnownHead, command: PollCommand): void {
-    // With access control, the meaning of a request depends on its client.
-    if (this.context.authenticator || !head.isShared) return
-    this.#pollBefore = this.#lastPoll
-    this.#lastPoll = { text, head, command }
-  }
-
   /** Call it when the options change. */
   forget(): void {
     this.#generation++
-    this.#known.clear()
-    this.#lastPoll = undefined
-    this.#pollBefore = undefined
   }
 }

@@ -8,8 +8,7 @@ import { coreDefaults } from '../core/options.js'
 import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/protocol.js'
 import { refuse } from '../json/fields.js'
 import { JsonReader } from '../json/reader.js'
-import { isEmpty, put } from '../runtime/node-internals/write-socket.js'
-import type { Body } from '../runtime/rope.js'
+import { type Body, plain } from '../runtime/rope.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import type { PendingWrite, WriteBatch } from '../runtime/write-batch.js'
 import type { AllowedHosts } from './access/allowed-hosts.js'
@@ -52,12 +51,8 @@ export interface Route extends Routable {
   readonly right?: Right
   /** Set if a POST to the route has a JSON body: the limit for its size. */
   readonly bodyLimit?: 'bodyBytes' | 'batchBytes'
-  /**
-   * Handles a request whose body has arrived, and throws BusError to refuse it. Returns a poll, so that the same
-   * request can be repeated without parsing it again.
-   */
-  // biome-ignore lint/suspicious/noConfusingVoidType: only a poll returns something
-  handle(request: HttpRequest, body: JsonReader): PollCommand | void
+  /** Handles a request whose body has arrived, and throws BusError to refuse it. */
+  handle(request: HttpRequest, body: JsonReader): void
   /** Returns a refusal as a whole response that ends the connection, or undefined where the usual one will do. */
   formatRefusal?(request: HttpRequest, refusal: ErrorResponse): Body | undefined
 }
@@ -358,8 +353,9 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       const bodyLimit = this.#bodyLimit
       if (!bodyLimit) this.#handleIfDue()
       else if (!known) {
+        if (this.head.size > 0) this.context.counters.slowPath++
         checkPayload(this.head, this.context.options[bodyLimit])
-        if (this.headers.expect && !this.head.isHttp10) put(this.connection.socket, 'HTTP/1.1 100 Continue\r\n\r\n')
+        if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
     } catch (error) {
       this.fail(error)
@@ -408,30 +404,21 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return right && this.authenticate(right, { known: this.identity })
   }
 
-  /** Handles a poll whose bytes equal those of an earlier one. */
-  repeat(command: PollCommand): void {
-    this.missingBytes = 0
-    try {
-      checkReady(this.context.bus)
-      this.poll(command)
-    } catch (error) {
-      this.fail(error)
-    }
-  }
-
-  /**
-   * Takes a part of the body. `text` is the whole buffer as latin1, if the caller has it. Returns a poll that may be
-   * repeated when the same bytes come again.
-   */
-  receive(bytes: Buffer, from: number, end: number, text = ''): PollCommand | undefined {
+  /** Takes a part of the body. */
+  receive(bytes: Buffer, from: number, end: number): void {
     const { options, workQueue, inbound } = this.context
     const bodyLimit = this.#bodyLimit
     this.missingBytes -= end - from
-    if (this.answered || !bodyLimit) return void this.#finishIfDue(performance.now())
+    if (this.answered || !bodyLimit) {
+      this.#finishIfDue(performance.now())
+      return
+    }
     // Nearly always the body arrives whole, and is read where it is.
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
-    if (isWhole && !this.#isAuthenticating && !mustWait(end - from, workQueue))
-      return this.#handle(bytes, from, end, text)
+    if (isWhole && !this.#isAuthenticating && !mustWait(end - from, workQueue)) {
+      this.#handle(bytes, from, end)
+      return
+    }
     try {
       this.#body ??= new RequestBody(Math.min(this.head.length, options[bodyLimit]), inbound.accountOf(this))
       this.#body.add(bytes.subarray(from, end))
@@ -439,7 +426,6 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     } catch (error) {
       this.fail(error)
     }
-    return undefined
   }
 
   /** Handles the request if the client is known and the body has arrived. */
@@ -455,13 +441,12 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     else handle()
   }
 
-  #handle(bytes: Buffer, from: number, end: number, text = ''): PollCommand | undefined {
-    if (this.answered) return undefined
+  #handle(bytes: Buffer, from: number, end: number): void {
+    if (this.answered) return
     try {
-      return this.#target?.route.handle(this, new JsonReader(bytes, this.context.options, from, end, text)) ?? undefined
+      this.#target?.route.handle(this, new JsonReader(bytes, this.context.options, from, end))
     } catch (error) {
       this.fail(error)
-      return undefined
     }
   }
 
@@ -490,7 +475,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     })
   }
 
-  /** The input is written out, because a spread costs more than the rest of a repeated poll. */
+  /** The input is written out, because a spread would take a large part of the time of a poll. */
   #startPoll(command: PollCommand): void {
     if (this.answered) return
     const { database, channels, memberships, from, limit, waitMs, lenientMs } = command
@@ -628,8 +613,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     // This object may be old by now. The garbage collector would copy the response until it collects the object.
     this.reply = undefined
     if (reply === undefined || connection.ended) return
-    put(connection.socket, reply)
-    if (isEmpty(connection.socket)) this.#sent(nowMs)
+    connection.socket.write(plain(reply), 'latin1')
+    if (connection.socket.writableLength === 0) this.#sent(nowMs)
     else connection.whenSent(reply.length, () => this.#sent(performance.now()))
   }
 

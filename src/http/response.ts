@@ -33,9 +33,6 @@ const headText = (headers: readonly string[]): string => {
 }
 
 const okLine = `HTTP/1.1 200 OK\r\n${headText(json)}`
-/** Heads for bodies up to this length are kept for a second. */
-const okHeadsMax = 4096
-
 interface ResponseParts {
   readonly status: number
   readonly headers: readonly string[]
@@ -64,7 +61,6 @@ export class Responses {
   /** The header `Date`, and its time in seconds. */
   #date = ''
   #second = -1
-  #okHeads = new Array<string | undefined>(okHeadsMax)
   readonly #shared = new Map<PollFormat, SharedResponse>()
 
   constructor(keepAliveMs: number) {
@@ -85,9 +81,9 @@ export class Responses {
     return `HTTP/1.1 200 OK\r\n${headText(headers)}${this.#dateLine()}\r\n`
   }
 
-  /** Returns a successful response without CORS headers. Only its length and date vary, so its head is cached. */
+  /** Returns a successful response without CORS headers. */
   ok(body: Body): Body {
-    return framed(this.#okHead(body.length), body)
+    return framed(`${okLine}Content-Length: ${body.length}\r\n${this.#dateLine()}${this.#keepAlive}`, body)
   }
 
   /** Returns the body of the response to a poll. */
@@ -113,22 +109,11 @@ export class Responses {
     return shared
   }
 
-  /** Returns the head of a successful response. Heads are cached for a second, because the date is in them. */
-  #okHead(length: number): string {
-    const date = this.#dateLine()
-    const known = length < okHeadsMax ? this.#okHeads[length] : undefined
-    if (known !== undefined) return known
-    const whole = `${okLine}Content-Length: ${length}\r\n${date}${this.#keepAlive}`
-    if (length < okHeadsMax) this.#okHeads[length] = Buffer.from(whole).toString('latin1')
-    return whole
-  }
-
   #dateLine(): string {
     const second = Math.floor(Date.now() / 1000)
     if (second !== this.#second) {
       this.#second = second
       this.#date = `Date: ${new Date(second * 1000).toUTCString()}\r\n`
-      this.#okHeads.fill(undefined)
     }
     return this.#date
   }

@@ -15,9 +15,6 @@ export interface SessionContext {
   readonly parserServer: Server
 }
 
-/** Input up to this size is converted to a string, so that it can be compared with the last polls. */
-const maxTextLength = 4096
-
 /** A client that polls sends its next request within this time. Later, the connection idles in the pool of a proxy. */
 const nextPollMs = 500
 
@@ -100,12 +97,6 @@ export class HttpSession implements Protocol {
     if (this.#parser) return this.#parse(this.#parser, bytes, at, size)
     if (this.request) return this.#receive(this.request, bytes, at, size)
     const { fastPath } = this.context
-    const text = at > 0 || size > maxTextLength ? '' : bytes.toString('latin1', 0, size)
-    const repeated = fastPath.repeatedPoll(text)
-    if (repeated) {
-      this.#open(repeated.head, true).repeat(repeated.command)
-      return size
-    }
     const last = this.#lastHead
     const head = fastPath.headAt(bytes, at, size, last)
     if (!head) return this.#beginToParse(bytes, at, size)
@@ -115,9 +106,7 @@ export class HttpSession implements Protocol {
     request.begin(head.target, head === last ? this.#lastIdentity : undefined)
     this.#lastHead = head
     this.#lastIdentity = request.identity
-    const poll = request.receive(bytes, at + head.size, Math.min(end, size), text)
-    // The next input may be the same if it holds nothing else.
-    if (poll && text !== '' && end === size) fastPath.rememberPoll(text, head, poll)
+    request.receive(bytes, at + head.size, Math.min(end, size))
     return Math.min(end, size)
   }
 

@@ -3,8 +3,7 @@ import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { Quota } from '../core/channels/usage.js'
 import { BusError, shareHint } from '../core/errors.js'
 import type { Answer, Effect, From, Membership } from '../core/protocol.js'
-import { isFull, put } from '../runtime/node-internals/write-socket.js'
-import type { Body } from '../runtime/rope.js'
+import { type Body, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
 import { readingMs } from './connections/connection.js'
 import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
@@ -232,14 +231,14 @@ export class Stream implements ResultHandler {
         this.#isSubscribed = false
         this.#start(cursorOf(this.#from))
         // Another subscription may have filled the socket meanwhile.
-        this.#isBehind ||= effect.answer.messages.length > 0 && isFull(this.socket)
+        this.#isBehind ||= effect.answer.messages.length > 0 && this.socket.writableNeedDrain
         if (!this.#isBehind) this.#deliver(effect.answer)
         // On a busy channel, the next page may never be empty.
         if (!effect.answer.more) this.#markCaughtUp(this.#cursor)
         this.#streams.resumeSoon(this)
         break
       case 'push':
-        if (isFull(this.socket)) this.#skip(effect.answer)
+        if (this.socket.writableNeedDrain) this.#skip(effect.answer)
         else if (!this.#isBehind) this.#deliver(effect.answer)
         break
       case 'refuse':
@@ -251,7 +250,7 @@ export class Stream implements ResultHandler {
   /** Reads missed messages if the socket has room for them. */
   resume(): void {
     if (this.isClosed || this.isCurrent || this.channels.length === 0) return
-    this.#isBehind = isFull(this.socket)
+    this.#isBehind = this.socket.writableNeedDrain
     if (this.#isBehind) return
     this.#isSubscribed = false
     this.#poll(this.#position)
@@ -269,7 +268,7 @@ export class Stream implements ResultHandler {
 
   /** Sends a heartbeat. The core provides a fresh cursor for current streams. */
   heartbeat(cursor = this.#cursor): void {
-    if (!this.#hasStarted || this.#isBehind || isFull(this.socket)) return
+    if (!this.#hasStarted || this.#isBehind || this.socket.writableNeedDrain) return
     this.write(this.#format.heartbeat(cursor, cursor !== this.#cursor))
     this.#cursor = cursor
   }
@@ -278,8 +277,8 @@ export class Stream implements ResultHandler {
     const { socket } = this
     if (this.isClosed) return
     this.writtenMs = this.#streams.nowMs
-    put(socket, body)
-    if (isFull(socket)) this.request.connection.countUnsent(socket.writableLength)
+    socket.write(plain(body), 'latin1')
+    if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength)
   }
 
   close(): void {

@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer'
 import { BusError } from '../core/errors.js'
-import type { Piece } from '../core/log/record.js'
+import { Piece } from '../core/log/record.js'
 import { findStringEnd, placeOf, userOf } from './string-end.js'
 
 /** Characters that may follow a backslash, except `u`. */
@@ -28,23 +28,6 @@ const spells = (bytes: Buffer, from: number, to: number, name: string): boolean 
   return at === to
 }
 
-/** A long text as a range of the received bytes. The store copies it from there, without a string in between. */
-export class ByteSlice implements Piece {
-  readonly bytes: Buffer
-
-  constructor(bytes: Buffer, from: number, to: number) {
-    this.bytes = bytes.subarray(from, to)
-  }
-
-  get length(): number {
-    return this.bytes.length
-  }
-
-  toString(): string {
-    return this.bytes.toString('latin1')
-  }
-}
-
 export interface JsonLimits {
   readonly jsonDepth: number
   /** Members, elements and escapes together. The time to read a text depends on these, and hardly on its size. */
@@ -68,13 +51,6 @@ const openBrace = 0x7b
 const closeBrace = 0x7d
 
 /**
- * Sizes of the strings from which short values are cut. A cut value keeps its whole string in memory, so these stay
- * small.
- */
-const windowMax = 2048
-const windowMin = 64
-
-/**
  * Reads a JSON text (RFC 8259, UTF-8, no byte order mark) from the received bytes, once and without building objects.
  * Payloads are checked and skipped. It throws BusError `bad_json` at the first byte that JSON.parse would refuse,
  * and for deep nesting. It throws `too_large` for too many values.
@@ -96,23 +72,18 @@ export class JsonReader {
   #isFirst = false
   /** Number of this reader for `findStringEnd`. */
   readonly #user: number
-  /** The index where `text` starts. */
-  #textAt = 0
-  #window = windowMin
   /** True if the last string contains a character outside ASCII; true if any string does. */
   #isWide = false
   #isAnyWide = false
   /** True if the whole text was checked to be valid UTF-8. */
   #isUtf8 = false
 
-  /** Reads the bytes from `start` to `last`. `text` may pass their beginning as latin1 if the caller has it already. */
+  /** Reads the bytes from `start` to `last`. */
   constructor(
     private readonly bytes: Buffer,
     private readonly limits: JsonLimits,
     private readonly start = 0,
     private readonly last = bytes.length,
-    /** A section of the bytes as latin1 text. Slicing one string is faster than creating many. */
-    private text = '',
   ) {
     this.#user = userOf(bytes)
     this.#valuesLeft = limits.jsonValues
@@ -179,7 +150,7 @@ export class JsonReader {
   /** Returns the last string: the key of the current member, until its value is read. */
   key(): string {
     const [from, to] = [this.from + 1, this.#to - 1]
-    if (!this.#isEscaped && !this.#isWide) return this.#slice(from, to)
+    if (!this.#isEscaped && !this.#isWide) return this.own(from, to)
     this.#checkUtf8()
     const text = this.bytes.toString('utf8', from, to)
     return this.#isEscaped ? JSON.parse(`"${text}"`) : text
@@ -252,19 +223,9 @@ export class JsonReader {
     return this.bytes.toString('latin1', from, to)
   }
 
-  /** Returns the same text for callers that copy it soon. It is valid only as long as the bytes are. */
-  piece(from: number, to: number): string | Piece {
-    return to - from > windowMax ? new ByteSlice(this.bytes, from, to) : this.#slice(from, to)
-  }
-
-  #slice(from: number, to: number): string {
-    if (to - from > windowMax) return this.own(from, to)
-    if (from < this.#textAt || to > this.#textAt + this.text.length) {
-      this.text = this.own(from, Math.min(Math.max(to, from + this.#window), this.last))
-      this.#textAt = from
-      this.#window = Math.min(2 * this.#window, windowMax)
-    }
-    return this.text.slice(from - this.#textAt, to - this.#textAt)
+  /** Returns the same range for callers that copy it soon. It is valid only as long as the bytes are. */
+  piece(from: number, to: number): Piece {
+    return new Piece(this.bytes, from, to - from)
   }
 
   /** Returns the byte at this index, or -1 at the end of the text. */

@@ -11,6 +11,8 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['member_lost', 'warn'],
   ['majority_lost', 'error'],
   ['settings_differ', 'warn'],
+  ['keys_evicted', 'warn'],
+  ['producers_evicted', 'warn'],
   ['request_failed', 'error'],
   ['node_failed', 'error'],
   ['not_ready', 'warn'],

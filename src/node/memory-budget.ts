@@ -84,7 +84,6 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
   }
   const wanted =
     core.channelsMax * costs.channel +
-    core.keysMax * costs.key +
     core.subscribersMax * costs.subscriber +
     core.subscriptionsMax * costs.subscription
   const detail = { memory_mib: toMib(memoryBytes), limits_mib: toMib(wanted), lowered }

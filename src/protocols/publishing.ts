@@ -3,9 +3,8 @@ import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import type { NewMessage, Unfinished } from '../core/log/record.js'
+import type { Claim, NewMessage, Unfinished } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
-import { traceparentOf } from '../core/log/traceparent.js'
 import type { HttpOptions } from '../http/limits.js'
 import type { BusRequest, PublishFormat } from '../http/request.js'
 import {
@@ -20,9 +19,9 @@ import {
   wholeOf,
   wrongType,
 } from '../json/fields.js'
-import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { channelsOf } from './subscribing.js'
+import { traceparentOf } from './traceparent.js'
 
 /** A message, and the id that its publisher gave it. */
 export interface Message extends Pick<NewMessage, 'head' | 'tail'> {
@@ -64,37 +63,53 @@ export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
   return { head, tail: reader.piece(cut[1], end), ownId }
 }
 
-const digestOf = (channel: string, { head, tail }: Message): string => {
-  const text = Buffer.from(`${bodyOf(channel)}\0${head}${typeof tail === 'string' ? tail : ''}`, 'latin1')
-  return hash('sha256', typeof tail === 'string' ? text : Buffer.concat([text, tail.bytes]), 'base64url').slice(0, 16)
+const digestOf = (channel: string, { head, tail }: Message): number => {
+  const hex = hash('sha256', `${channel}\0${head}${tail}`)
+  return Number.parseInt(hex.slice(0, 8), 16) >>> 1
 }
 
 /** What all messages of a request have in common. */
 export interface Source {
   readonly options: HttpOptions
   readonly database: string
-  /** Counts for messages without their own. */
-  readonly traceparent?: string | undefined
   /** The subject of the publisher's token. */
   readonly subject?: string | undefined
 }
 
-export const sourceOf = ({ context, database, identity }: BusRequest, headers: IncomingHttpHeaders): Source => ({
+export const sourceOf = ({ context, database, identity }: BusRequest): Source => ({
   options: context.options,
   database,
-  traceparent: traceparentOf(headers.traceparent),
   subject: identity.subject,
 })
 
-/** No client can send a key that begins with this character. */
-const ownMark = '\u0001'
+/** Names up to these lengths are kept as they are. A subject appears in the log when its keys are evicted. */
+const literalMax = { key: 16, subject: 64 }
 
-/**
- * Gives each subject idempotency keys of its own, the same on every node. Otherwise a client could block the keys of
- * others, or find out that they are in use. Clients without a subject share theirs.
- */
-const ownKeyOf = (key: string, subject: string | undefined): string =>
-  subject === undefined ? key : ownMark + hash('sha256', `${subject}\0${key}`, 'base64url')
+/** Returns a name that takes little memory. No client can send a name with the control character that marks a hash. */
+const shorten = (name: string, lengthMax: number): string =>
+  detachString(
+    name.length <= lengthMax && /^[ -~]+$/.test(name)
+      ? name
+      : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
+  )
+
+/** Each subject has keys of its own. Otherwise a client could block the messages of others, or find out about them. */
+export const createClaim = ({ subject }: Source, key: string, digest?: number, settled?: number): Claim => ({
+  subject: subject === undefined ? '' : shorten(subject, literalMax.subject),
+  key: shorten(key, literalMax.key),
+  digest,
+  settled,
+})
+
+/** The key of one message of a producer, as an `UnknownOutcomeError` of the libraries gives it. */
+const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
+
+/** What the request as a whole says about its messages. */
+export interface Defaults {
+  readonly traceparent?: string | undefined
+  /** For messages without a key. `number` is that of the next one. */
+  readonly producer?: { readonly claim: Claim; number: number } | undefined
+}
 
 export interface Item {
   channel?: string | undefined
@@ -132,20 +147,25 @@ const ttlOf = (reader: JsonReader): number | undefined => {
 }
 
 /** Creates a message for the core. Throws BusError if a part is missing. */
-export const toNewMessage = (item: Item, source: Source): NewMessage => {
+export const toNewMessage = (item: Item, source: Source, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
   const channel = channelOf(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
-  const { database, options, subject } = source
+  const { database, options } = source
+  const { producer } = defaults
   const { head, tail, ownId } = message
   const newMessage: Unfinished<NewMessage> = { database, channel, head, tail }
-  const givenKey = key ?? ownId
+  const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
-    newMessage.key = ownKeyOf(detachString(checkKey(givenKey, options)), subject)
-    newMessage.digest = digestOf(channel, message)
+    const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
+    newMessage.claim = id ? createClaim(source, id) : createClaim(source, givenKey, digestOf(channel, message))
+    if (id) newMessage.number = Number(number)
+  } else if (producer) {
+    newMessage.claim = producer.claim
+    newMessage.number = producer.number++
   }
-  const trace = traceparent ?? source.traceparent
-  if (trace !== undefined) newMessage.traceparent = trace
+  const trace = traceparent ?? defaults.traceparent
+  if (trace !== undefined) newMessage.attributes = detachString(`,"traceparent":"${trace}"`)
   if (ttl !== undefined) newMessage.ttlMs = Math.ceil(ttl * 1000)
   return newMessage
 }

@@ -118,7 +118,5 @@ export const headText = ({ channel, channels, head, id }: DeliveredMessage): str
 }
 
 /** Returns what follows the tail: the other members, and the end of the object. */
-export const endText = ({ late, traceparent }: DeliveredMessage): string => {
-  if (traceparent === undefined) return late ? ',"late":true}' : '}'
-  return `${late ? ',"late":true' : ''},"traceparent":"${traceparent}"}`
-}
+export const endText = ({ late, attributes = '' }: DeliveredMessage): string =>
+  late ? `,"late":true${attributes}}` : `${attributes}}`

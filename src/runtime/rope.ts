@@ -2,66 +2,31 @@
 export type Body = string | Rope
 
 /** Longest body sent as a string. Node copies short strings faster than it creates buffers. */
-export const stringMax = 16 * 1024
-/** Longer texts are kept as separate parts. Shorter ones are joined into parts of about `knotBytes`. */
+const stringMax = 16 * 1024
+/** Longer texts are kept as separate parts. Shorter ones are joined into parts of about `partBytes`. */
 const longText = 2048
 const partBytes = 8192
 
-/** Sizes of the shared scratch buffers. A body uses the smallest one that has room for it. */
-const scratchSizes = [80 * 1024, 320 * 1024] as const
-const scratchBuffers: (Buffer | undefined)[] = []
-
-const scratchFor = (size: number): Buffer => {
-  const index = scratchSizes.findIndex((most) => size <= most)
-  if (index < 0) return Buffer.allocUnsafeSlow(size)
-  const buffer = scratchBuffers[index] ?? Buffer.allocUnsafeSlow(scratchSizes[index] ?? size)
-  scratchBuffers[index] = buffer
-  return buffer
-}
-
-/** A long body as a list of texts. Writing it joins them in a shared scratch buffer, which leaves no garbage. */
+/** A long body as a list of texts. They are joined in one buffer, which all sockets that get this body share. */
 export class Rope {
   readonly length: number
-  readonly parts: readonly string[]
   #whole: Buffer | undefined
-  #wasBorrowed = false
 
-  constructor(parts: readonly string[]) {
-    this.parts = parts
-    let length = 0
-    for (const part of parts) length += part.length
-    this.length = length
+  constructor(readonly parts: readonly string[]) {
+    this.length = parts.reduce((length, part) => length + part.length, 0)
   }
 
-  /** Returns the bytes in a scratch buffer. They are valid until the next call for any rope; see `detachScratch`. */
-  borrow(): Buffer {
-    // A second call means that many subscribers share this body: keep its bytes.
-    if (this.#wasBorrowed) return this.whole()
-    this.#wasBorrowed = true
-    return this.#fill(scratchFor(this.length))
-  }
-
-  /** Returns the bytes in a buffer of their own. */
   whole(): Buffer {
-    this.#whole ??= this.#fill(Buffer.allocUnsafeSlow(this.length))
+    if (this.#whole) return this.#whole
+    this.#whole = Buffer.allocUnsafeSlow(this.length)
+    let at = 0
+    for (const part of this.parts) at += this.#whole.write(part, at, 'latin1')
     return this.#whole
   }
 
   toString(): string {
     return this.parts.join('')
   }
-
-  #fill(buffer: Buffer): Buffer {
-    let at = 0
-    for (const part of this.parts) at += buffer.write(part, at, 'latin1')
-    return buffer.subarray(0, at)
-  }
-}
-
-/** Call it when the system is still sending these bytes. Their scratch buffer is then not used again. */
-export const detachScratch = ({ buffer }: Buffer): void => {
-  const index = scratchBuffers.findIndex((each) => each?.buffer === buffer)
-  if (index >= 0) scratchBuffers[index] = undefined
 }
 
 /** Builds a body from many texts. */

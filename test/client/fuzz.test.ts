@@ -1,10 +1,16 @@
-import { test } from 'tap'
+import tap, { test } from 'tap'
+import type { UnknownOutcomeError } from '../../src/client/core/errors.js'
+import { outboxLimits } from '../../src/client/core/outbox.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { fuzz, must } from '../support/fuzz.js'
 import { type Consumer, errorReply, type Health, type Sent, servers, World } from './world.js'
 
 // Seeded runs of the client's core with faults of nodes, proxies and tokens. Each run is stopped at some moment, and a
 // new client continues from the cursors. The subscribers must have each message once, or hear of a gap.
+
+tap.jobs = 1
+const { batchCount } = outboxLimits
+tap.afterEach(() => Object.assign(outboxLimits, { batchCount }))
 
 const channels = ['a', 'b', 'c', 'd']
 const faultyMs = 40_000
@@ -51,8 +57,10 @@ const plan = (world: World, prng: Prng, chains: Chain[], sent: Sent[], isOn: () 
   })
   often(25, (own) => world.append(...own.some(channels, 1, 4).map((channel) => ({ channel, n: n++ }))))
   often(12, (own) => {
-    for (const channel of own.some([...channels, 'secret'], 1, 3))
-      sent.push(world.publish(channel, n++, { timeoutMs: own.pick([30, 500, 8000, 30_000]) }))
+    for (const channel of own.some([...channels, 'secret'], 1, 5)) {
+      const key = own.chance(0.15) ? `key-${n}` : undefined
+      sent.push(world.publish(channel, n++, { key, timeoutMs: own.pick([30, 500, 8000, 30_000]) }))
+    }
   })
   often(6, (own) => {
     const server = own.pick(servers)
@@ -87,7 +95,8 @@ const checkChain = (world: World, { start, parts, isGivenUp }: Chain): void => {
 }
 
 const checkPublishes = (world: World, sent: readonly Sent[]): void => {
-  const indexOf = ({ randomKey }: Sent): number => world.log.findIndex(({ key }) => key === randomKey)
+  const indexOf = ({ json }: Sent): number => world.log.findIndex(({ n }) => n === JSON.parse(json).n)
+  must(new Set(world.log.map(({ n }) => n)).size === world.log.length, 'stored twice', world.log)
   for (const publish of sent) {
     const { atMs, endMs = Number.POSITIVE_INFINITY, options, published, error, channel } = publish
     must(endMs - atMs <= (options.timeoutMs ?? 0), 'its time limit does not hold', publish)
@@ -99,6 +108,9 @@ const checkPublishes = (world: World, sent: readonly Sent[]): void => {
         publish,
         error?.code,
       )
+    must(error?.code !== 'key_conflict', 'a settled number is repeated', publish)
+    const { key } = (error ?? {}) as UnknownOutcomeError
+    must(key === undefined || (world.log[indexOf(publish)]?.key ?? key) === key, 'the error has another key', publish)
     must(error?.code !== 'forbidden' || channel === 'secret', 'refused for another message', publish)
   }
   const order = sent.filter(({ published }) => published).map(indexOf)
@@ -111,6 +123,8 @@ const checkPublishes = (world: World, sent: readonly Sent[]): void => {
 
 /** Returns the number of steps before the stop. */
 const play = (prng: Prng, stopStep: number): number => {
+  // With small requests, one is often sent while another is in progress.
+  outboxLimits.batchCount = prng.pick([1, 2, 1000])
   const transport = prng.pick(['auto', 'auto', 'ws', 'sse', 'poll'] as const)
   const world = new World({ transport, token: () => '', discover: prng.chance(0.5) }, `${prng.next()}`)
   Object.assign(world, {

@@ -138,7 +138,9 @@ export class World {
   /** Nodes name each other with these loads, or behind a proxy not at all. */
   loads: ReadonlyMap<string, number> | undefined
   #tasks: { readonly atMs: number; readonly run: () => void }[] = []
-  #keys = 0
+  #producers = 0
+  /** What each producer has settled. */
+  readonly #settled = new Map<string, number>()
 
   constructor(
     private readonly options: Partial<ConnectOptions> = {},
@@ -150,7 +152,12 @@ export class World {
 
   #newMachine(): Machine {
     const options = withDefaults({ servers, discover: false, ...this.options })
-    return new Machine(options, this.prng.next, (why) => this.troubles.push(why))
+    return new Machine(
+      options,
+      this.prng.next,
+      () => `producer-${this.#producers++}`,
+      (why) => this.troubles.push(why),
+    )
   }
 
   /** Replaces the client, as a restart of its program does. */
@@ -203,7 +210,6 @@ export class World {
       channel,
       json: JSON.stringify({ n }),
       options,
-      randomKey: `key-${this.#keys++}`,
       atMs: this.ms,
       resolve: (published) => end({ published }),
       reject: (error) => end({ error: error as CarillonError }),
@@ -342,12 +348,29 @@ export class World {
   }
 
   #store(wire: Wire): void {
-    const messages: readonly { channel: string; key: string; message: { n: number } }[] = JSON.parse(wire.body).messages
+    const { messages: given, producer, sequence, settled = sequence } = JSON.parse(wire.body)
+    let number = sequence
+    const messages: readonly { channel: string; key: string; message: { n: number } }[] = given.map(
+      (each: { key?: string }) => ({ ...each, key: each.key ?? `carillon:${producer}:${number++}` }),
+    )
     if (messages.some(({ channel }) => this.#claimsOf(wire).forbidden.includes(channel))) {
       this.#reply(wire, errorReply(403, 'forbidden'))
       return
     }
     const indexOf = (key: string): number => this.log.findIndex((stored) => stored.key === key)
+    if (settled < sequence && indexOf(`carillon:${producer}:${sequence - 1}`) < 0) {
+      this.#reply(wire, errorReply(503, 'overloaded'))
+      return
+    }
+    const isSettled = ({ key }: { key: string }): boolean => {
+      const [, id = '', digits] = key.split(':')
+      return Number(digits) < (this.#settled.get(id) ?? 0) && indexOf(key) >= 0
+    }
+    if (messages.some(isSettled)) {
+      this.#reply(wire, errorReply(409, 'key_conflict'))
+      return
+    }
+    if (producer) this.#settled.set(producer, Math.max(settled, this.#settled.get(producer) ?? 0))
     const duplicates = messages.flatMap(({ key }, i) => (indexOf(key) < 0 ? [] : [i]))
     this.append(
       ...messages

@@ -60,7 +60,7 @@ const beginShared: Begin = (bytes) => {
   shared.fill('"', 0, from + bytes.length + 20)
   bytes.copy(shared, from)
   const to = from + bytes.length
-  return new JsonReader(shared, limits, from, to, shared.toString('latin1', 0, to % 2 === 0 ? to : to >> 1))
+  return new JsonReader(shared, limits, from, to)
 }
 
 const scanned = (bytes: Buffer, by = begin): unknown => {

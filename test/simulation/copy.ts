@@ -1,5 +1,6 @@
 import { decode, encode } from '../../src/backend/wire/codec.js'
 import { PeerError } from '../../src/backend/wire/peer-error.js'
+import { Piece } from '../../src/core/log/record.js'
 import type { Message } from '../../src/core/peer-messages.js'
 import { Violation } from './violation.js'
 
@@ -7,13 +8,20 @@ import { Violation } from './violation.js'
  * What goes over the wire is a value: nothing that the sender does later may change it, and no receiver may change it
  * for another. So a message is copied as it is sent, and the copy frozen.
  */
-export const copy = <T>(value: T): T => copyOf(value) as T
+export const copy = <T>(value: T): T => copyOf(value, new Map()) as T
 
-const copyOf = (value: unknown): unknown => {
+/** Records share their claim in a copy as they do after the wire, and their content no longer lies in the sender's store. */
+const copyOf = (value: unknown, claims: Map<unknown, unknown>): unknown => {
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return Object.freeze(value.map(copyOf))
+  if (value instanceof Piece) return value.toString()
+  if (Array.isArray(value)) return Object.freeze(value.map((each) => copyOf(each, claims)))
   const made: Record<string, unknown> = { ...value }
-  for (const name in made) if (typeof made[name] === 'object') made[name] = copyOf(made[name])
+  for (const name in made) {
+    const field = made[name]
+    if (typeof field !== 'object') continue
+    made[name] = claims.get(field) ?? copyOf(field, claims)
+    if (name === 'claim') claims.set(field, made[name])
+  }
   return Object.freeze(made)
 }
 

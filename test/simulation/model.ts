@@ -1,6 +1,6 @@
 import { parseCursor } from '../../src/core/log/cursor.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { MessageBody, OwnedMessage, Position, Record } from '../../src/core/log/record.js'
+import type { BorrowedRecord, Claim, NewMessage, OwnedMessage, Position } from '../../src/core/log/record.js'
 import { sizeOf } from '../../src/core/log/record-store.js'
 import type { Message } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/protocol.js'
@@ -22,13 +22,14 @@ export const vectorOf = (cursor: string): { vector: Vector; time: number; report
   return { vector: toVector(parsed), time, reported: toVector(reported), horizon: reported?.time ?? 0 }
 }
 
-/** An idempotency key, with everything that was ever published under it. */
+/** An idempotency key or a number of a producer, with everything that was ever published under it. */
 export class Key {
   readonly attempts: Attempt[] = []
 
   constructor(
     readonly name: string,
     readonly channel: string,
+    readonly number?: number,
   ) {}
 }
 
@@ -43,7 +44,7 @@ export class Payload {
   ) {}
 
   toString(): string {
-    return `p${this.index} on ${this.channel}${this.key ? ` with ${this.key.name}` : ''}`
+    return `p${this.index} on ${this.channel}${this.key ? ` with ${this.key.name} ${this.key.number ?? ''}` : ''}`
   }
 }
 
@@ -79,11 +80,21 @@ export class Attempt {
     padding: number,
     /** Of two tries with one key that are this close only one comes. */
     readonly repeatMs: number,
+    /** The claim of its request, if it has a number. */
+    claim?: Claim,
   ) {
-    const tail = `"p":${payload.index},"try":${payload.attempts.length},"pad":"${'x'.repeat(padding)}"}`
     const { channel, key } = payload
-    const plain = { database: 'd', channel, head: '', tail }
-    this.message = key === undefined ? plain : { ...plain, key: key.name, digest: `digest of ${key.name}` }
+    const tries = `"try":${payload.attempts.length}`
+    const plain = {
+      database: 'd',
+      channel,
+      head: '',
+      tail: `"p":${payload.index},${tries},"pad":"${'x'.repeat(padding)}"}`,
+    }
+    // A producer repeats the same content, so its tries differ in their attributes only.
+    if (claim && key?.number !== undefined)
+      this.message = { ...plain, tail: `"p":${payload.index}}`, attributes: `,${tries}`, claim, number: key.number }
+    else this.message = key ? { ...plain, claim: { subject: '', key: key.name, digest: 1 } } : plain
     payload.attempts.push(this)
     key?.attempts.push(this)
   }
@@ -93,6 +104,8 @@ export class Attempt {
     const near = (other: Attempt): boolean => {
       const apartMs = Math.abs(other.sentMs - this.sentMs)
       const [first, second] = other.sentMs < this.sentMs ? [other, this] : [this, other]
+      // A range of numbers lasts as long as its producer goes on.
+      if (this.message.number !== undefined) return true
       return apartMs <= this.repeatMs || (apartMs <= this.repeatMs + unseenMs && !second.knew(first))
     }
     return this.payload.key?.attempts.filter((other) => other !== this && near(other)) ?? []
@@ -118,7 +131,7 @@ export class Attempt {
 }
 
 /** False for a repeated key, and for the databases that have checks of their own. */
-export const isChecked = ({ database, tail }: OwnedMessage): boolean => database === 'd' && tail !== ''
+export const isChecked = ({ database, tail }: NewMessage): boolean => database === 'd' && tail.length > 0
 
 /** In canonical order? */
 export const precedes = (a: Attempt, b: Attempt): boolean =>
@@ -150,14 +163,14 @@ export class Truth {
     return payload
   }
 
-  attempt(payload: Payload, by: NodeId, sentMs: number, padding: number): Attempt {
-    const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs)
-    this.#byTail.set(attempt.message.tail, attempt)
+  attempt(payload: Payload, by: NodeId, sentMs: number, padding: number, claim?: Claim): Attempt {
+    const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs, claim)
+    this.#byTail.set(attempt.message.tail + (attempt.message.attributes ?? ''), attempt)
     return attempt
   }
 
-  of({ tail }: MessageBody): Attempt {
-    const attempt = this.#byTail.get(tail)
+  of({ tail, attributes = '' }: Pick<NewMessage, 'tail'> & { readonly attributes?: string | undefined }): Attempt {
+    const attempt = this.#byTail.get(tail + attributes)
     if (!attempt) throw new Violation('C6', `nobody published this: ${tail}`)
     return attempt
   }
@@ -244,7 +257,7 @@ export class Truth {
     else if (message.type === 'relay' && message.from === from) this.#hear(from, message.message)
   }
 
-  #records(origin: NodeId, records: readonly Record[]): void {
+  #records(origin: NodeId, records: readonly BorrowedRecord[]): void {
     for (const record of records) if (isChecked(record)) this.place(this.of(record), origin, record.seq, record.time)
   }
 }

@@ -334,18 +334,46 @@ export const mutants = {
 
   /** A key is free after the retention time, even if no other key was used since. */
   keysExpire: {
-    edits: [['holder && this.#isOver(holder, nowMs) ? undefined : holder', 'holder']],
+    edits: [['!holder || this.#isOver(holder, nowMs)) return undefined', '!holder) return undefined']],
     caughtBy: 'useKeyAgain',
   },
   /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
   keysAgreed: {
-    edits: [['seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs)', '']],
+    edits: [['completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))', 'completeClaims(0)']],
     caughtBy: 'useKeyAgain',
   },
   /** A record holds its key for whole milliseconds, because peers refuse other numbers. */
   wholeHoldMs: {
     edits: [['Math.ceil(options.retentionMs)', 'options.retentionMs']],
     caughtBy: ['suspend', 1000],
+  },
+  /** A holder covers only numbers that are stored. A high-water mark would drop a message that was lost on the way. */
+  exactRanges: {
+    edits: [['holder && holder.since <= number ? holder : undefined', 'holder']],
+    caughtBy: ['producers', 1],
+  },
+  /** The holder of a request covers all of its messages. */
+  wholeRequest: {
+    edits: [['entry.since = previous.since\n', '\n']],
+    caughtBy: ['producers', 1],
+  },
+  /** Settled numbers stay covered, for an old attempt that wakes up in a paused node. */
+  settledStayCovered: {
+    edits: [
+      ['(this.#entryOrNone(cells[i + 1])?.since ?? settled) <= number', 'true'],
+      ['isAdjacent ? previous.since : number', 'number'],
+    ],
+    caughtBy: ['producers', 1],
+  },
+  /** A node that joins learns the range of a holder. */
+  rangesTravel: {
+    edits: [['if (this.isHolder && since < number) copy.since = since', '']],
+    caughtBy: ['producers', 1],
+  },
+  /** A request waits for the previous one of its producer. */
+  producerOrder: {
+    edits: [['else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)', '']],
+    caughtBy: ['producers', 1],
   },
 
   // Observers

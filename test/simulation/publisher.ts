@@ -17,6 +17,10 @@ export interface Job {
   readonly keyed: boolean
   readonly ack: 'all' | 'local'
   readonly minCopies: number
+  /** For numbered messages: the producer, and what it has settled. Without `settled`, they are retried by their keys. */
+  readonly producer?: { readonly id: string; readonly settled?: number }
+  /** The job whose result this one has not waited for. It is tried once, and again when its turn has come. */
+  readonly overlaps?: Job
   tries: number
   /** The last that was acknowledged before this began (C9). */
   readonly after: Attempt | undefined
@@ -39,6 +43,12 @@ export class Publisher {
   #home: Host
   /** The greatest that it knows to be acknowledged. */
   #last: Attempt | undefined
+  #producer = { id: '', next: 0 }
+  #retired = 0
+  /** Jobs that were sent ahead of their turn. */
+  readonly #ahead: Job[] = []
+  /** Jobs of former producers whose outcome is unknown. */
+  readonly #unknown: Job[] = []
 
   constructor(
     run: Run,
@@ -64,8 +74,52 @@ export class Publisher {
     const { schedule } = this.#run.world
     schedule.after(this.#prng.wait(load.publishEveryMs * load.publishers), () => {
       if (!this.#run.publishing) return
-      this.#attempt(this.#job())
+      if (load.hasProducers) this.#produce()
+      else this.#attempt(this.#job())
     })
+  }
+
+  /** Publishes as the libraries do. Sometimes the program retries a message long after the library has given it up. */
+  #produce(): void {
+    const old = this.#prng.chance(0.3) ? this.#unknown.shift() : undefined
+    const job = old ?? this.#ahead.shift() ?? this.#numberedJob()
+    this.#attempt(job)
+    if (old || !this.#prng.chance(0.3)) return
+    const next = this.#numberedJob()
+    this.#ahead.push(next)
+    this.#attempt({ ...next, producer: job.producer ?? { id: '' }, overlaps: job })
+  }
+
+  #numberedJob(): Job {
+    const { truth, channels, scenario } = this.#run
+    const prng = this.#prng
+    const producer = this.#producer
+    producer.id ||= `producer ${this.index}.${this.#retired}`
+    const { id, next: settled } = producer
+    const payloads = Array.from({ length: prng.pick([1, 1, 2, 6]) }, () => {
+      const channel = prng.pick(channels)
+      return truth.payload(channel, new Key(id, channel, producer.next++))
+    })
+    const ack = scenario.load.localAck && prng.chance(0.2) ? 'local' : 'all'
+    return {
+      payloads,
+      keyed: true,
+      ack,
+      minCopies: 1,
+      tries: 0,
+      after: this.#last,
+      told: [],
+      producer: { id, settled },
+    }
+  }
+
+  /** The library gives a job up, and goes on as another producer. */
+  #retire(job: Job): void {
+    if (job.producer?.settled === undefined) return
+    for (const each of [job, ...this.#ahead.splice(0)])
+      this.#unknown.push({ ...each, tries: 0, after: undefined, producer: { id: job.producer.id } })
+    this.#producer = { id: '', next: 0 }
+    this.#retired++
   }
 
   #job(): Job {
@@ -107,9 +161,10 @@ export class Publisher {
       lost: scenario.load.lostAnswers,
       input: (publisher, life) => {
         const deps = life.engine.ready ? vectorOf(this.#run.tip(life)).vector : undefined
+        const claim = job.producer && { subject: '', key: job.producer.id, settled: job.producer.settled }
         attempts = job.payloads.map((payload) => {
           const padding = job.host ? 0 : this.#prng.below(scenario.load.paddingMost + 1)
-          const attempt = truth.attempt(payload, life.id, world.nowMs, padding)
+          const attempt = truth.attempt(payload, life.id, world.nowMs, padding, claim)
           attempt.deps = deps
           attempt.isForwarded = life.host.isObserver
           return attempt
@@ -145,23 +200,33 @@ export class Publisher {
       throw new Violation('C1', `${outcome.copies} copies in a view of ${members.length}`)
     if (outcome.copies < job.minCopies) throw new Violation('C1', `${outcome.copies} copies, ${job.minCopies} wanted`)
     const holders = job.ack === 'all' ? members : [life.id]
-    job.told = attempts.map((attempt, i) => this.#told(attempt, life, outcome, i, job.ack === 'local'))
+    job.told = attempts.map((attempt, i) => this.#told(job, attempt, life, outcome, i))
     for (const each of job.told) {
       if (each?.refused) throw new Violation('C6', `${each} is acknowledged, and subscribers have passed it`)
       if (!isObserver) each?.state(holders)
       if (job.ack === 'all' && each) this.#run.truth.show(each, life.id, this.#run.world.nowMs)
     }
     if (job.ack === 'all') this.#inTurn(job)
+    if (job.ack === 'all' && job.overlaps) this.#afterPrevious(job, job.overlaps)
+  }
+
+  /** A request that has not waited for the one before it must still come after it, and never without it. */
+  #afterPrevious({ told: [first] }: Job, { payloads }: Job): void {
+    const tries = payloads.at(-1)?.attempts ?? []
+    if (!first || this.#run.facts.mayLose(tries[0]?.sentMs ?? first.sentMs)) return
+    if (!tries.some((each) => !each.refused && (each.origin === undefined || precedes(each, first))))
+      throw new Violation('C9', `${first} is stored, and ${payloads.at(-1)} is not stored before it`)
   }
 
   /** The try that the outcome's id stands for, as far as it can be known. */
   #told(
+    job: Job,
     attempt: Attempt,
     life: Life,
     outcome: Outcome & { readonly ok: true },
     i: number,
-    local: boolean,
   ): Attempt | undefined {
+    const local = job.ack === 'local'
     const { vector, time } = vectorOf(outcome.ids[i] ?? '')
     const { payload } = attempt
     // The id may also name records of other origins that were stamped at the same time, and come before this one.
@@ -173,7 +238,9 @@ export class Publisher {
       if (payload.key === undefined) throw new Violation('C10', `${attempt} is called a duplicate, and has no key`)
       const holder = named(payload.key.attempts)
       if (holder === attempt) throw new Violation('key', `${attempt} is called a repeat of itself`)
-      if (holder && this.#run.isExpired(holder, attempt))
+      if (job.producer && !holder && this.#isKnown(attempt))
+        throw new Violation('key', `${attempt} is called a repeat of ${outcome.ids[i]}, which is no try of it`)
+      if (holder && !job.producer && this.#run.isExpired(holder, attempt))
         throw new Violation('key', `${attempt} is called a repeat of ${holder}, whose key was free again`)
       return holder
     }
@@ -186,6 +253,13 @@ export class Publisher {
     else if (attempt.origin === undefined) this.#run.locate(life, attempt)
     if (!local) attempt.acknowledgedMs = Math.min(attempt.acknowledgedMs, this.#run.world.nowMs)
     return attempt
+  }
+
+  /** True if the checker knows where all other tries of this message are, and a node must know their exact ids. */
+  #isKnown(attempt: Attempt): boolean {
+    const others = attempt.rivals.filter(({ refused }) => !refused)
+    const isExact = (other: Attempt): boolean => this.#run.isYoung(other) && !this.#run.facts.mayLose(other.sentMs)
+    return others.every((other) => other.origin !== undefined && isExact(other))
   }
 
   /** An observer answers once it shows the message itself: its publisher can read it there. */
@@ -213,11 +287,16 @@ export class Publisher {
   #got(job: Job, result: Result): void {
     this.#run.underWay--
     const settled = typeof result === 'string' ? undefined : result
-    if (settled?.type === 'published' && settled.outcome.ok) this.#acknowledged(job, settled)
-    const again = this.#again(job, result)
-    if (again && job.tries < triesMost)
+    const isStored = settled?.type === 'published' && settled.outcome.ok
+    if (isStored) this.#acknowledged(job, settled)
+    if (job.overlaps) return
+    const isPatient = job.tries < triesMost && !(job.producer && this.#prng.chance(0.3))
+    if (this.#again(job, result) && isPatient) {
       this.#run.world.schedule.after(this.#prng.scaled(5, 600), () => this.#attempt(job))
-    else this.#later()
+      return
+    }
+    if (!isStored) this.#retire(job)
+    this.#later()
   }
 
   #acknowledged({ ack, told }: Job, settled: Settled & { readonly type: 'published' }): void {

@@ -31,6 +31,8 @@ export interface Load {
   readonly paddingMost: number
   /** Subscribers use patterns, and further clients use the other features. See `Features`. */
   readonly hasFeatures?: true
+  /** Publishers number their messages, as the libraries do. */
+  readonly hasProducers?: true
   /** Members come and go. See `Presence`. */
   readonly hasPresence?: true
 }
@@ -284,6 +286,13 @@ export const profiles: { readonly [name: string]: Tuning } = {
     faultyMs: (prng) => prng.between(10_000, 25_000),
     load: lightLoad,
     hasMajority: true,
+  },
+  producers: {
+    ...withObservers,
+    kinds: () => ['pause', 'pause', 'partition', 'partition', 'cut', 'crash', 'leave', 'swizzle'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4]),
+    observers: (prng) => prng.pick([0, 0, 1]),
+    load: (prng) => ({ ...lightLoad(prng), publishers: 3, batches: true, hasProducers: true }),
   },
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },

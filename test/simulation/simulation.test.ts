@@ -27,6 +27,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['majority', 20],
   ['majorityswarm', 10],
   ['majorityrestarts', 20],
+  ['producers', 25],
   ['features', 20],
   ['featuresmajority', 5],
   ['presence', 8],

@@ -1,5 +1,4 @@
-import type { NewMessage, OwnedMessage } from '../../src/core/log/record.js'
-import { ByteSlice } from '../../src/json/reader.js'
+import { type NewMessage, type OwnedMessage, Piece } from '../../src/core/log/record.js'
 
 const wire = Buffer.alloc(2 ** 20)
 
@@ -14,6 +13,6 @@ export const asRead = (messages: readonly OwnedMessage[]): NewMessage[] => {
     if (tail.length % 2 === 1 || end + tail.length > wire.length) return message
     const from = end
     end += wire.write(tail, from, 'latin1')
-    return { ...message, tail: new ByteSlice(wire, from, end) }
+    return { ...message, tail: new Piece(wire, from, end - from) }
   })
 }

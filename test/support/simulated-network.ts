@@ -18,6 +18,7 @@ import type {
   Status,
   Subscriber,
 } from '../../src/core/protocol.js'
+import { copy } from '../simulation/copy.js'
 import { textsOf } from './single-node.js'
 
 const delayMs = 1
@@ -221,7 +222,7 @@ export class SimulatedNetwork {
   }
 
   #carryOut(box: SimulatedNode, effect: Effect): void {
-    if (effect.type === 'send') for (const to of effect.to) this.#post(box, to, effect.message)
+    if (effect.type === 'send') for (const to of effect.to) this.#post(box, to, copy(effect.message))
     else if (effect.type === 'dial') this.#dial(box, effect.peer)
     else if (effect.type === 'published') box.outcomes.set(effect.publisher, effect.outcome)
     else if (effect.type === 'answer')

@@ -23,22 +23,28 @@ export const wallMs = Date.UTC(2026, 0, 1)
 
 export const nodeId = (number: number): NodeId => makeNodeId(wallMs + number, () => 0)
 
+/** Fields of a message, with a key and its digest in a short form. */
+export type MessageFields = Partial<OwnedMessage> & { readonly key?: string; readonly digest?: string }
+
+const toDigest = (text: string): number =>
+  [...text].reduce((hash, letter) => (hash * 31 + letter.charCodeAt(0)) % 2 ** 31, 0)
+
 /** For ASCII texts. */
-export const message = (channel: string, text: unknown, more: Partial<OwnedMessage> = {}): OwnedMessage => ({
+export const message = (
+  channel: string,
+  text: unknown,
+  { key, digest = '', ...more }: MessageFields = {},
+): OwnedMessage => ({
   database: 'main',
   channel,
   head: '',
   tail: `"text":${JSON.stringify(text)}}`,
+  ...(key !== undefined && { claim: { subject: '', key, digest: toDigest(digest) } }),
   ...more,
 })
 
-export const entry = (
-  origin: OriginLog,
-  seq: number,
-  time: number,
-  channel = 'a',
-  more: Partial<OwnedMessage> = {},
-): Entry => entryOf(origin, seq, time, message(channel, seq, more), time)
+export const entry = (origin: OriginLog, seq: number, time: number, channel = 'a', more: MessageFields = {}): Entry =>
+  entryOf(origin, seq, time, message(channel, seq, more), time)
 
 /** The message as subscribers get it, one character for each byte. */
 export const messageText = (message: DeliveredMessage): string => {

@@ -42,7 +42,7 @@ import {
   wholeMs,
 } from './fields.js'
 import { badFrame, PeerError } from './peer-error.js'
-import { messageList, name, packCopies, packRecords, parseCopies, parseRecords } from './records.js'
+import { messageList, name, packCopies, packRecords, parseBorrowed, parseCopies, parseRecords } from './records.js'
 import { scan } from './scan.js'
 
 // A message is a MessagePack list: a tag, then the fields in the order of the tables below. Only this folder checks the
@@ -161,7 +161,7 @@ const batch: Field<Body<Batch>> = {
       view: viewId.parse(view),
       row: list(count, nodesMax).parse(row),
       first,
-      records: parseRecords(records, first),
+      records: parseBorrowed(records, first),
     }
   },
 }

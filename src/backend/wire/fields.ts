@@ -72,6 +72,12 @@ export const list = <T>(item: Field<T>, max: number): Field<readonly T[]> => ({
   parse: (raw) => array(raw, 0, max).map((each) => item.parse(each)),
 })
 
+/** A missing value is sent as nil. */
+export const optional = <T>(field: Field<T>): Field<T | undefined> => ({
+  pack: (value) => (value === undefined ? null : field.pack(value)),
+  parse: (raw) => (raw === null ? undefined : field.parse(raw)),
+})
+
 const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
   pack: ([first, second]) => [a.pack(first), b.pack(second)],
   parse: (raw) => {
@@ -91,7 +97,8 @@ export const struct = <T extends object>(fields: Fields<T>): Field<T> => {
       const values = array(raw, names.length, names.length)
       const parsed: Partial<T> = {}
       names.forEach((name, i) => {
-        parsed[name] = fields[name].parse(values[i])
+        const value = fields[name].parse(values[i])
+        if (value !== undefined) parsed[name] = value
       })
       return parsed as T
     },

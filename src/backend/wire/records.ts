@@ -1,113 +1,161 @@
 import type { NodeId } from '../../core/log/node-id.js'
-import type { OwnedMessage, Position, Record, ReplicatedRecord, Unfinished } from '../../core/log/record.js'
-import { traceparentOf } from '../../core/log/traceparent.js'
-import { array, ascends, bytes, count, type Field, list, nodeId, text, where, wholeMs } from './fields.js'
+import {
+  type BorrowedRecord,
+  type Claim,
+  copyContent,
+  type OwnedMessage,
+  Piece,
+  type Position,
+  type Record,
+  type ReplicatedRecord,
+  type Unfinished,
+} from '../../core/log/record.js'
+import {
+  array,
+  ascends,
+  bytes,
+  count,
+  type Field,
+  list,
+  nodeId,
+  optional,
+  struct,
+  text,
+  where,
+  wholeMs,
+} from './fields.js'
 import { badFrame } from './peer-error.js'
 
-/**
- * Limits of records in one message.
- * Records are lists in the order of one origin's log. Times are differences to the previous record. Equal or missing
- * fields are nil, and nils at the end are omitted.
- * A small record thus costs its data and a dozen bytes.
- */
 const recordsMax = 65_536
 /** The database of leases has one byte more than that of their clients. */
 const nameBytes = 257
 const channelsMax = 1000
 const originsMax = 4096
+const attributesBytes = 4096
 
 export const name = text(nameBytes, 1)
-const channels = text(channelsMax * nameBytes, 1)
-const digest = text(128)
-const traceparent = where(text(55, 55), 'a trace', (value) => traceparentOf(value) === value)
-const raw = bytes(0, Number.POSITIVE_INFINITY)
+const channelNames = list(text(channelsMax * nameBytes, 1), recordsMax)
+const content = bytes(0, Number.POSITIVE_INFINITY)
+const below = (limit: number): Field<number> => where(count, 'a small number', (value) => value < limit)
 
-/** Text with one character per byte. Parsing copies it, so that a short text does not keep its frame in memory. */
-const content: Field<string> = {
-  pack: (value) => Buffer.from(value, 'latin1'),
-  parse: (value) => {
-    const { buffer, byteOffset, length } = raw.parse(value)
-    return Buffer.from(buffer, byteOffset, length).toString('latin1')
-  },
+const claim = struct<Required<Claim>>({
+  subject: text(nameBytes),
+  key: name,
+  digest: optional(below(2 ** 31)),
+  settled: optional(count),
+  seen: optional(count),
+  holdMs: optional(count),
+}) as Field<Claim>
+
+/** The fields that most records do not have, or that follow from the record before. */
+type Details = { readonly headLength?: number } & Partial<
+  Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'more' | 'ttlMs' | 'attributes'>
+>
+
+const details = struct({
+  database: optional(name),
+  claim: optional(claim),
+  number: optional(count),
+  more: optional(below(2 ** 16)),
+  ttlMs: optional(below(2 ** 31)),
+  attributes: optional(text(attributesBytes)),
+  headLength: optional(count),
+  since: optional(count),
+}) as Field<Details>
+
+/** Returns nil for a record that continues the one before: in the same database, and with its producer's next number. */
+const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined): unknown => {
+  const { database, claim, number, head } = record
+  const isNext = claim === before?.claim && (claim === undefined || number === (before?.number ?? Number.NaN) + 1)
+  const isPlain = head === '' && (record.more ?? record.ttlMs ?? record.attributes ?? record.since) === undefined
+  if (database === before?.database && isNext && isPlain) return null
+  const changed = { database: database === before?.database ? undefined : database, claim: isNext ? undefined : claim }
+  return details.pack({ ...record, ...changed, headLength: head.length || undefined } as Details)
 }
 
-/** Fields: time, head, tail, channel, database, key, digest, traceparent, seen, holdMs, more, ttlMs. */
-const fieldsMin = 3
-const fieldsMax = 12
-
-interface Before {
-  readonly time: number
-  readonly channel?: string
-  readonly database?: string
-}
-
-const nothing: Before = { time: 0 }
-
-const trim = (fields: unknown[]): unknown[] => {
-  while (fields.at(-1) === null) fields.pop()
-  return fields
-}
-
-/** Adds the fields of a record to a list. */
-const packRecord = (record: Record, before: Before, fields: unknown[] = []): unknown[] => {
-  const { traceparent, seen, holdMs, more, ttlMs } = record
-  fields.push(
-    record.time - before.time,
-    record.head === '' ? null : content.pack(record.head),
-    content.pack(record.tail),
-    record.channel === before.channel ? null : channels.pack(record.channel),
-    record.database === before.database ? null : name.pack(record.database),
-    record.key === undefined ? null : name.pack(record.key),
-    record.digest ?? null,
-  )
-  if (traceparent !== undefined || seen !== undefined || more !== undefined || ttlMs !== undefined)
-    fields.push(traceparent ?? null, seen === undefined ? null : record.time - seen, holdMs ?? null, more ?? null)
-  if (ttlMs !== undefined) fields.push(ttlMs)
-  return trim(fields)
-}
-
-const parseRecord = (fields: readonly unknown[], before: Before, seq: number): Unfinished<Record> => {
-  const [step, head, tail, channel, database, key, sum, trace, unseen, holdMs, more, ttlMs] = fields
-  if ((unseen == null) !== (holdMs == null)) throw badFrame('a key with one of its two times')
-  const time = count.parse(before.time + count.parse(step))
-  if (time <= before.time) throw badFrame('times that do not rise')
-  const record: Unfinished<Record> = {
-    database: name.parse(database ?? before.database),
-    channel: channels.parse(channel ?? before.channel),
-    head: head == null ? '' : content.parse(head),
-    tail: content.parse(tail),
-    seq,
-    time,
-  }
-  if (key != null) record.key = name.parse(key)
-  if (sum != null) record.digest = digest.parse(sum)
-  if (unseen != null) record.seen = count.parse(time - count.parse(unseen))
-  if (holdMs != null) record.holdMs = count.parse(holdMs)
-  if (more != null) record.more = count.parse(more)
-  if (ttlMs != null) record.ttlMs = count.parse(ttlMs)
-  if (trace != null) record.traceparent = traceparent.parse(trace)
-  return record
-}
-
-export const packRecords = (records: readonly Record[]): unknown[] =>
-  records.map((record, i) => packRecord(record, records[i - 1] ?? nothing))
-
-/** Parses records with consecutive sequence numbers that begin with `first`. */
-export const parseRecords = (raw: unknown, first: number): Record[] => {
-  const records: Record[] = []
-  let before = nothing
-  for (const each of array(raw, 0, recordsMax)) {
-    const record = parseRecord(array(each, fieldsMin, fieldsMax), before, count.parse(first + records.length))
-    records.push(record)
+/**
+ * Encodes consecutive records of one origin as one piece: all their contents, their distinct channels, and a row of four
+ * values for each: the time since the record before, the length of the content, the index of the channel, and details.
+ */
+export const packRecords = (records: readonly BorrowedRecord[]): unknown[] => {
+  if (records.length === 0) return []
+  const channels = new Map<string, number>()
+  const rows: unknown[] = []
+  const joined = Buffer.allocUnsafe(records.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
+  let at = 0
+  let before: BorrowedRecord | undefined
+  for (const record of records) {
+    const { time, head, tail, channel } = record
+    if (!channels.has(channel)) channels.set(channel, channels.size)
+    rows.push(time - (before?.time ?? 0), head.length + tail.length, channels.get(channel), packDetails(record, before))
+    at += copyContent(head, joined, at)
+    at += copyContent(tail, joined, at)
     before = record
   }
+  return [joined, channelNames.pack([...channels.keys()]), rows]
+}
+
+const rowLength = 4
+
+const addDetails = (record: Unfinished<BorrowedRecord>, raw: unknown, before: BorrowedRecord | undefined): void => {
+  const { database, claim, number, headLength = 0, ...rest } = details.parse(raw)
+  const own = claim ?? (number === undefined ? undefined : before?.claim)
+  if ((number !== undefined) !== (own !== undefined && own.digest === undefined)) throw badFrame('a stray number')
+  if ((rest.since ?? 0) > (number ?? 0) || headLength > record.tail.length) throw badFrame('details that do not fit')
+  if (database !== undefined) record.database = database
+  if (own) record.claim = own
+  if (number !== undefined) record.number = number
+  if (headLength > 0) {
+    const whole = record.tail.toString()
+    record.head = whole.slice(0, headLength)
+    record.tail = whole.slice(headLength)
+  }
+  Object.assign(record, rest)
+}
+
+/** Parses records with consecutive sequence numbers that begin with `first`. Their contents stay in the frame. */
+export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => {
+  if (array(raw, 0, 3).length === 0) return []
+  const [joined, names, values] = array(raw, 3, 3)
+  const { buffer, byteOffset, length } = content.parse(joined)
+  const texts = Buffer.from(buffer, byteOffset, length)
+  const channels = channelNames.parse(names)
+  const rows = array(values, rowLength, rowLength * recordsMax)
+  const records: BorrowedRecord[] = []
+  let before: BorrowedRecord | undefined
+  let at = 0
+  for (let i = 0; i < rows.length; i += rowLength) {
+    const time = count.parse((before?.time ?? 0) + count.parse(rows[i]))
+    const tail = new Piece(texts, at, count.parse(rows[i + 1]))
+    const channel = channels[count.parse(rows[i + 2])]
+    if (rows[i] === 0 || at + tail.length > length || channel === undefined) throw badFrame('a row that does not fit')
+    const seq = count.parse(first + records.length)
+    const record: Unfinished<BorrowedRecord> = { database: before?.database ?? '', channel, head: '', tail, seq, time }
+    if (rows[i + 3] !== null) addDetails(record, rows[i + 3], before)
+    else if (before?.claim && before.number !== undefined) {
+      record.claim = before.claim
+      record.number = before.number + 1
+    }
+    if (record.database === '') throw badFrame('a record without a database')
+    records.push(record)
+    at += tail.length
+    before = record
+  }
+  if (at < length) throw badFrame('content without a record')
   return records
 }
+
+/** The same with copies of the contents, so that a record that is kept does not keep its frame in memory. */
+export const parseRecords = (raw: unknown, first: number): Record[] =>
+  parseBorrowed(raw, first).map((record) => Object.assign(record, { tail: record.tail.toString() }))
 
 /** Messages that have no place in a log yet. They are encoded like records, with their index as number and time. */
 export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
   pack: (all) => packRecords(all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 }))),
-  parse: (raw) => parseRecords(array(raw, 1, max), 1).map(({ seq: _seq, time: _time, ...message }) => message),
+  parse: (raw) => {
+    const records = array(parseRecords(raw, 1), 1, max) as readonly Record[]
+    return records.map(({ seq: _seq, time: _time, ...message }) => message)
+  },
 })
 
 const origins = list(nodeId, originsMax)
@@ -133,29 +181,26 @@ const parsePosition = (raw: unknown, before: Position | undefined): Position => 
   return position
 }
 
-/** Encodes copies. Each record is preceded by its distance to the previous one, its age and its position. */
-export const packCopies = (copies: readonly ReplicatedRecord[], after: number): unknown[] =>
-  copies.map((copy, i) => {
+/** Encodes copies as records, and for each one the distance to the previous number, its age and its position. */
+export const packCopies = (copies: readonly ReplicatedRecord[], after: number): unknown[] => [
+  packRecords(copies),
+  copies.map(({ seq, ageMs, position }, i) => {
     const before = copies[i - 1]
-    const position = packPosition(copy.position, before?.position)
-    const fields = [copy.seq - (before?.seq ?? after), wholeMs.pack(copy.ageMs), position]
-    return packRecord(copy, before ?? nothing, fields)
-  })
-
-const parseCopy = (raw: unknown, before: ReplicatedRecord | undefined, after: number): ReplicatedRecord => {
-  const fields = array(raw, 3 + fieldsMin, 3 + fieldsMax)
-  const [step, age, position] = fields
-  const seq = count.parse((before?.seq ?? after) + count.parse(step))
-  if (step === 0) throw badFrame('the same number twice')
-  const copy = parseRecord(fields.slice(3), before ?? nothing, seq) as Unfinished<ReplicatedRecord>
-  copy.ageMs = wholeMs.parse(age)
-  if (position != null) copy.position = parsePosition(position, before?.position)
-  return copy
-}
+    return [seq - (before?.seq ?? after), wholeMs.pack(ageMs), packPosition(position, before?.position)]
+  }),
+]
 
 export const parseCopies = (raw: unknown, after: number, to: number): ReplicatedRecord[] => {
-  const copies: ReplicatedRecord[] = []
-  for (const each of array(raw, 0, recordsMax)) copies.push(parseCopy(each, copies.at(-1), after))
+  const [records, places] = array(raw, 2, 2)
+  const copies = parseRecords(records, 1) as Unfinished<ReplicatedRecord>[]
+  array(places, copies.length, copies.length).forEach((place, i) => {
+    const [step, age, position] = array(place, 3, 3)
+    const [before, copy] = [copies[i - 1], copies[i] as Unfinished<ReplicatedRecord>]
+    if (step === 0) throw badFrame('the same number twice')
+    copy.seq = count.parse((before?.seq ?? after) + count.parse(step))
+    copy.ageMs = wholeMs.parse(age)
+    if (position !== null) copy.position = parsePosition(position, before?.position)
+  })
   if ((copies.at(-1)?.seq ?? to) > to) throw badFrame('more than was said')
   return copies
 }

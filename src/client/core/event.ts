@@ -72,8 +72,9 @@ export const eventOf = (frame: Frame, text: string | undefined): Event | undefin
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
   const own = text === undefined ? undefined : memberOf(text, 'message')
-  const extras = { ...(traceparent !== undefined && { traceparent }), ...(own !== undefined && { text: own }) }
-  return { type, channel, ...(channels && { channels }), message, id: message.message_id, late, ...extras }
+  const event = { type, channel, message, id: message.message_id, late } as const
+  if ((channels ?? traceparent ?? own) === undefined) return event
+  return { ...event, ...(channels && { channels }), ...(traceparent && { traceparent }), ...(own && { text: own }) }
 }
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.

@@ -34,13 +34,18 @@ export class Machine {
   readonly #outbox: Outbox
   readonly #discovery: Discovery
 
-  /** `random` returns a number in [0, 1). Throws TypeError for invalid servers or an invalid token. */
-  constructor(options: ClientOptions, random: () => number, onPublishTrouble: (why: string) => void = () => {}) {
+  /** `random` returns a number in [0, 1), and `createId` a text that is unique in the world. Throws TypeError for invalid servers or an invalid token. */
+  constructor(
+    options: ClientOptions,
+    random: () => number,
+    createId: () => string,
+    onPublishTrouble: (why: string) => void = () => {},
+  ) {
     const network = new Network(options, random)
     this.#network = network
     this.#tokens = new Tokens(network)
     this.#feed = new Feed(network, this.#tokens)
-    this.#outbox = new Outbox(network, this.#tokens, onPublishTrouble)
+    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishTrouble)
     this.#discovery = new Discovery(network, this.#tokens, this.#feed)
   }
 

@@ -6,8 +6,8 @@ import type { Tokens } from './tokens.js'
 
 export interface PublishOptions {
   /**
-   * Idempotency key of 1 to 256 bytes. Within the retention time, a message is delivered once per key.
-   * Default: a random key.
+   * Idempotency key of 1 to 256 bytes. Within the retention time, a message is delivered once per key. The client's own
+   * retries need no key. Give one if your program may publish the same message again, for instance after a restart.
    */
   readonly key?: string | undefined
   /** Trace of the message (W3C Trace Context), which subscribers receive. Ignored if malformed. */
@@ -40,22 +40,35 @@ export interface Publish {
   /** The message as JSON text. */
   readonly json: string
   readonly options: PublishOptions
-  /** Used if the options have no key. */
-  readonly randomKey: string
   resolve(published: Published): void
   reject(error: unknown): void
 }
 
 interface Item {
   readonly publish: Publish
-  readonly key: string
-  /** The JSON of the message with its channel and key. */
+  /** The key of the application, or one that names the number of a former producer. */
+  key: string | undefined
+  /** Its number among the messages of the current producer, once it was sent. */
+  number: number | undefined
+  /** The members of the message's JSON object, except for its key and its content. */
   readonly text: string
   /** JSON members that apply to a whole request. Only messages with equal ones share a request. */
   readonly terms: string
   readonly endMs: number
   /** True if an earlier attempt may have stored it. */
   inDoubt: boolean
+}
+
+/** Characters of a message in a request beside its channel and content, if it has a short key. */
+const itemOverhead = 64
+
+const isNumbered = ({ number }: Item): boolean => number !== undefined
+
+/** Returns the defined fields as JSON members, each after a comma. */
+const toMembers = (fields: { readonly [name: string]: unknown }): string => {
+  let members = ''
+  for (const name in fields) if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`
+  return members
 }
 
 export const outboxLimits = {
@@ -74,19 +87,34 @@ interface PublishResponse {
   readonly duplicates?: readonly number[]
 }
 
+/** A request that has no response yet. */
+interface Request {
+  readonly attempt: Attempt
+  readonly batch: readonly Item[]
+  /** Those of its messages that have no result yet. */
+  readonly open: Set<Item>
+  readonly exchange: Exchange
+}
+
 /** Statuses that one invalid message of a batch can cause. */
 const causedByOne = new Set([400, 403, 409, 413])
 
 /**
- * Publishes messages in order. Only one request is in progress, and messages published meanwhile form the next one. So
- * the order also holds if a request is repeated at another node.
+ * Publishes messages in order, and each of them once, however often a request is repeated.
+ *
+ * The client is a producer that numbers its messages, and the cluster drops a number that it has stored. Messages that
+ * are published while a request is in progress form the next request. If they fill it, it is sent at once, and the node
+ * holds it back until the one before is stored.
  */
 export class Outbox {
   /** Messages without a result, in order. */
   readonly #items = new Map<Publish, Item>()
-  /** Those of the request in progress. */
-  #sent = new Set<Item>()
-  #exchange: Exchange | undefined
+  /** At most two requests, in their order. */
+  #requests: Request[] = []
+  /** The id is empty until the first message needs it. */
+  #producer = { id: '', next: 0 }
+  /** False after a failure, until a request has succeeded. */
+  #mayOverlap = true
   readonly #failover: Failover
   /** Lowered while the client looks for the message that has caused the refusal of a batch. */
   #batchCount = outboxLimits.batchCount
@@ -97,6 +125,7 @@ export class Outbox {
   constructor(
     private readonly network: Network,
     tokens: Tokens,
+    private readonly createId: () => string,
     private readonly onTrouble: (why: string) => void,
   ) {
     this.#failover = new Failover(network, tokens)
@@ -108,17 +137,17 @@ export class Outbox {
 
   add(publish: Publish): void {
     const { network } = this
-    const { channel, json, options, randomKey } = publish
-    const { key = randomKey, traceparent, ttlMs, ack, minCopies, timeoutMs = network.options.publishMs } = options
+    const { channel, options } = publish
+    const { key, traceparent, ttlMs, ack, minCopies, timeoutMs = network.options.publishMs } = options
     if (this.#items.size >= outboxLimits.queueCount) {
       network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
       return
     }
-    const target = Array.isArray(channel) ? { channels: channel } : { channel }
-    const text = `${JSON.stringify({ ...target, key, traceparent, ttl: ttlMs && ttlMs / 1000 }).slice(0, -1)},"message":${json}}`
-    const terms = JSON.stringify({ ack, min_copies: minCopies }).slice(1, -1)
+    const target = `${Array.isArray(channel) ? '"channels":' : '"channel":'}${JSON.stringify(channel) ?? null}`
+    const text = (traceparent ?? ttlMs) ? target + toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000 }) : target
+    const terms = (ack ?? minCopies) === undefined ? '' : toMembers({ ack, min_copies: minCopies })
     const endMs = network.now.ms + timeoutMs
-    this.#items.set(publish, { publish, key, text, terms: terms && `,${terms}`, endMs, inDoubt: false })
+    this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false })
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
 
@@ -137,23 +166,48 @@ export class Outbox {
       return
     }
     network.isDue(this.#firstEndMs)
-    const attempt = this.#sent.size > 0 ? undefined : failover.next()
-    if (attempt) this.#send(attempt, this.#nextBatch())
+    const attempt = this.#requests.length > 0 ? undefined : failover.next()
+    if (attempt) this.#send(attempt, this.#nextBatch(0))
+    const [first, second] = this.#requests
+    // The node recognizes the previous request by the number of its last message.
+    if (!first || second || !this.#mayOverlap || first.batch.at(-1)?.number === undefined) return
+    const batch = this.#items.size - first.open.size < first.batch.length ? [] : this.#nextBatch(first.open.size)
+    if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
   }
 
-  #send(attempt: Attempt, batch: readonly Item[]): void {
+  /** True if no further message could join this batch, so that it gains nothing by waiting. */
+  #isFull(batch: readonly Item[], previous: Request): boolean {
+    return (
+      batch.length >= this.#batchCount || (batch.length > 0 && previous.open.size + batch.length < this.#items.size)
+    )
+  }
+
+  #send(attempt: Attempt, batch: readonly Item[], previous?: Request): void {
     const { network } = this
+    const producer = this.#producer
     const path = `${network.path}/publish`
-    const body = `{"messages":[${batch.map(({ text }) => text)}]${batch[0]?.terms}}`
-    const failed = (failure: Failure): void => this.#failed(attempt, batch, failure)
+    const parts: string[] = []
+    for (const item of batch) {
+      if (item.key === undefined) item.number ??= producer.next++
+      const start = item.key === undefined ? ',{' : `,{"key":${JSON.stringify(item.key)},`
+      parts.push(start, item.text, ',"message":', item.publish.json, '}')
+    }
+    const [sequence, settled] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
+    if (sequence !== undefined) producer.id ||= this.createId()
+    const numbering = sequence === undefined ? '' : toMembers({ producer: producer.id, sequence, settled })
+    parts[0] = `{"messages":[${parts[0]?.slice(1)}`
+    parts.push(`]${batch[0]?.terms}${numbering}}`)
+    const body = parts.join('')
+    const failed = (failure: Failure): void => this.#failed(request, failure)
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
       // A proxy may answer with a page of its own.
-      if (typeof response?.message_ids?.[batch.length - 1] === 'string') this.#resolve(attempt, batch, response)
+      if (typeof response?.message_ids?.[batch.length - 1] === 'string') this.#resolve(request, response)
       else failed(failureOfReply(path, reply))
     }
-    this.#sent = new Set(batch)
-    this.#exchange = network.fetch(attempt, { path, body }, network.options.attemptMs, { answered, failed })
+    const exchange = network.fetch(attempt, { path, body }, network.options.attemptMs, { answered, failed })
+    const request: Request = { attempt, batch, open: new Set(batch), exchange }
+    this.#requests.push(request)
   }
 
   #expire(): void {
@@ -164,24 +218,44 @@ export class Outbox {
     }
   }
 
-  #nextBatch(): readonly Item[] {
+  /** Returns the messages for a request, without the first `skip` ones. */
+  #nextBatch(skip: number): readonly Item[] {
     const batch: Item[] = []
     let size = 0
+    let index = 0
+    let expected: number | undefined
     for (const item of this.#items.values()) {
+      if (index++ < skip) continue
       const [first] = batch
-      size += item.text.length
+      size += item.text.length + item.publish.json.length + itemOverhead
       if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > outboxLimits.batchSize))
         break
+      // Numbers are consecutive within a request. A later request may have been confirmed before an earlier one.
+      if (item.key === undefined) {
+        const number = item.number ?? Math.max(this.#producer.next, expected ?? 0)
+        if (number !== (expected ?? number)) break
+        expected = number + 1
+      }
       batch.push(item)
     }
     return batch
   }
 
-  #failed(attempt: Attempt, batch: readonly Item[], failure: Failure): void {
+  #end(request: Request, inDoubt: boolean): void {
+    this.#mayOverlap = false
+    this.#requests = this.#requests.filter((each) => each !== request)
+    this.network.abort(request.exchange)
+    if (inDoubt) for (const item of request.batch) item.inDoubt = true
+  }
+
+  #failed(request: Request, failure: Failure): void {
+    const { attempt, batch } = request
     const failover = this.#failover
+    this.#end(request, failure.inDoubt === true)
+    // It may have failed only because the request before it did. It is repeated when its turn has come.
+    const [oldest] = this.#items.values()
+    if (!oldest || !request.open.has(oldest)) return
     const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
-    this.#sent.clear()
-    if (failure.inDoubt) for (const item of batch) item.inDoubt = true
     if (refusal && batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
     else if (refusal) for (const item of batch) this.#reject(item, refusal)
     else if (failover.rounds > 0 && !this.#hasReported) {
@@ -191,32 +265,50 @@ export class Outbox {
     }
   }
 
-  #resolve({ server }: Attempt, batch: readonly Item[], response: PublishResponse): void {
+  #resolve(request: Request, response: PublishResponse): void {
+    const { attempt, batch } = request
     const { message_ids: ids, copies, duplicates } = response
     const repeated = new Set(duplicates)
-    this.#sent.clear()
-    this.network.pool.worked(server)
+    this.#requests = this.#requests.filter((each) => each !== request)
+    this.#mayOverlap = true
+    this.network.pool.worked(attempt.server)
     this.#failover.reset()
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
-    batch.forEach(({ publish }, i) => {
-      // With a random key, a duplicate is a retry of the same message, so it is not reported.
-      const isDuplicate = publish.options.key !== undefined && repeated.has(i)
-      const published = { message_id: ids[i] ?? '', copies, ...(isDuplicate && { duplicate: true as const }) }
-      if (this.#items.delete(publish)) this.network.notify(() => publish.resolve(published))
-    })
+    const open = batch.map(({ publish }) => this.#items.delete(publish))
+    this.network.notify(() =>
+      batch.forEach(({ publish }, i) => {
+        const published = { message_id: ids[i] ?? '', copies }
+        // Without a key of the application, a duplicate is the client's own retry, so it is not reported.
+        const isDuplicate = publish.options.key !== undefined && repeated.has(i)
+        if (open[i]) publish.resolve(isDuplicate ? { ...published, duplicate: true } : published)
+      }),
+    )
     if (this.isEmpty) this.#hasReported = false
   }
 
   /** A message that may be stored is never called refused. Without `reason`, its time is over. */
   #reject(item: Item, reason?: unknown): void {
+    if (item.number !== undefined) this.#retireProducer()
     const { publish, key } = item
     if (!this.#items.delete(publish)) return
-    const wasSent = this.#sent.delete(item)
-    const inDoubt = item.inDoubt || wasSent
+    const request = this.#requests.find(({ open }) => open.delete(item))
+    const inDoubt = item.inDoubt || request !== undefined
     let error = reason ?? this.#failover.timedOut(inDoubt, key)
     if (reason !== undefined && inDoubt) error = new UnknownOutcomeError(messageOf(reason), key, { cause: reason })
-    if (wasSent && this.#sent.size === 0) this.network.abort(this.#exchange)
+    if (request?.open.size === 0) this.#end(request, true)
     this.network.notify(() => publish.reject(error))
+  }
+
+  /**
+   * A numbered message has ended without confirmation, and may be published again much later. The cluster must remember
+   * its id until then, so this producer never settles another number. Its open messages go on with keys that name theirs.
+   */
+  #retireProducer(): void {
+    for (const item of this.#items.values()) {
+      if (item.number !== undefined) item.key = `carillon:${this.#producer.id}:${item.number}`
+      item.number = undefined
+    }
+    this.#producer = { id: '', next: 0 }
   }
 }
 
@@ -237,11 +329,19 @@ function unchanged(this: { readonly [name: string]: unknown }, name: string, val
   )
 }
 
+/** True if the value needs no closer look. `JSON.stringify` is three times as fast without a replacer. */
+const isPlain = (value: unknown, depth: number): boolean => {
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return true
+  if (typeof value !== 'object') return Number.isFinite(value)
+  if (depth === 0 || !(Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype)) return false
+  return Object.values(value).every((each) => isPlain(each, depth - 1))
+}
+
 /** Returns the message as JSON text. Throws RefusedError if it is not an object, or would not arrive as it is. */
 export const jsonOf = (message: unknown): string => {
   let json: string | undefined
   try {
-    json = JSON.stringify(message, unchanged)
+    json = isPlain(message, 4) ? JSON.stringify(message) : JSON.stringify(message, unchanged)
   } catch (error) {
     throw error instanceof RefusedError ? error : notJson(`cannot be written as JSON: ${messageOf(error)}`)
   }

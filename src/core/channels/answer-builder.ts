@@ -238,8 +238,11 @@ const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): b
   return position?.origins === orderedLog.ids && orderedLog.committed.every((seq, slot) => position.seqs[slot] === seq)
 }
 
-// Two literals save the field `traceparent` in most messages.
-const toDelivered = ({ channel, head, tail, extra }: Entry, id: string, late: boolean): DeliveredMessage => {
-  const { traceparent } = extra
-  return traceparent === undefined ? { channel, head, tail, id, late } : { channel, head, tail, id, late, traceparent }
-}
+const toDelivered = ({ channel, head, tail, attributes }: Entry, id: string, late: boolean): DeliveredMessage => ({
+  channel,
+  head,
+  tail,
+  id,
+  late,
+  attributes,
+})

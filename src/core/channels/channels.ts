@@ -8,7 +8,7 @@ import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../protocol.js'
 import { Channel, channelsOf, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
-import { IdempotencyKeys } from './idempotency-keys.js'
+import { Claims, type Repeat } from './claims.js'
 import { isJoined, namesIn } from './names.js'
 import { Pattern } from './patterns.js'
 import { costs, type SharedLimit, Usage } from './usage.js'
@@ -17,7 +17,7 @@ import { costs, type SharedLimit, Usage } from './usage.js'
 const recountMs = 100
 
 /**
- * Heap for the channels and keys of uncommitted messages. `Usage` counts those only at their commit, and thousands of
+ * Heap for the channels of uncommitted messages. `Usage` counts those only at their commit, and thousands of
  * messages may wait for it.
  */
 class Reservations {
@@ -50,9 +50,8 @@ class Reservations {
       for (let seq = Math.max(origin.committed + 1, origin.first); seq <= origin.received; seq++) {
         const entry = origin.at(seq)
         if (!entry) continue
-        const { database, channel, extra } = entry
+        const { database, channel } = entry
         for (const name of namesIn(channel)) if (!this.channels.find(database, name)) this.#add(database, costs.channel)
-        if (extra.key !== undefined) this.#add(database, costs.key)
       }
   }
 
@@ -70,9 +69,9 @@ const sweepCount = 4000
 /** A pattern stays this long without subscribers. Otherwise each long poll would search for its channels again. */
 const patternIdleMs = 60_000
 
-const heapOf = ({ extra, channelRef }: Entry): number => {
+const heapOf = ({ attributes, channelRef }: Entry): number => {
   const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
-  return costs.message + names + (extra.traceparent === undefined ? 0 : costs.trace)
+  return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
 }
 
 /** Learns of each change of a lease or a list. `isKept`: the channel has a message. */
@@ -84,7 +83,7 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
  */
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
-  readonly keys: IdempotencyKeys
+  readonly claims: Claims
   readonly #reservations: Reservations
   /** Channels without messages and subscribers. */
   readonly #released: Channel[] = []
@@ -105,31 +104,27 @@ export class Channels extends ChannelMap {
     private readonly onPresence?: PresenceListener,
   ) {
     super(orderedLog.slabs, options)
-    const released = (entry: Entry): void => {
-      if (!entry.kept) entry.origin.drop(entry.seq)
-    }
-    this.keys = new IdempotencyKeys(options, released, this.#addHeap)
+    this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
     this.#reservations = new Reservations(orderedLog, this, usage.memory)
   }
 
-  /** Reserves memory for the new channels and the new `keys` of a publish. Returns the limit if there is no room. */
-  reserve(messages: readonly NewMessage[], keys: number, nowMs: number): Limit | undefined {
+  /** Reserves memory for the new channels of a publish. Returns the limit if there is no room. */
+  reserve(messages: readonly NewMessage[], nowMs: number): Limit | undefined {
     let added: Set<string> | undefined
     for (const { database, channel } of messages)
-      for (const name of namesIn(channel)) {
+      for (const name of this.find(database, channel)?.isCounted ? [] : namesIn(channel)) {
         if (this.find(database, name)?.isCounted) continue
         added ??= new Set()
         added.add(name)
       }
-    if (!added && keys === 0) return undefined
+    if (!added) return undefined
     const database = messages[0]?.database ?? ''
-    const channels = added?.size ?? 0
-    if (channels > 0 && !this.usage.channels.hasRoom(database, channels)) return 'channels'
-    const bytes = channels * costs.channel + keys * costs.key
+    if (!this.usage.channels.hasRoom(database, added.size)) return 'channels'
+    const bytes = added.size * costs.channel
     return this.#reservations.reserve(database, bytes, nowMs) ? undefined : 'memory'
   }
 
-  readonly #addHeap = (database: string, bytes: number): void => {
+  #addHeap(database: string, bytes: number): void {
     this.#heapBytes += bytes
     this.usage.memory.add(database, bytes)
   }
@@ -199,6 +194,7 @@ export class Channels extends ChannelMap {
 
   /** Another log replaces this one, which has one database only. */
   close(database: string): void {
+    for (const origin of this.orderedLog.origins) this.claims.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
       if (channel.isCounted) this.usage.channels.add(channel.database, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
@@ -234,10 +230,10 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Adds a committed message. If it repeats a key, returns the first message with that key instead. */
-  keep(entry: Entry, nowMs: number): Entry | undefined {
+  /** Adds a committed message, unless it repeats another one. That one is then returned. */
+  keep(entry: Entry, nowMs: number): Repeat | undefined {
     this.#nowMs = nowMs
-    const first = entry.extra.key === undefined ? undefined : this.keys.claim(entry, nowMs)
+    const first = this.claims.admit(entry, nowMs)
     if (first) this.#discard(entry)
     else this.#insert(entry)
     return first
@@ -246,7 +242,7 @@ export class Channels extends ChannelMap {
   /** Adds a message that another node has committed. What that node decided about its key stands. */
   adopt(entry: Entry, nowMs: number): void {
     this.#nowMs = nowMs
-    if (entry.extra.key !== undefined) this.keys.hold(entry)
+    this.claims.hold(entry)
     if (entry.contentBytes > 0) this.#insert(entry)
     else this.#discard(entry)
   }
@@ -258,7 +254,7 @@ export class Channels extends ChannelMap {
       const ring = this.find(entry.database, name)?.ring
       if (ring?.at(ring.find(entry))?.is(entry)) ring.remove(entry)
     }
-    this.keys.release(entry)
+    this.claims.release(entry)
     entry.origin.drop(entry.seq)
   }
 
@@ -330,7 +326,7 @@ export class Channels extends ChannelMap {
   /** Removes a message from one ring, and remembers that it existed. The loss of one with a time to live is no gap. */
   #evictFrom(channel: Channel, entry: Entry): void {
     channel.ring.remove(entry)
-    if (entry.extra.ttlMs === undefined) channel.raise(entry.origin, entry.seq, this.#nowMs)
+    if (entry.ttlMs === undefined) channel.raise(entry.origin, entry.seq, this.#nowMs)
     this.#changed(channel, true)
     const { channelRef } = entry
     if (channelRef instanceof SharedChannels) {
@@ -344,7 +340,7 @@ export class Channels extends ChannelMap {
   }
 
   #discard(entry: Entry): void {
-    if (this.keys.holds(entry)) {
+    if (entry.isHolder) {
       entry.strip()
       // The names of many channels may take more memory than the content, and no limit counts them any longer.
       if (isJoined(entry.channel)) entry.channelRef = { database: entry.database, name: '\0' }
@@ -354,7 +350,7 @@ export class Channels extends ChannelMap {
   /** Evicts old messages and releases old keys. */
   expire(nowMs: number): void {
     this.#nowMs = nowMs
-    this.keys.expire(nowMs)
+    this.claims.expire(nowMs)
     const bornMs = nowMs - this.options.retentionMs
     for (const origin of this.orderedLog.origins)
       for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) this.#evict(entry)
@@ -417,7 +413,7 @@ export class Channels extends ChannelMap {
     for (let entry = origin.oldest(); entry && entry.seq <= seq; entry = origin.oldest()) this.#evict(entry)
     // Records that were not committed are in no ring.
     for (let unseen = origin.committed + 1; unseen <= Math.min(seq, origin.received); unseen++) origin.drop(unseen)
-    this.keys.forget(origin, seq)
+    this.claims.forget(origin, seq)
     for (const channel of this.all()) {
       const first = channel.ring.at(0)
       if (first?.isPinned && first.origin === origin && first.seq <= seq) this.#evict(first)

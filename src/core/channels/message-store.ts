@@ -5,6 +5,7 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import type { MessageStoreOptions } from './answer-builder.js'
 import { Channels } from './channels.js'
+import type { Repeat } from './claims.js'
 import { Subscribers } from './subscribers.js'
 
 /** Is called for each record that is committed, while it still has its content. */
@@ -38,19 +39,20 @@ export class MessageStore {
     orderedLog.slabs.onFailure = (error) => context.results.contain(error)
   }
 
-  commit(entry: Entry): Entry | undefined {
+  /** Keeps a record that is now in the order, unless it repeats another message. That one is then returned. */
+  commit(entry: Entry): Repeat | undefined {
     const { results, options, ageMs } = this.context
     const age = Math.max(0, ageMs(entry))
     if (age < options.retentionMs) results.deliveryTimes.add(age)
     // The time to live counts from the publish, however long the message took to come here.
-    if (entry.extra.ttlMs !== undefined && this.hasClusterClock)
-      entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
+    if (entry.ttlMs !== undefined && this.hasClusterClock) entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
     results.counters.committed++
     try {
       if (entry.contentBytes === 0) return this.#lose(entry)
       this.listener?.commit(entry, results.nowMs)
       const first = this.channels.keep(entry, results.nowMs)
       if (first) this.listener?.repeats()
+      this.#enforceBudgets()
       return first
     } catch (error) {
       results.contain(error)
@@ -73,10 +75,17 @@ export class MessageStore {
     try {
       if (entry.contentBytes === 0 && entry.seq <= entry.origin.failedSeq) this.#lose(entry)
       else this.channels.adopt(entry, results.nowMs)
+      this.#enforceBudgets()
     } catch (error) {
       results.contain(error)
       this.#lose(entry)
     }
+  }
+
+  #enforceBudgets(): void {
+    const { usage, results } = this.context
+    usage.budgets.keys.enforce(results)
+    usage.budgets.producers.enforce(results)
   }
 
   /** Other nodes evicted messages that never came here: those below the floors, and all up to `lost`. */
@@ -101,10 +110,6 @@ export class MessageStore {
   }
 
   audit(): readonly string[] {
-    return [
-      ...auditCommitted(this.orderedLog),
-      ...auditChannels(this.channels),
-      ...auditMemory(this.orderedLog, this.channels.keys),
-    ]
+    return [...auditCommitted(this.orderedLog), ...auditChannels(this.channels), ...auditMemory(this.orderedLog)]
   }
 }

@@ -11,35 +11,12 @@ import { PatternLimits } from './pattern-limits.js'
 import type { ReadPosition } from './read-position.js'
 import { PostponedSubscriptions, WaitingList } from './waiting-list.js'
 
-/**
- * The result of the last poll. Many clients send the same poll one after the other. Until something changes, they all
- * get the same result: an answer, or they wait on these channels.
- */
-interface LastPoll {
-  readonly poll: Poll
-  readonly answer?: Answer
-  readonly channels?: Channel[]
-}
-
-/** True if both polls wait and differ only in their subscriber. Texts that repeat are the same objects. */
-const isSame = (a: Poll, b: Poll): boolean =>
-  a.channels === b.channels &&
-  a.from === b.from &&
-  a.database === b.database &&
-  a.limit === b.limit &&
-  a.lenientMs === b.lenientMs &&
-  b.waitMs > 0 &&
-  !b.isStream &&
-  b.subscriber.subscription === undefined
-
 /** A subscriber that may be owed a gap waits no longer. By then, its node usually knows. */
 const gapDueMs = 1000
 
 const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is not one that this bus issues' }
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)
-
-const expires = ({ extra }: Entry): boolean => extra.ttlMs !== undefined
 
 /** Subscribers that get the same answer. */
 interface Group {
@@ -57,8 +34,6 @@ export class Subscribers {
   readonly #results: Results
   readonly #waiting: WaitingList
   readonly #postponed = new PostponedSubscriptions()
-  #last: LastPoll | undefined
-
   constructor(readonly context: StoreContext) {
     this.#results = context.results
     this.builder = new AnswerBuilder(context)
@@ -93,15 +68,6 @@ export class Subscribers {
   }
 
   #poll(poll: Poll): void {
-    const last = this.#last && isSame(this.#last.poll, poll) ? this.#last : undefined
-    if (last?.answer) {
-      this.#results.answer([poll.subscriber], last.answer)
-      return
-    }
-    if (last?.channels) {
-      if (this.#admits(poll)) this.#wait(poll, last.channels)
-      return
-    }
     const start = this.builder.startOf(poll)
     const refusal = start && this.patterns.open(poll, poll.channels)
     if (!start || refusal) this.#reject(poll, refusal ?? badCursor)
@@ -140,18 +106,13 @@ export class Subscribers {
     if (!found) return
     const gap = gapOf(channels, start)
     if (found.length > 0 || start.hasMore || (gap && poll.lenientMs === undefined) || poll.waitMs <= 0) {
-      const answer = this.builder.make(channels, start, found, gap)
-      // Gaps are counted for each poll, and the age of messages depends on the time, so such answers are not reused.
-      if (found.length > 0 && !gap && start.recentMs === undefined && !found.some(expires))
-        this.#last = { poll, answer }
-      this.#results.answer([poll.subscriber], answer)
+      this.#results.answer([poll.subscriber], this.builder.make(channels, start, found, gap))
       return
     }
     if (!this.#admits(poll)) return
     const ahead = this.#aheadOf(start, gap)?.cursor()
     const all = channels.length === poll.channels.length ? channels : this.context.channels.openAll(poll)
     this.#wait(poll, all, ahead, gap)
-    if (!ahead && !gap) this.#last = { poll, channels: all }
   }
 
   /** A stream keeps its subscriptions while it reads what it has missed. So no other subscriber can take its place. */
@@ -248,11 +209,6 @@ export class Subscribers {
 
   #refuse(subscriber: Subscriber, limit: Limit): void {
     this.#results.emit({ type: 'refuse', subscriber, ...overQuota(limit, 'too many polls and streams wait') })
-  }
-
-  /** The node has changed, so the next poll may get another result. */
-  changed(): void {
-    this.#last = undefined
   }
 
   cancel({ subscription }: Subscriber): void {
@@ -380,7 +336,5 @@ export class Subscribers {
   #end(subscription: Subscription): void {
     this.#postponed.end(subscription)
     this.#waiting.remove(subscription)
-    // A channel in the cache may have been removed.
-    this.#last = undefined
   }
 }

@@ -3,18 +3,19 @@ import type { Cursor } from '../log/cursor.js'
 import type { ChannelRef } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../protocol.js'
+import { ClaimBudget } from './claim-budget.js'
 
 /**
  * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are
- * added. A subscriber includes its connection. `channel` has a margin for floors. `message` and `trace` are estimates:
+ * added. A subscriber includes its connection. `channel` has a margin for floors. `message` and `attributes` are estimates:
  * in a cluster, a message may need a position of its own. `nameCharacter` is for messages on several channels.
  */
 export const costs = {
   channel: 900,
   message: 200,
-  trace: 200,
+  attributes: 100,
   nameCharacter: 5,
-  key: 850,
+  key: 300,
   subscriber: 3000,
   subscription: 45,
   origin: 110,
@@ -25,6 +26,9 @@ export const costs = {
  * the room of subscribers, and subscribers never push out messages.
  */
 const messageShare = 0.25
+
+/** Keys and producers have budgets of these sizes beside `memoryBytes`. Half of their memory lies outside the heap. */
+const claimShares = { keys: 0.25, producers: 0.1 }
 
 /** What is counted of a subscription. */
 interface Counted {
@@ -116,7 +120,8 @@ export class Quota {
 export class Usage {
   readonly channels: SharedLimit
   readonly subscriptions: SharedLimit
-  /** Heap of channels, keys and subscribers, in bytes. Beyond this limit nothing is added. */
+  readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
+  /** Heap of channels and subscribers, in bytes. Beyond this limit nothing is added. */
   readonly memory: SharedLimit
   /** Heap of kept messages, in bytes, and its limit. */
   messageHeap = 0
@@ -128,6 +133,9 @@ export class Usage {
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
     this.messageHeapMax = memoryBytes * messageShare
+    const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
+      new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((memoryBytes * claimShares[kind]) / costs.key)))
+    this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
     this.#subscribers = new Quota(options.subscribersMax, options)
     this.#subscriptions = new Quota(options.subscriptionsMax, options)
     this.#memory = new Quota(memoryBytes * (1 - messageShare), options)

@@ -243,7 +243,7 @@ class HistorySubscriber {
   #goesBack({ batch }: StreamMessage): boolean {
     const from = (batch?.seen ?? 0) + 1
     if (this.#isBack || from >= this.#loadedFrom || this.from - from > backMax) return false
-    if (batch?.messages.every(({ key }) => key === undefined)) return false
+    if (batch?.messages.every(({ claim }) => claim === undefined)) return false
     if (this.found.length > 0) this.done = true
     else {
       this.#isBack = true
@@ -280,8 +280,9 @@ class HistorySubscriber {
     )
   }
 
-  #repeats({ key }: OwnedMessage, place: number, seen: number): boolean {
-    if (key === undefined) return false
+  #repeats({ claim, number }: OwnedMessage, place: number, seen: number): boolean {
+    if (claim === undefined) return false
+    const key = `${claim.subject}\0${claim.key}\0${number}`
     const holder = this.#keys.get(key)
     if (holder !== undefined && holder > seen) return true
     this.#keys.set(key, place)
@@ -289,15 +290,14 @@ class HistorySubscriber {
   }
 
   /** Returns false if the answer has no room for the message. */
-  #give({ channel, head, tail, traceparent }: OwnedMessage, channels: readonly string[], place: number): boolean {
+  #give({ channel, head, tail, attributes }: OwnedMessage, channels: readonly string[], place: number): boolean {
     const bytes = head.length + tail.length + (isJoined(channel) ? channel.length : 0)
     if (this.found.length > 0 && this.#bytes + bytes > this.#bytesMax) {
       this.done = true
       return false
     }
     this.#bytes += bytes
-    const message = onChannels({ channel, head, tail, id: this.order.idAt(place), late: false }, channels)
-    this.found.push(traceparent === undefined ? message : { ...message, traceparent })
+    this.found.push(onChannels({ channel, head, tail, id: this.order.idAt(place), late: false, attributes }, channels))
     if (this.found.length < this.poll.limit) return true
     this.place = place
     this.done = true

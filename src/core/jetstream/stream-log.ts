@@ -1,4 +1,5 @@
 import type { Channel } from '../channels/channel.js'
+import { completeClaims, type Repeat } from '../channels/claims.js'
 import { MessageStore } from '../channels/message-store.js'
 import { type OriginStatus, type ReadPosition, UnknownOrigins } from '../channels/read-position.js'
 import type { LogContext } from '../engine.js'
@@ -111,14 +112,14 @@ export const seqAfter = (place: number): number => Math.floor((place + 1) / plac
 /** A message in the order, and the message whose key it repeats. */
 export interface CommittedMessage {
   readonly entry: Entry
-  readonly first: Entry | undefined
+  readonly first: Repeat | undefined
 }
 
 /**
  * The order of one database: a stream, and its newest messages, which this node keeps.
  *
  * 1. The number and the time of a record are its place in the stream. They are equal on all nodes.
- * 2. The log alone decides which keys are repeated (`IdempotencyKeys`), so all nodes decide alike. The node that stored
+ * 2. The log alone decides which keys are repeated (`Claims`), so all nodes decide alike. The node that stored
  *    a record knew all messages up to `seen`.
  * 3. The stream may still have older messages: see `History`.
  */
@@ -163,10 +164,11 @@ export class StreamLog {
   take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
+    const complete = completeClaims(endOf(batch?.seen ?? 0))
     const taken = messages.map((message, i): CommittedMessage => {
       const place = placeOf(seq, i, messages.length)
-      const terms = message.key === undefined ? message : { ...message, seen: endOf(batch?.seen ?? 0) }
-      const entry = entryOf(this.origin, place, place, terms, now.ms - ageMs)
+      const entry = entryOf(this.origin, place, place, message, now.ms - ageMs)
+      entry.claim = complete(message.claim)
       return { entry, first: this.#commit(entry) }
     })
     if (taken.length === 0) {
@@ -176,7 +178,7 @@ export class StreamLog {
     return taken
   }
 
-  #commit(entry: Entry): Entry | undefined {
+  #commit(entry: Entry): Repeat | undefined {
     const { orderedLog } = this.store
     this.origin.append(entry)
     orderedLog.advance(entry)

@@ -1,4 +1,4 @@
-import type { Piece } from './record.js'
+import { copyContent, Piece } from './record.js'
 
 const none = new Int32Array(0)
 const leastRoom = 4
@@ -145,9 +145,7 @@ export class Arena {
     slab.lengths[index] = length
     const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
     const at = slab.ats[index] ?? 0
-    if (head !== '') bytes.write(head, at, head.length, 'latin1')
-    if (typeof tail === 'string') bytes.write(tail, at + head.length, tail.length, 'latin1')
-    else bytes.set(tail.bytes, at + head.length)
+    copyContent(tail, bytes, at + copyContent(head, bytes, at))
     if (length <= longMost) this.bytes += length
   }
 
@@ -164,16 +162,21 @@ export class Arena {
     const cell = slab.cellOf(index)
     const known = this.#fresh.get(cell)
     if (known !== undefined) return known
-    const copy = this.#own.get(cell)?.toString('latin1') ?? this.#copy(slab, index)
+    const copy = this.#copy(slab, index)
     this.#fresh.set(cell, copy)
     return copy
   }
 
   #copy(slab: TextColumns, index: number): string {
-    const region = this.#regions[slab.regions[index] ?? noRegion]
-    if (!region) throw new Error('a text is read that has been let go')
-    const at = slab.ats[index] ?? 0
-    return region.bytes.toString('latin1', at, at + (slab.lengths[index] ?? 0))
+    return this.borrow(slab, index).toString()
+  }
+
+  /** Returns a text where it lies, without its first `skip` bytes. */
+  borrow(slab: TextColumns, index: number, skip = 0): Piece {
+    const region = slab.regions[index] ?? noRegion
+    const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
+    if (!bytes) throw new Error('a text is read that has been let go')
+    return new Piece(bytes, (slab.ats[index] ?? 0) + skip, (slab.lengths[index] ?? 0) - skip)
   }
 
   endStep(): void {

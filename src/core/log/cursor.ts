@@ -26,58 +26,51 @@ const idLength = 14
 const lengthMax = 6144
 const none: readonly NodeId[] = []
 
-export const formatCursor = (cursor: Cursor): string => {
-  let text = version + base64(cursor.time)
-  cursor.origins.forEach((origin, i) => {
-    text += `.${'~'.repeat(cursor.marks[i] ?? 0)}${origin}${base64(cursor.seqs[i] ?? 0)}`
-  })
-  return text + checksum(hashText(emptyHash, text))
+/** Cursors are written here first. Joining strings for each id would take a tenth of a node's time. 4,096 origins fit. */
+const scratch = Buffer.allocUnsafeSlow(2 ** 17)
+const digits = Buffer.from(alphabet)
+
+/** Writes a number in base 64 without leading zeros, and returns where it ends. */
+const writeNumber = (number: number, from: number): number => {
+  // Bit operations work on 32 bits, so the number is split in two.
+  const high = Math.floor(number / 2 ** 24)
+  const low = number - high * 2 ** 24
+  if (high === 0) return writeDigits(low, from, countDigits(low))
+  return writeDigits(low, writeDigits(high, from, countDigits(high)), 4)
 }
 
-/** The text before the last two digits of a number. They alone change with every message. */
-interface Start {
-  readonly label: string
-  readonly high: number
-  readonly text: string
-  readonly hash: number
+const countDigits = (bits: number): number => Math.ceil((32 - Math.clz32(bits | 1)) / 6)
+
+const writeDigits = (bits: number, from: number, count: number): number => {
+  for (let i = 0; i < count; i++) scratch[from + i] = digits[(bits >> (6 * (count - 1 - i))) & 63] ?? 0
+  return from + count
 }
 
-/** The starts that were written last: that of the time, and those of the first origins. */
-const starts: Start[] = []
-const startsMax = 64
-
-const startOf = (index: number, label: string, high: number): Start => {
-  const known = starts[index]
-  if (known?.high === high && known.label === label) return known
-  const text = `${index > 0 ? '.' : ''}${label}${high > 0 ? base64(high) : ''}`
-  const start = { label, high, text, hash: hashText(emptyHash, text) }
-  if (index < startsMax) starts[index] = start
-  return start
-}
-
-const endOf = (number: number, high: number): string => (high > 0 ? pair(number - high * pairBase) : base64(number))
-
-/** Writes the same as `formatCursor`, but faster, and without origins at 0. The number at `slot` is replaced by `seq`. */
-const format = (time: number, origins: readonly NodeId[], seqs: readonly number[], slot = -1, seq = 0): string => {
-  const high = Math.floor(time / pairBase)
-  const start = startOf(0, version, high)
-  const end = endOf(time, high)
-  let text = start.text + end
-  let hash = hashText(start.hash, end)
+/** Without `marks`, origins at 0 are left out. The number at `slot` is replaced by `seq`. */
+const format = (position: Omit<Position, 'time'> & Partial<Cursor>, time: number, slot = -1, seq = 0): string => {
+  const { origins, seqs, marks } = position
+  scratch[0] = version.charCodeAt(0)
+  scratch[1] = point
+  let at = writeNumber(time, version.length)
   for (let i = 0; i < origins.length; i++) {
     const number = i === slot ? seq : (seqs[i] ?? 0)
-    if (number <= 0) continue
-    const high = Math.floor(number / pairBase)
-    const start = startOf(i + 1, origins[i] ?? '', high)
-    const end = endOf(number, high)
-    text += start.text + end
-    hash = hashText(hashText(hash, start.text), end)
+    if (number <= 0 && !marks) continue
+    scratch[at++] = point
+    for (let mark = marks?.[i] ?? 0; mark > 0; mark--) scratch[at++] = tilde
+    const origin = origins[i] ?? ''
+    for (let j = 0; j < origin.length; j++) scratch[at++] = origin.charCodeAt(j)
+    at = writeNumber(number, at)
   }
-  return text + checksum(hash)
+  let hash = emptyHash
+  for (let i = 0; i < at; i++) hash = Math.imul(hash ^ (scratch[i] ?? 0), prime)
+  scratch[at] = point
+  return scratch.toString('latin1', 0, writeDigits(fold(hash), at + 1, checksumLength - 1))
 }
 
+export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.time)
+
 /** Returns a position as text, which is a valid cursor. */
-export const formatPosition = ({ time, origins, seqs }: Position): string => format(time, origins, seqs)
+export const formatPosition = ({ time, origins, seqs }: Position): string => format({ origins, seqs }, time)
 
 /**
  * Returns the id of a message: its position. Ids are needed once or twice when the message is delivered, and rarely
@@ -89,10 +82,17 @@ export const idOf = (entry: Entry): string => {
   if (positionSource === undefined) return ''
   origin.name =
     positionSource instanceof PositionRun
-      ? format(entry.time, positionSource.origins, positionSource.seqs, positionSource.slot, seq)
+      ? format(positionSource, entry.time, positionSource.slot, seq)
       : formatPosition(positionSource)
   origin.namedSeq = seq
   return origin.name
+}
+
+/** Returns the id of the record that was committed `distance` records before this one, in the same run of its origin. */
+export const idBefore = (entry: Entry, distance: number): string => {
+  const { position, origin, seq } = entry
+  if (!position || distance === 0) return idOf(entry)
+  return format(position, Math.max(0, position.time - distance), position.origins.indexOf(origin.id), seq - distance)
 }
 
 const tilde = 0x7e
@@ -106,7 +106,7 @@ class CursorParser {
 
   constructor(readonly text: string) {}
 
-  /** Returns the next number. Undefined if `base64` would write it differently. */
+  /** Returns the next number. Undefined if `writeNumber` would write it differently. */
   number(): number | undefined {
     const { text, at: from } = this
     let at = from
@@ -173,32 +173,14 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
     previous = origin
     isKnown &&= origin === known[count]
   }
-  if (parser.at > end || !text.endsWith(checksum(hashText(emptyHash, text, end)))) return undefined
+  if (parser.at > end || !hasChecksum(text, end)) return undefined
   if (isKnown && count === known.length) return { time, origins: known, seqs, marks }
   for (const list of [origins, seqs, marks]) list.length = count
   return { time, origins, seqs, marks }
 }
 
-const pairBase = 4096
-
 const values = new Int8Array(128).fill(-1)
 for (let i = 0; i < 64; i++) values[alphabet.charCodeAt(i)] = i
-
-const pairs: readonly string[] = Array.from(
-  { length: pairBase },
-  (_, n) => alphabet.charAt(n >> 6) + alphabet.charAt(n & 63),
-)
-
-/** Returns a number below 4096 as two digits. */
-const pair = (number: number): string => pairs[number] ?? ''
-
-/** Returns `number` in base 64, without leading zeros. */
-export const base64 = (number: number): string => {
-  if (number < 64) return alphabet.charAt(number)
-  if (number < pairBase) return pair(number)
-  const high = Math.floor(number / pairBase)
-  return base64(high) + pair(number - high * pairBase)
-}
 
 /** Returns the value of the digit at this index, or -1. */
 const valueAt = (text: string, at: number): number => {
@@ -208,28 +190,20 @@ const valueAt = (text: string, at: number): number => {
 
 /**
  * The checksum at the end of a cursor: the low 24 bits of FNV-1a, as four digits. It finds damaged cursors. It does not
- * stop forgers, who gain nothing. It is computed piece by piece, so the text need not be joined first.
+ * stop forgers, who gain nothing.
  */
 const prime = 0x01000193
 const emptyHash = 0x811c9dc5
 
-/** Adds a text, up to an index, to the hash. */
-const hashText = (hash: number, text: string, to = text.length): number => {
-  let mixed = hash
-  for (let i = 0; i < to; i++) mixed = Math.imul(mixed ^ text.charCodeAt(i), prime)
-  return mixed
-}
-
 const checksumLength = 5
 
-const checksum = (hash: number): string => {
-  const sum = (hash ^ (hash >>> 24)) & 0xffffff
-  // Build it in one piece. Pairs would come from thousands of strings, which are rarely in the processor's cache.
-  return String.fromCharCode(
-    point,
-    alphabet.charCodeAt(sum >> 18),
-    alphabet.charCodeAt((sum >> 12) & 63),
-    alphabet.charCodeAt((sum >> 6) & 63),
-    alphabet.charCodeAt(sum & 63),
-  )
+const fold = (hash: number): number => (hash ^ (hash >>> 24)) & 0xffffff
+
+const hasChecksum = (text: string, end: number): boolean => {
+  let hash = emptyHash
+  for (let i = 0; i < end; i++) hash = Math.imul(hash ^ text.charCodeAt(i), prime)
+  let sum = 0
+  // An invalid digit is -1, which makes the sum negative.
+  for (let i = end + 1; i < text.length; i++) sum = (sum << 6) | valueAt(text, i)
+  return text.charCodeAt(end) === point && sum === fold(hash)
 }

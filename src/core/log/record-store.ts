@@ -1,6 +1,16 @@
 import { Arena, cellBits, Int32Ring, indexOf, noRegion, slabCells } from './arena.js'
 import type { NodeId } from './node-id.js'
-import type { NewMessage, OwnedMessage, Position, Record, ReplicatedRecord, Terms, Unfinished } from './record.js'
+import type {
+  BorrowedRecord,
+  Claim,
+  NewMessage,
+  OwnedMessage,
+  Position,
+  Record,
+  ReplicatedRecord,
+  Terms,
+  Unfinished,
+} from './record.js'
 
 /** This many empty slabs are kept for new records. */
 const spareMost = 4
@@ -26,7 +36,15 @@ export class Slab {
   readonly kept = new Uint8Array(slabCells)
   readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
   readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
-  extras: (Extra | undefined)[] | undefined
+  /** -1 for a record without a time to live. */
+  readonly ttls = new Int32Array(slabCells)
+  readonly mores = new Uint16Array(slabCells)
+  readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
+  /** 1 for a holder. See `Claims`. */
+  readonly held = new Uint8Array(slabCells)
+  /** These columns are created for the first record that needs them. `numbers` has `number` and `since` in turn. */
+  numbers: Float64Array | undefined
+  attributes: (string | undefined)[] | undefined
   /** The free cells. The lowest ones are used first. */
   readonly #free = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
   #freeCount = slabCells
@@ -59,7 +77,9 @@ export class Slab {
     this.kept[index] = 0
     this.channelRefs[index] = undefined
     this.positionSources[index] = undefined
-    if (this.extras) this.extras[index] = undefined
+    this.claims[index] = undefined
+    this.held[index] = 0
+    if (this.attributes) this.attributes[index] = undefined
     this.#free[this.#freeCount++] = index
   }
 }
@@ -162,26 +182,6 @@ export interface ChannelRef {
   readonly name: string
 }
 
-/** Returns the fields that most records do not have. */
-const extraOf = ({ key, digest, traceparent, ttlMs, seen, holdMs, more }: Partial<NewMessage & Terms>) => ({
-  key,
-  digest,
-  traceparent,
-  ttlMs,
-  seen,
-  holdMs,
-  more,
-})
-
-export type Extra = ReturnType<typeof extraOf>
-
-const noExtra = extraOf({})
-
-const setExtra = (slab: Slab, index: number, extra: Extra): void => {
-  slab.extras ??= new Array<Extra | undefined>(slabCells).fill(undefined)
-  slab.extras[index] = extra
-}
-
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
 
 /** Returns a copy of the content. Subscribers of a long text in the same step share one copy. */
@@ -190,7 +190,7 @@ const textOf = (entry: Entry): string =>
 
 /**
  * A temporary view of a stored record, valid until the current step ends. The record itself lies in a cell of a slab
- * (`RecordStore`). `kept` is true while a ring holds it. Without content, it is kept only for its key.
+ * (`RecordStore`). `kept` is true while a ring holds it. Without content, it is kept only for its claim.
  */
 export class Entry {
   constructor(
@@ -230,8 +230,12 @@ export class Entry {
 
   /** From this time on, nobody receives it. */
   get expiresMs(): number {
-    const { ttlMs } = this.extra
-    return ttlMs === undefined ? Number.POSITIVE_INFINITY : this.bornMs + ttlMs
+    return this.bornMs + (this.ttlMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  get ttlMs(): number | undefined {
+    const ttlMs = this.slab.ttls[this.index] ?? -1
+    return ttlMs < 0 ? undefined : ttlMs
   }
 
   /** The memory that it needs, in bytes. It never changes. */
@@ -291,22 +295,55 @@ export class Entry {
     return { time: this.time, origins: positionSource.origins, seqs }
   }
 
-  get extra(): Extra {
-    return this.slab.extras?.[this.index] ?? noExtra
+  get attributes(): string | undefined {
+    return this.slab.attributes?.[this.index]
+  }
+
+  /** A committed record has its claim only while it is a holder. */
+  get claim(): Claim | undefined {
+    return this.slab.claims[this.index]
+  }
+
+  set claim(claim: Claim | undefined) {
+    this.slab.claims[this.index] = claim
+  }
+
+  get isHolder(): boolean {
+    return this.slab.held[this.index] === 1
+  }
+
+  set isHolder(isHolder: boolean) {
+    this.slab.held[this.index] = isHolder ? 1 : 0
+  }
+
+  /** As in `NewMessage`, and 0 for a record without a producer. */
+  get number(): number {
+    return this.slab.numbers?.[2 * this.index] ?? 0
+  }
+
+  /** As in `Terms`. */
+  get since(): number {
+    return this.slab.numbers?.[2 * this.index + 1] ?? 0
+  }
+
+  set since(since: number) {
+    if (this.slab.numbers) this.slab.numbers[2 * this.index + 1] = since
   }
 
   /** As in `Terms`. */
   get more(): number {
-    return this.extra.more ?? 0
+    return this.slab.mores[this.index] ?? 0
   }
 
   set more(more: number) {
-    setExtra(this.slab, this.index, { ...this.extra, more })
+    this.slab.mores[this.index] = more
   }
 
-  /** Takes over the position that another node gave it. If it repeats a key, its content is dropped. */
+  /** Takes over what another node has decided when it committed this record. */
   decide(copy: ReplicatedRecord): void {
     this.positionSource = copy.position
+    this.claim = copy.claim
+    this.since = copy.since ?? this.number
     if (copy.tail === '') this.strip()
   }
 
@@ -333,6 +370,7 @@ export class Entry {
 
   strip(): void {
     this.origin.slabs.arena.release(this.slab, this.index)
+    if (this.slab.attributes) this.slab.attributes[this.index] = undefined
   }
 
   /** Drops the content, because storing or reading it has thrown. Every node that commits it without content reports a gap. */
@@ -346,27 +384,28 @@ export class Entry {
   }
 
   record(): Record {
-    const { database, channel, head, tail, seq, time, extra } = this
-    const { key, digest = '', traceparent, ttlMs, seen, holdMs, more } = extra
-    const record: Unfinished<Record> = { database, channel, head, tail, seq, time }
-    if (extra === noExtra) return record
-    if (key !== undefined) {
-      record.key = key
-      record.digest = digest
-    }
-    if (traceparent !== undefined) record.traceparent = traceparent
+    const record = this.borrow()
+    return Object.assign(record, { tail: record.tail.toString() })
+  }
+
+  borrow(): BorrowedRecord {
+    const { database, channel, head, seq, time, claim, attributes, ttlMs, more, slab, index } = this
+    const tail = this.contentBytes === 0 ? '' : this.origin.slabs.arena.borrow(slab, index, head.length)
+    const record: Unfinished<BorrowedRecord> = { database, channel, head, tail, seq, time }
+    if (claim) record.claim = claim
+    if (claim && claim.digest === undefined) record.number = this.number
+    if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
-    if (seen !== undefined) record.seen = seen
-    if (holdMs !== undefined) record.holdMs = holdMs
-    if (more !== undefined) record.more = more
+    if (more > 0) record.more = more
     return record
   }
 
   copy(nowMs: number): ReplicatedRecord {
     const copy = this.record() as Unfinished<ReplicatedRecord>
     copy.ageMs = Math.max(0, nowMs - this.bornMs)
-    const { position } = this
+    const { position, since, number } = this
     if (position !== undefined) copy.position = position
+    if (this.isHolder && since < number) copy.since = since
     return copy
   }
 }
@@ -390,10 +429,18 @@ export const entryOf = (
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(message)
   slab.channelRefs[index] = channelRef
-  const { key, head, tail, traceparent, ttlMs, more } = message
+  const { head, tail, claim, number = 0, since = number, attributes, ttlMs = -1, more = 0 } = message
   slab.headLengths[index] = head.length
-  if (key !== undefined || traceparent !== undefined || ttlMs !== undefined || more !== undefined)
-    setExtra(slab, index, extraOf(message))
+  slab.ttls[index] = ttlMs
+  slab.mores[index] = more
+  slab.claims[index] = claim
+  if (number > 0) slab.numbers ??= new Float64Array(2 * slabCells)
+  if (slab.numbers) slab.numbers[2 * index] = number
+  entry.since = since
+  if (attributes !== undefined) {
+    slab.attributes ??= new Array<string | undefined>(slabCells).fill(undefined)
+    slab.attributes[index] = attributes
+  }
   try {
     if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
   } catch (error) {

@@ -4,7 +4,7 @@ import type { NodeId } from './node-id.js'
  * A message without its id: a JSON object with one character per byte (latin1), which is cheaper to keep and write than
  * bytes. Usually `head` is empty and `tail` follows the opening brace. The id and a comma are put before it. If the
  * object had its own `message_id`, or was empty, the id stands between `head` and `tail`. The core never parses the
- * text. A record without `tail` is kept only for its key.
+ * text. A record without `tail` is kept only for its claim.
  */
 export interface MessageBody {
   readonly head: string
@@ -12,13 +12,42 @@ export interface MessageBody {
 }
 
 /**
- * Content that is still in the buffer of its request, one character per byte. It is valid only during the current step,
- * because the next request overwrites it.
+ * Content that is still in the buffer where it arrived or is stored, so that it travels from a request to the store and
+ * to the peers without becoming a string. It is valid only until the next step, which may overwrite the buffer.
  */
-export interface Piece {
-  readonly length: number
-  readonly bytes: Uint8Array
-  toString(): string
+export class Piece {
+  constructor(
+    readonly bytes: Buffer,
+    readonly at: number,
+    readonly length: number,
+  ) {}
+
+  toString(): string {
+    return this.bytes.toString('latin1', this.at, this.at + this.length)
+  }
+}
+
+/** Copies content into a buffer, and returns its length. */
+export const copyContent = (content: string | Piece, target: Buffer, at: number): number => {
+  if (content.length === 0) return 0
+  if (typeof content === 'string') return target.write(content, at, content.length, 'latin1')
+  return content.bytes.copy(target, at, content.at, content.at + content.length)
+}
+
+/** An idempotency key, or a producer. The numbered messages of one request share one object. See `Claims`. */
+export interface Claim {
+  /** The subject of the publisher's token, or the empty string. Each subject has its own keys and producers. */
+  readonly subject: string
+  /** The idempotency key, or the id of the producer. */
+  readonly key: string
+  /** Present for a key: 31 bits of a hash of the channel and the content. It reveals a key that is used twice. */
+  readonly digest?: number | undefined
+  /** The producer will never repeat a number below this one. */
+  readonly settled?: number | undefined
+  /** The accepting node had committed all records up to this Lamport time, and none of them held the claim. */
+  readonly seen?: number | undefined
+  /** How long the record holds the claim, in milliseconds. */
+  readonly holdMs?: number | undefined
 }
 
 /** A new message. The API has checked its names, and that its content is one JSON object. */
@@ -29,12 +58,12 @@ export interface NewMessage {
   /** As in `MessageBody`. */
   readonly head: string
   readonly tail: string | Piece
-  /** Idempotency key, 1 to 256 bytes. It is unique within the database. */
-  readonly key?: string
-  /** A digest of channel and content, present with `key`. It tells whether a key is used again for another message. */
-  readonly digest?: string
-  /** The trace that the publisher named. See `traceparentOf`. */
-  readonly traceparent?: string
+  /** Lets the cluster recognize the message if it is published again. */
+  readonly claim?: Claim
+  /** Its number among the messages of the producer that `claim` names. */
+  readonly number?: number
+  /** Further members of the JSON object that subscribers receive, each after a comma. The core never reads them. */
+  readonly attributes?: string
   /** Nobody receives the message when it is older. Its loss is no gap. */
   readonly ttlMs?: number
 }
@@ -46,18 +75,21 @@ export interface OwnedMessage extends NewMessage {
 
 /** What the accepting node adds to a record. */
 export interface Terms {
-  /** With a key: this node knew all records up to this Lamport time, and none of them held the key any more. */
-  readonly seen?: number
-  /** With a key: how long this record holds it, in milliseconds. */
-  readonly holdMs?: number
+  /** In a copy of a holder: all messages of its producer from this number up to its own are stored. */
+  readonly since?: number
   /** In the first record of a batch: the number of records that follow. */
   readonly more?: number
 }
 
 /** An accepted message with its number in the log of its node, and its Lamport time. */
-export interface Record extends OwnedMessage, Terms {
+export interface BorrowedRecord extends NewMessage, Terms {
   readonly seq: number
   readonly time: number
+}
+
+/** A record that is valid after the current step. */
+export interface Record extends BorrowedRecord {
+  readonly tail: string
 }
 
 /** A position in the order: for each origin, the number of its last record before it. Ids are ascending. */

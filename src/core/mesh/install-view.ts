@@ -1,3 +1,4 @@
+import type { Repeat } from '../channels/claims.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -96,7 +97,7 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     const decision = byId.get(origin.id)
     return positionSource === undefined && decision?.ours === true && seq <= decision.decided
   }
-  const confirm = (entry: Entry, first: Entry | undefined): void => {
+  const confirm = (entry: Entry, first: Repeat | undefined): void => {
     if (entry.origin === mesh.origin) mesh.own.committed(entry, first)
   }
   const commit = (entry: Entry): void => {

@@ -1,7 +1,8 @@
+import { completeClaims, type Repeat } from '../channels/claims.js'
 import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { NewMessage, Terms } from '../log/record.js'
+import type { NewMessage } from '../log/record.js'
 import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
 import type { Batch, LogEnd } from '../peer-messages.js'
 import type { Outcome, Publish } from '../protocol.js'
@@ -108,7 +109,12 @@ export class OwnLog implements PublishLog {
     const { origin } = this.#mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
-    for (const i of publish.fresh) this.#stamp(messages[i] as NewMessage)
+    const { orderedLog, options } = this.#mesh
+    const complete = completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))
+    for (const i of publish.fresh) {
+      const message = messages[i] as NewMessage
+      this.#stamp(message).claim = complete(message.claim)
+    }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.more = count - 1
     // A node that is cut off drops what it has accepted alone, so it must not acknowledge that.
@@ -116,21 +122,14 @@ export class OwnLog implements PublishLog {
     else this.pending.add(publish)
   }
 
-  #stamp(message: NewMessage): void {
+  #stamp(message: NewMessage): Entry {
     const { origin, lamport, store, results } = this.#mesh
     const { nowMs } = results
-    const terms = message.key === undefined ? message : this.#withTerms(message)
     const channel = store.channels.find(message.database, message.channel)
-    const entry = entryOf(origin, origin.received + 1, lamport.stamp(nowMs), terms, nowMs, channel)
+    const entry = entryOf(origin, origin.received + 1, lamport.stamp(nowMs), message, nowMs, channel)
     origin.append(entry)
     this.uncommittedBytes += entry.size
-  }
-
-  /** This node looked for the key among all messages that it has committed. */
-  #withTerms(message: NewMessage): NewMessage & Terms {
-    const { orderedLog, options } = this.#mesh
-    // A spread with further members takes ten times as long, and its garbage reaches the old generation.
-    return Object.assign({}, message, { seen: orderedLog.seen(), holdMs: Math.ceil(options.retentionMs) })
+    return entry
   }
 
   /** The ids name the messages, but messages of other nodes may still come before them in the order. */
@@ -145,7 +144,7 @@ export class OwnLog implements PublishLog {
   }
 
   /** A message of this node is in the order. `first` is the message whose key it repeats, if it does. */
-  committed(entry: Entry, first: Entry | undefined): void {
+  committed(entry: Entry, first: Repeat | undefined): void {
     this.passed(entry.seq - 1)
     const publish = this.pending.first
     if (!publish || entry.seq < publish.firstSeq) return

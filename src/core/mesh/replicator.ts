@@ -1,5 +1,5 @@
 import type { NodeId } from '../log/node-id.js'
-import type { Record } from '../log/record.js'
+import type { BorrowedRecord } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Batch, View } from '../peer-messages.js'
@@ -120,8 +120,8 @@ export class Replicator {
     return groups
   }
 
-  #records(first: number): Record[] {
-    const records: Record[] = []
+  #records(first: number): BorrowedRecord[] {
+    const records: BorrowedRecord[] = []
     let bytes = 0
     for (let seq = first; seq <= this.origin.received && records.length < recordsMax; seq++) {
       const entry = this.origin.at(seq)
@@ -129,10 +129,10 @@ export class Replicator {
       bytes += entry.size
       if (records.length > 0 && bytes > this.options.frameBytes) break
       try {
-        records.push(entry.record())
+        records.push(entry.borrow())
       } catch (error) {
         entry.fail(error)
-        records.push(entry.record())
+        records.push(entry.borrow())
       }
     }
     return records

@@ -4,7 +4,7 @@ import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
 import type { ClusterLog } from '../mesh/cluster-log.js'
 import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../mesh/state-transfer.js'
 import type { Committed, FetchResponse, Following, LogEnd } from '../peer-messages.js'
-import { withoutKey } from './followers.js'
+import { withoutClaim } from './followers.js'
 
 /**
  * The log of an observer. It decides nothing: it holds committed records only, and its numbers go back only if it drops all.
@@ -38,7 +38,7 @@ export class FollowedLog {
   stage(copies: FetchResponse, nowMs: number): boolean {
     if (!isInOrder(copies)) return false
     this.#staging.add(
-      { ...copies, records: copies.records.map(withoutKey) },
+      { ...copies, records: copies.records.map(withoutClaim) },
       this.#log.tombstones.held(copies.origin),
       nowMs,
     )

@@ -21,10 +21,11 @@ import type {
 } from '../peer-messages.js'
 import type { Results } from '../results.js'
 
-/** Observers have no keys: members decide them. */
-export const withoutKey = <R extends Record>(record: R): R => {
-  const { key, digest: _, seen: _seen, holdMs: _hold, more, ...rest } = record
-  return key === undefined && more === undefined ? record : (rest as R)
+/** Observers keep no claims, because the members have decided which messages are repeats. */
+export const withoutClaim = <R extends Record>(record: R): R => {
+  if (!record.claim && !record.more) return record
+  const { claim: _claim, number: _number, since: _since, more: _more, ...rest } = record
+  return rest as R
 }
 
 /** What followers need of their source, which is a member or an observer. */
@@ -179,7 +180,7 @@ export class Followers implements CommitListener {
     if (this.#runs.length === 0) this.#before = this.#position(entry)
     this.#bytes += entry.size
     const run = this.#runs.at(-1)
-    const record = withoutKey(entry.record())
+    const record = withoutClaim(entry.record())
     if (run?.origin === origin.id) run.records.push(record)
     else this.#runs.push({ origin: origin.id, first: seq, records: [record] })
   }

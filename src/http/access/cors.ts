@@ -67,7 +67,7 @@ export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBeh
 
 /** Headers that tracing libraries add to each request. Their values always differ. */
 // biome-ignore format: a list of words reads better than a column
-export const tracingHeaders = [
+const tracingHeaders = [
   'b3', 'baggage', 'elastic-apm-traceparent', 'newrelic', 'sentry-trace', 'traceparent', 'tracestate',
   'uber-trace-id', 'x-amzn-trace-id', 'x-b3-flags', 'x-b3-parentspanid', 'x-b3-sampled', 'x-b3-spanid',
   'x-b3-traceid', 'x-correlation-id', 'x-datadog-origin', 'x-datadog-parent-id', 'x-datadog-sampling-priority',

@@ -1,9 +1,8 @@
 import type { Socket } from 'node:net'
 import { SharedLimit } from '../../core/channels/usage.js'
 import type { Limit } from '../../core/errors.js'
-import { readFrom } from '../../runtime/node-internals/read-socket.js'
-import { DirectSocket, isFull } from '../../runtime/node-internals/write-socket.js'
 import { type Body, plain } from '../../runtime/rope.js'
+import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import type { WorkQueue } from '../../runtime/work-queue.js'
 import { customerOf, type TrustedProxies } from '../access/client-address.js'
 import type { Counters } from '../counters.js'
@@ -90,7 +89,7 @@ export class Connection {
     const { workQueue } = this.all
     let at = 0
     while (at < size && !this.ended) {
-      const isBlocked = this.#pauses > 0 || this.protocol.isBusy || isFull(this.socket)
+      const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
       if (isBlocked || (at > 0 && workQueue.isPast(workQueue.untilMs()))) {
         const rest = bytes.subarray(at, size)
         this.#held = isShared ? Buffer.from(rest) : rest
@@ -211,7 +210,7 @@ export class Connection {
   /** Closes the connection of a client that sends no more. It has as long to read the rest as after `end`. */
   close(): void {
     // With nothing left to send, `destroy` has the same effect and costs less. TLS must still send its close_notify.
-    if (this.socket instanceof DirectSocket && this.socket.writableLength === 0) this.destroy()
+    if (this.socket instanceof BufferedSocket && this.socket.writableLength === 0) this.destroy()
     else {
       this.end()
       this.socket.destroySoon()

@@ -1,6 +1,6 @@
 import type { Answer, From } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
-import type { PollCommand, Route } from '../../http/request.js'
+import type { Route } from '../../http/request.js'
 import { decoded } from '../../http/router.js'
 import { fromText } from '../../http/stream.js'
 import { checkChannel, Fields, refuse, secondsOf, wholeOf } from '../../json/fields.js'
@@ -56,21 +56,12 @@ export const poll: Route['handle'] = (request, body) => {
   if (subscriptions) {
     if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
       refuse('either subscriptions, or channels and cursor')
-    return void new PollOfMany(request, limit).begin(subscriptions, waitMs)
+    new PollOfMany(request, limit).begin(subscriptions, waitMs)
+    return
   }
   const { channels, memberships } = authorize(request, fields)
-  const command: PollCommand = {
-    database,
-    channels,
-    memberships,
-    from: cursor ?? 'now',
-    limit,
-    waitMs,
-    lenientMs: undefined,
-    format: pageBody,
-  }
-  request.poll(command)
-  return command
+  const from = cursor ?? 'now'
+  request.poll({ database, channels, memberships, from, limit, waitMs, lenientMs: undefined, format: pageBody })
 }
 
 /** What a stream asks for in its query. */

@@ -1,10 +1,11 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../../core/errors.js'
-import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countOf, type PublishFormat } from '../../http/request.js'
-import { Fields, refuse, textOf, wrongType } from '../../json/fields.js'
+import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import {
+  createClaim,
+  type Defaults,
   headerKey,
   type Item,
   itemFields,
@@ -15,27 +16,25 @@ import {
   sourceOf,
   toNewMessage,
 } from '../publishing.js'
+import { traceparentOf } from '../traceparent.js'
 
-const toNewMessages = (reader: JsonReader, source: Source): readonly NewMessage[] => {
+const readItems = (reader: JsonReader, source: Source): readonly Item[] => {
   const { messagesPerRequest } = source.options
   if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
-  const messages: NewMessage[] = []
-  const item: Item = {}
-  reader.open()
-  while (reader.nextItem()) {
-    if (messages.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
-    item.channel = undefined
-    item.channels = undefined
-    item.message = undefined
-    item.key = undefined
-    item.traceparent = undefined
-    item.ttl = undefined
-    itemFields.read(reader, 'each of messages', source, item)
-    messages.push(toNewMessage(item, source))
+  const items: Item[] = []
+  for (reader.open(); reader.nextItem(); ) {
+    if (items.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
+    items.push(itemFields.read(reader, 'each of messages', source))
   }
-  if (countOf(messages) > messagesPerRequest)
-    refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
-  return messages.length > 0 ? messages : refuse('messages must hold at least one message')
+  return items.length > 0 ? items : refuse('messages must hold at least one message')
+}
+
+/** Numbers stay within the 15 digits of a producer's key. */
+const numbers = { min: 0, max: 1e14 }
+
+const readProducer = (reader: JsonReader): string => {
+  const id = textOf(reader, 'producer')
+  return /^[\w-]{16,64}$/.test(id) ? id : refuse('producer must be a random id of 16 to 64 letters, digits, - or _')
 }
 
 const ackOf = (reader: JsonReader): 'all' | 'local' => {
@@ -45,7 +44,10 @@ const ackOf = (reader: JsonReader): 'all' | 'local' => {
 
 export const publishFields = new Fields({
   ...itemReaders,
-  messages: toNewMessages,
+  messages: readItems,
+  producer: readProducer,
+  sequence: (reader: JsonReader) => wholeOf(reader, 'sequence', numbers),
+  settled: (reader: JsonReader) => wholeOf(reader, 'settled', numbers),
   ack: ackOf,
   min_copies: minCopiesOf,
 })
@@ -62,18 +64,30 @@ export const publish = (
   body: JsonReader,
   headers: IncomingHttpHeaders = request.headers,
 ): void => {
-  const source = sourceOf(request, headers)
+  const source = sourceOf(request)
   const item = publishFields.readBody(body, source)
-  const { messages, ack = 'all', min_copies: minCopies = 1 } = item
+  const { messages: items, ack = 'all', min_copies: minCopies = 1, producer, sequence, settled = sequence } = item
+  if ((producer === undefined) !== (sequence === undefined)) refuse('producer and sequence belong together')
+  if ((settled ?? 0) > (sequence ?? 0)) refuse('settled must not be greater than sequence')
+  const defaults: Defaults = {
+    traceparent: item.traceparent ?? traceparentOf(headers.traceparent),
+    producer: producer
+      ? { claim: createClaim(source, producer, undefined, settled), number: sequence ?? 0 }
+      : undefined,
+  }
   const header = headerKey(headers)
   if (ack === 'local' && minCopies > 1) refuse('ack "local" waits for one copy only: leave out ack or min_copies')
-  if (messages) {
+  if (items) {
     if (item.channel !== undefined || item.channels || item.message || item.key !== undefined)
       refuse('either messages, or channel and message')
     if (item.ttl !== undefined) refuse('ttl is for one message: give it to each of messages')
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
     }
+    const messages = items.map((each) => toNewMessage(each, source, defaults))
+    const { messagesPerRequest } = source.options
+    if (countOf(messages) > messagesPerRequest)
+      refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
     request.publish({ messages, ack, minCopies, format: publishedMany })
     return
   }
@@ -81,5 +95,5 @@ export const publish = (
     throw new BusError('bad_key', 'key and the Idempotency-Key header differ')
   }
   item.key ??= header
-  request.publish({ messages: [toNewMessage(item, source)], ack, minCopies, format: publishedOne })
+  request.publish({ messages: [toNewMessage(item, source, defaults)], ack, minCopies, format: publishedOne })
 }

@@ -1,11 +1,12 @@
 import type { Answer } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
-import type { PollCommand, Route } from '../../http/request.js'
+import type { Route } from '../../http/request.js'
 import { checkChannel, Fields, isNull, refuse, textOf, textOrNone, wholeOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Body, RopeBuilder } from '../../runtime/rope.js'
 import { headerKey, minCopiesOf, publishedOne, sourceOf, toNewMessage } from '../publishing.js'
 import { channelsOf, headText, waitWithin } from '../subscribing.js'
+import { traceparentOf } from '../traceparent.js'
 
 export const trytonFields = new Fields({
   // trytond also accepts a string.
@@ -32,7 +33,7 @@ export const pollForTryton: Route['handle'] = (request, body) => {
   const { context, database, identity } = request
   const { longPollTimeoutMs, firstPollWindowMs: recentMs } = context.options
   const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
-  const command: PollCommand = {
+  request.poll({
     database,
     channels: request.authorizeChannels(channels),
     from: cursor === undefined ? { recentMs } : { cursor },
@@ -40,9 +41,7 @@ export const pollForTryton: Route['handle'] = (request, body) => {
     waitMs: waitWithin(longPollTimeoutMs, identity),
     lenientMs: recentMs,
     format: trytonBody,
-  }
-  request.poll(command)
-  return command
+  })
 }
 
 /** Returns the string as it was sent, including quotes and escapes, as latin1. */
@@ -71,7 +70,7 @@ export const notifyFields = new Fields({
 
 /** `POST /{database}/bus/notify`: the notification that Tryton's clients show. */
 export const notify: Route['handle'] = (request, body) => {
-  const source = sourceOf(request, request.headers)
+  const source = sourceOf(request)
   const fields = notifyFields.readBody(body, source)
   const { title, body: text = 'null', priority = 1, user, client, min_copies: minCopies = 1 } = fields
   if (title === undefined) return refuse('title is needed')
@@ -79,7 +78,9 @@ export const notify: Route['handle'] = (request, body) => {
   const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
   const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
   const message = { head: '', tail, ownId: undefined }
-  const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source)
+  const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source, {
+    traceparent: traceparentOf(request.headers.traceparent),
+  })
   request.publish({ messages: [newMessage], ack: 'all', minCopies, format: publishedOne })
 }
 

@@ -211,10 +211,12 @@ class Client:
         self._token_source, self._token, self._refresh_at = token, '', 0.0
         # One lock for each process: after a fork, nobody would release a lock that another thread held.
         self._token_locks: dict[int, threading.Lock] = {}
+        # The ids and next numbers of idle producers, for each process: after a fork, two would use the same numbers.
+        self._producers: dict[int, list[tuple[str, int]]] = {}
 
     def publish(self, channel: str | Iterable[str], message: dict[str, Any], key: str | None = None,
                 timeout: float = 30, min_copies: int = 1, *, ttl: float | None = None) -> Published:
-        """Publish a message once for each `key`, which is random by default, to at least `min_copies` nodes.
+        """Publish a message to at least `min_copies` nodes. It is delivered once, also with the same `key` again.
 
         A message on several channels reaches each subscription once. Nobody receives it after `ttl`.
         Raises RefusedError, UnreachableError or UnknownOutcomeError, or TypeError or ValueError if it is not JSON.
@@ -226,18 +228,28 @@ class Client:
                       timeout: float = 30, min_copies: int = 1, *, ttl: float | None = None) -> list[Published]:
         """Publish up to 1,000 `(channel, message)` or `(channel, message, key)`, all or none. Raises like publish()."""
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
-        items = []
+        items, keys = [], []
+        idle = self._producers.setdefault(os.getpid(), [])
+        try:
+            producer, sequence = idle.pop()
+        except IndexError:
+            producer, sequence = uuid.uuid4().hex, 0
+        number = sequence
         for channel, message, key in given:
             if not isinstance(message, dict):
                 raise TypeError(f'a message must be a dict (a JSON object), not {type(message).__name__}')
             item: dict[str, Any] = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
-            item.update(message=message, key=uuid.uuid4().hex if key is None else key)
-            items.append(item if ttl is None else {**item, 'ttl': ttl})
+            optional = {name: value for name, value in (('key', key), ('ttl', ttl)) if value is not None}
+            items.append({**item, 'message': message, **optional})
+            keys.append(f'carillon:{producer}:{number}' if key is None else key)
+            number += key is None
         if not items:
             return []
-        body = self.request('/publish', {'messages': items, 'min_copies': min_copies}, ['message_ids', 'copies'],
-                            timeout, keys=[item['key'] for item in items])
-        # With a random key, a duplicate is only our own retry.
+        request = {'messages': items, 'min_copies': min_copies, 'producer': producer, 'sequence': sequence}
+        body = self.request('/publish', request, ['message_ids', 'copies'], timeout, keys=keys)
+        # After an error, the producer is not used again. So the cluster remembers its last messages for a later retry.
+        idle.append((producer, number))
+        # Without a key of the program, a duplicate is only our own retry.
         duplicates = {i for i in body.get('duplicates', ()) if given[i][2] is not None}
         return [Published(each, body['copies'], i in duplicates) for i, each in enumerate(body['message_ids'])]
 

@@ -40,15 +40,16 @@ test('every message is decoded as it was encoded', (t) => {
 test('names keep a byte order mark, however long they are', (t) => {
   for (const length of [1, 40, 200]) {
     const channel = `\ufeff${'a'.repeat(length)}`
-    const record = { time: 5, seq: 1, head: '', tail: '}', channel, database: channel, key: channel, digest: 'd' }
+    const claim = { subject: channel, key: channel, digest: 7, seen: 1, holdMs: 1 }
+    const record = { time: 5, seq: 1, head: '', tail: '}', channel, database: channel, claim }
     const batch: Batch = {
       type: 'batch',
       view: { ballot: 1, proposer: idOf(1) },
       row: [],
       first: 1,
-      records: [{ ...record, seen: 1, holdMs: 1 }],
+      records: [record],
     }
-    t.match(decode(encode(batch)), { records: [{ channel, database: channel, key: channel }] }, `${length} letters`)
+    t.match(decode(encode(batch)), { records: [{ channel, database: channel, claim }] }, `${length} letters`)
   }
   t.end()
 })

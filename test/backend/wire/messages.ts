@@ -1,6 +1,6 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
-import type { Position, Record, ReplicatedRecord } from '../../../src/core/log/record.js'
+import type { Claim, Position, Record, ReplicatedRecord } from '../../../src/core/log/record.js'
 import type { Direct, Floor, LogEnd, MemberState, Message, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'
@@ -71,27 +71,36 @@ const message = fc.record(
     channel: name,
     head: content,
     tail: content,
-    key: name,
-    digest: fc.stringMatching(/^[0-9a-f]{40}$/),
-    traceparent: fc.stringMatching(/^00-1[0-9a-f]{31}-2[0-9a-f]{15}-0[01]$/),
+    attributes: content,
+    ttlMs: fc.nat(86_400_000),
+    more: fc.nat(999),
   },
   { requiredKeys: ['database', 'channel', 'head', 'tail'] },
 )
 
-/** How long before the record its node had seen the order, and how long the key is held. */
-const keyTerms = fc.option(fc.tuple(fc.nat(1), small))
-const more = fc.option(small, { nil: undefined })
+/** A record has no claim, a key, a new producer, or the claim of the record before. */
+const claim = fc.record(
+  { subject: text, key: name, digest: fc.nat(2 ** 31 - 1), settled: small, seen: small, holdMs: small },
+  { requiredKeys: ['subject', 'key'] },
+)
+const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)
 
 /** Records with rising times and numbers without a hole. */
 const records = (first: number): Arbitrary<Record[]> =>
-  fc.array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), keyTerms, more), { maxLength: 8 }).map((list) => {
-    let time = 0
-    return list.map(([some, step, terms, more], i) => {
-      time += step
-      const own = some.key !== undefined && terms && { seen: time - terms[0], holdMs: terms[1] }
-      return { ...some, seq: first + i, time, ...own, ...(more !== undefined && { more }) }
+  fc
+    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), claiming, fc.nat(2)), { maxLength: 8 })
+    .map((list) => {
+      let time = 0
+      let number = 0
+      let claim: Claim | undefined
+      return list.map(([some, step, claiming, distance], i) => {
+        time += step
+        number += distance
+        if (claiming !== 'same') claim = claiming === 'none' ? undefined : claiming
+        const numbering = claim && claim.digest === undefined && { number, ...(distance === 2 && { since: 1 }) }
+        return { ...some, seq: first + i, time, ...(claim && { claim }), ...numbering }
+      })
     })
-  })
 
 const position: Arbitrary<Position> = fc
   .tuple(count, ascending, fc.array(count, { minLength: 6, maxLength: 6 }))

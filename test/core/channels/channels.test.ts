@@ -40,6 +40,7 @@ t.test('an evicted message keeps its key, but not the names of its many channels
   origin.append(entry)
   orderedLog.advance(entry)
   channels.keep(entry, 0)
-  t.equal(channels.keys.get('main', 'k', 0)?.channel.length, 1)
+  t.ok(entry.isHolder)
+  t.equal(entry.channel.length, 1)
   t.end()
 })

@@ -20,7 +20,7 @@ test('messages keep to a quarter of the memory, and leave the room of other data
 
 test('a trace counts as memory of its message, until that is evicted', (t) => {
   const node = new SingleNode({ memoryBytes, retentionMs: 1000 })
-  for (let i = 0; i < 200; i++) node.publish(message('a', i, { traceparent: 'trace' }))
+  for (let i = 0; i < 200; i++) node.publish(message('a', i, { attributes: 'trace' }))
   t.equal(node.gauge('retained_messages'), 50)
   node.pass(10_000)
   t.equal(node.gauge('memory_bytes'), 0)

@@ -27,7 +27,8 @@ class Truth {
   store(stream: FakeStream, seq: number, seen: number, messages: readonly OwnedMessage[]): void {
     const keys = this.#keys.get(stream) ?? new Map<string, number>()
     this.#keys.set(stream, keys)
-    for (const { channel, tail, key } of messages) {
+    for (const { channel, tail, claim } of messages) {
+      const key = claim?.key
       const text = Number(/\d+/.exec(tail)?.[0])
       if (key !== undefined && (keys.get(key) ?? 0) > seen) this.repeats.add(text)
       else this.all.push({ stream, channel, text })

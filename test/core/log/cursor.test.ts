@@ -1,7 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import {
-  base64,
   type Cursor,
   formatCursor,
   formatPosition,
@@ -119,6 +118,8 @@ test('cursors with too many origins, or too long, or out of order, are refused',
 })
 
 test('numbers sort as they are, and have one form each', (t) => {
+  const base64 = (time: number) => formatCursor({ time, origins: [], seqs: [], marks: [] }).split('.')[1] ?? ''
+  t.equal(base64(2 ** 24), '0----')
   t.equal(base64(0), '-')
   t.equal(base64(63), 'z')
   t.equal(base64(64), '0-')

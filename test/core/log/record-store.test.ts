@@ -31,7 +31,7 @@ class Twin {
     const origin = this.origins[to] as OriginLog
     for (let i = 0; i < count; i++) {
       const seq = ++this.#seq
-      const more: Partial<NewMessage> = seq % 5 === 0 ? { key: `k${seq}`, digest: `d${seq}` } : {}
+      const more: Partial<NewMessage> = seq % 5 === 0 ? { attributes: `,"k":${seq}`, ttlMs: seq } : {}
       const entry = entryOf(origin, seq, seq * 3, { ...message(`c${seq % 7}`, seq), ...more }, seq)
       this.held.push({ cell: entry.cell, text: told(entry) })
     }

@@ -23,10 +23,7 @@ export const sourceIsCutOff: Scenario = () => {
     net.pass(2000)
     const [source, ...others] = members.toSorted((node) => (node.name === sourceOf(observer) ? -1 : 1)) as Three
     isolate(net, source, others)
-    const publishers = [
-      observer.publish(message('a', 1)),
-      observer.publish({ ...message('a', 2), key: 'k', digest: 'd' }),
-    ]
+    const publishers = [observer.publish(message('a', 1)), observer.publish(message('a', 2, { key: 'k', digest: 'd' }))]
     net.pass(10)
     if (!isReached) net.cut(source, observer)
     net.pass(2 * suspectMs + 1000)

@@ -46,7 +46,7 @@ test('without the package pg, the error says what to install', async (t) => {
 })
 
 const keysOf = ({ bus }: Scene): readonly unknown[] =>
-  bus.publishes.flatMap(({ messages }) => messages.map(({ key }) => key))
+  bus.publishes.flatMap(({ messages }) => messages.map(({ claim }) => claim?.key))
 
 const listening = (all: Scene): Promise<boolean> =>
   until('it listens', () => all.feed.status.state === 'listening' && all.postgres.listeners === 1)

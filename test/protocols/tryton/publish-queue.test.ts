@@ -45,7 +45,7 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
 }
 
 const batches = ({ bus }: Scene): readonly string[] =>
-  bus.publishes.map(({ messages }) => messages.map(({ key }) => key).join(' '))
+  bus.publishes.map(({ messages }) => messages.map(({ claim }) => claim?.key).join(' '))
 
 test('sends one publish at a time, with all messages that arrived meanwhile', (t) => {
   const all = scene({ batch: 3 })
@@ -90,7 +90,9 @@ test('a message that is always refused delays no other', (t) => {
   const judge = ({ messages }: Publish): Outcome => {
     const ids = messages.map(() => 'id')
     const duplicates = messages.map(() => false)
-    return messages.some(({ key }) => key === 'bad') ? failed('key_conflict') : { ok: true, copies: 1, ids, duplicates }
+    return messages.some(({ claim }) => claim?.key === 'bad')
+      ? failed('key_conflict')
+      : { ok: true, copies: 1, ids, duplicates }
   }
   for (let i = 0; i < 5; i++) all.answer(judge)
   all.add('4')

@@ -2,8 +2,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Server, type Socket } from 'node:net'
 import { test } from 'tap'
 import { httpDefaults } from '../../src/http/limits.js'
-import { createBufferedSocket, readFrom, throttleAccept } from '../../src/runtime/node-internals/read-socket.js'
-import { DirectSocket } from '../../src/runtime/node-internals/write-socket.js'
+import { BufferedSocket, createBufferedSocket, readFrom, throttleAccept } from '../../src/runtime/socket-internals.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
 import { until } from '../support/until.js'
 
@@ -59,7 +58,7 @@ for (const isQuick of [true, false])
     turns.works.shift()?.()
     const [socket] = came
     if (!socket || came.length !== 1) throw new Error(`${came.length} sockets were made of one connection`)
-    t.equal(socket instanceof DirectSocket, isQuick)
+    t.equal(socket instanceof BufferedSocket, isQuick)
     const input = await new Promise((resolve) =>
       readFrom(socket, { received: (bytes, size) => resolve(bytes.toString('latin1', 0, size)) }),
     )

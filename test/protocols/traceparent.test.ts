@@ -1,8 +1,5 @@
 import { test } from 'tap'
-import { makeNodeId } from '../../../src/core/log/node-id.js'
-import { entryOf, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
-import { traceparentOf } from '../../../src/core/log/traceparent.js'
-import { message } from '../../support/single-node.js'
+import { traceparentOf } from '../../src/protocols/traceparent.js'
 
 const trace = '4bf92f3577b34da6a3ce929d0e0e4736'
 const parent = '00f067aa0ba902b7'
@@ -33,19 +30,5 @@ test('exactly the valid trace contexts are passed on', (t) => {
     [undefined, undefined],
   ]
   for (const [text, handedOn] of rows) t.equal(traceparentOf(text), handedOn, String(text))
-  t.end()
-})
-
-test('an entry has the trace of its draft, if that has one', (t) => {
-  const origin = new OriginLog(
-    makeNodeId(1, () => 0.5),
-    new RecordStore(),
-  )
-  const plain = entryOf(origin, 1, 1, message('a', 1), 0)
-  const traced = entryOf(origin, 2, 2, { ...message('a', 1), traceparent: good }, 0)
-  t.equal(plain.extra.traceparent, undefined)
-  t.notOk('traceparent' in plain.record())
-  t.equal(traced.record().traceparent, good)
-  t.equal(traced.copy(0).traceparent, good)
   t.end()
 })

@@ -1,7 +1,6 @@
-import type { Server, Socket, SocketConstructorOpts } from 'node:net'
-import { shared } from '../../json/string-end.js'
-import type { WorkQueue } from '../work-queue.js'
-import { DirectSocket } from './write-socket.js'
+import { type Server, Socket, type SocketConstructorOpts } from 'node:net'
+import { shared } from '../json/string-end.js'
+import type { WorkQueue } from './work-queue.js'
 
 export interface Receiver {
   /** Receives the first `size` bytes of a buffer, which are valid during the call only. */
@@ -20,7 +19,7 @@ const onread = { buffer: shared, callback: onRead }
 const fullBytes = 64 * 1024
 
 /** A socket that reads into the shared buffer. A new buffer for each read would cost more than a small request. */
-class BufferedSocket extends DirectSocket {
+export class BufferedSocket extends Socket {
   receiver: Receiver | undefined
 
   constructor(handle: AcceptedHandle) {

@@ -1,0 +1,153 @@
+import { test } from 'tap'
+import { holdersMax } from '../../../src/core/channels/claims.js'
+import type { OwnedMessage } from '../../../src/core/log/record.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import type { Outcome } from '../../../src/core/protocol.js'
+import { earlyLimits } from '../../../src/core/publishing.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message } from '../../support/single-node.js'
+import { read, tipOf } from '../mesh/scenarios.js'
+
+type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+
+const start = (options: Partial<CoreOptions> = {}, names = ['a']) => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(names, options) as Three
+  /** Returns a function that gives the outcome, once there is one. */
+  const send = (messages: readonly OwnedMessage[], node = nodes[0]): (() => Outcome | undefined) => {
+    const publisher = node.publish(messages)
+    return () => node.outcomes.get(publisher)
+  }
+  const publish = (messages: readonly OwnedMessage[], node = nodes[0]): Outcome | undefined => {
+    const outcome = send(messages, node)
+    net.pass(20)
+    return outcome()
+  }
+  return { net, nodes, send, publish, node: nodes[0] }
+}
+
+/** One request of a producer. */
+const numbered = (from: number, count: number, settled: number | undefined = from, key = 'p', subject = '') => {
+  const claim = { subject, key, settled }
+  return Array.from({ length: count }, (_, i) => message('a', from + i, { claim, number: from + i }))
+}
+
+/** A retry by the key that names this number. */
+const retried = (number: number) => [message('a', number, { claim: { subject: '', key: 'p' }, number })]
+
+const keyed = (key: string, subject = '') => [message('a', key, { claim: { subject, key, digest: 1 } })]
+
+const idsOf = (outcome: Outcome | undefined): readonly string[] => (outcome?.ok ? outcome.ids : [])
+
+const isRepeat = (outcome: Outcome | undefined): boolean => outcome?.ok === true && !outcome.duplicates.includes(false)
+
+test('a producer costs the same however much it publishes, and a repeat gets the ids of evicted messages', (t) => {
+  const { node, publish } = start({ retentionCount: 3 })
+  let last: Outcome | undefined
+  for (let from = 0; from < 5000; from += 100) last = publish(numbered(from, 100))
+  t.equal(node.status.gauges['producers'], 1)
+  const again = publish(numbered(4900, 100))
+  t.ok(isRepeat(again))
+  t.same(idsOf(again), idsOf(last))
+  t.same(idsOf(publish(retried(4917))), [idsOf(last)[17]])
+  t.match(publish(numbered(100, 100)), { code: 'key_conflict' }, 'an old attempt is neither stored nor confirmed')
+  t.same(node.engine.audit(), [])
+  t.end()
+})
+
+test('the ids of a repeat are exact when the requests of two nodes have mixed', (t) => {
+  const { net, nodes, send, publish } = start({ retentionCount: 1 }, ['a', 'b', 'c'])
+  const [first] = [send(numbered(0, 50)), send(numbered(0, 50, 0, 'q'), nodes[1])]
+  net.pass(20)
+  const joined = net.add('d', { retentionCount: 1, founder: false })
+  net.link(joined, nodes[0])
+  net.until(() => joined.engine.ready)
+  t.ok((nodes[0].status.gauges['producers'] ?? 0) > 50, 'they have mixed')
+  for (const node of [nodes[2], joined]) t.same(idsOf(publish(numbered(0, 50), node)), idsOf(first?.()))
+  t.end()
+})
+
+test('a number that was never stored is no repeat, although later ones are stored', (t) => {
+  const { node, publish } = start()
+  const cursor = tipOf(node)
+  for (const messages of [numbered(0, 2), numbered(3, 2), retried(2), retried(2), retried(4)]) publish(messages)
+  t.same(read(node, cursor).texts, [0, 1, 3, 4, 2])
+  t.end()
+})
+
+test('a number is the property of one subject, and is refused with another message', (t) => {
+  const { publish } = start()
+  publish(numbered(0, 2))
+  t.match(publish(numbered(0, 2, 0, 'p', 'ann')), { duplicates: [false, false] })
+  t.match(publish([{ ...(retried(0)[0] as OwnedMessage), tail: '"text":7}' }]), { code: 'key_conflict' })
+  t.end()
+})
+
+test('a request that overtakes the previous one waits for it at any node, for a limited time', (t) => {
+  const { net, nodes, node, send, publish } = start({}, ['a', 'b', 'c'])
+  const cursor = tipOf(node)
+  const second = send(numbered(2, 2, 0), nodes[1])
+  net.pass(100)
+  t.equal(second(), undefined)
+  publish(numbered(0, 2))
+  t.same([second()?.ok, read(node, cursor).texts], [true, [0, 1, 2, 3]])
+  const orphans = Array.from({ length: earlyLimits.count + 1 }, () => send(numbered(9, 1, 4)))
+  t.match(orphans.map((outcome) => outcome()).filter(Boolean), { length: 1, 0: { code: 'overloaded' } })
+  net.pass(earlyLimits.waitMs + 10)
+  t.ok(orphans.every((outcome) => outcome()?.ok === false))
+  t.end()
+})
+
+test('a producer that skips numbers keeps a limited number of holders', (t) => {
+  const { node, send } = start()
+  for (let i = 0; i < holdersMax + 10; i++) send(numbered(2 * i, 1))
+  t.equal(node.status.gauges['producers'], holdersMax)
+  t.end()
+})
+
+test('keys and producers are forgotten after the retention time, with their records', (t) => {
+  const { net, node, publish } = start({ retentionMs: 1000 })
+  const both = [...keyed('k'), ...numbered(0, 3)]
+  publish(both)
+  t.ok(isRepeat(publish(both)))
+  net.pass(1000)
+  t.match(publish(both), { duplicates: [false, false, false, false] })
+  net.pass(12_000)
+  t.match(node.status.gauges, { keys: 0, producers: 0 })
+  t.same(node.engine.audit(), [])
+  t.end()
+})
+
+test('a full budget ends the oldest keys of the publisher that holds most, and says so', (t) => {
+  const { node, publish, send } = start({ keysMax: 100 })
+  publish(keyed('order-17', 'shop'))
+  for (let i = 0; i < 1000; i++) send([...keyed(`k${i}`, 'busy'), ...numbered(0, 1, 0, `p${i}`, 'shop')])
+  t.ok(isRepeat(publish(keyed('order-17', 'shop'))), 'neither keys of others nor producers push it out')
+  t.ok(isRepeat(publish(keyed('k950', 'busy'))))
+  t.notOk(isRepeat(publish(keyed('k0', 'busy'))))
+  const { gauges, counters } = node.status
+  t.ok((gauges['keys'] ?? 0) <= 100 && (gauges['producers'] ?? 0) <= 100)
+  t.equal((counters['keys_evicted'] ?? 0) + (gauges['keys'] ?? 0), 1002)
+  t.match(
+    node.reports.filter(({ event }) => event === 'keys_evicted'),
+    { length: 1, 0: { detail: { database: 'main', subject: 'busy' } } },
+  )
+  t.same(node.engine.audit(), [])
+  t.end()
+})
+
+test('if both sides of a split accept a key or a number, all nodes then name the same message', (t) => {
+  const { net, nodes, publish } = start({}, ['a', 'b'])
+  const [a, b] = nodes
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  publish([...keyed('k'), ...numbered(0, 4)], a)
+  const later = publish([...keyed('k'), ...numbered(2, 1, undefined)], b)
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  for (const node of [a, b]) {
+    t.same(idsOf(publish([...keyed('k'), ...retried(2)], node)), idsOf(later))
+    t.ok(isRepeat(publish(retried(3), node)))
+  }
+  t.end()
+})
