@@ -329,6 +329,9 @@ components:
       properties:
         ack: { enum: [all, local], default: all }
         min_copies: { $ref: '#/components/schemas/Copies', default: 1 }
+        producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. It needs `sequence`. }
+        sequence: { type: integer, minimum: 0, description: The number of the first message that has no key. The others follow it. }
+        settled: { type: integer, minimum: 0, description: 'The producer will not repeat a number below this one. Default: `sequence`.' }
     PublishedOne:
       type: object
       additionalProperties: false

@@ -173,7 +173,7 @@ const retention = {
   retentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 64 * gib,
     help: 'Message bytes kept by the node.' },
   maxMemory: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
-    help: 'Heap for channels, keys, polls and streams, in bytes; further ones are refused. A quarter is set aside for kept messages. 0 takes 60 % of the heap limit of Node.js.' },
+    help: 'Heap for channels, polls and streams, in bytes; further ones are refused. A quarter is set aside for kept messages. 0 takes 60 % of the heap limit of Node.js.' },
   maxChannels: { kind: 'count', default: core.channelsMax, min: 1, max: 100 * million,
     help: 'Maximum channels with messages.' },
   maxDatabaseShare: { kind: 'count', default: core.databaseShare, min: 1, max: 100,

@@ -16,10 +16,9 @@ export const auditMemory = (orderedLog: OrderedLog): string[] => {
   let bytes = 0
   let count = 0
   for (const origin of origins)
-    for (let seq = origin.first; seq <= origin.received; seq++) {
-      const entry = origin.at(seq)
-      bytes += entry?.heldBytes ?? 0
-      count += entry ? 1 : 0
+    for (const entry of origin.between(0)) {
+      bytes += entry.heldBytes
+      count++
     }
   const broken: string[] = []
   const { arena } = slabs
@@ -71,10 +70,8 @@ const auditOrigin = (origin: OriginLog): string[] => {
   if (committed > received) broken.push(`I1: ${id} committed ${committed} of ${received}`)
   if (evictedUpTo > committed) broken.push(`I7: ${id} lost ${evictedUpTo}, committed ${committed}`)
   let time = 0
-  for (let seq = origin.first; seq <= received; seq++) {
-    const entry = origin.at(seq)
-    if (!entry) continue
-    if (entry.seq !== seq || entry.time <= time) broken.push(`I3: ${id} ${seq} out of order`)
+  for (const entry of origin.between(0)) {
+    if (!origin.at(entry.seq)?.is(entry) || entry.time <= time) broken.push(`I3: ${id} ${entry.seq} out of order`)
     time = entry.time
   }
   return broken

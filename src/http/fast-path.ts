@@ -54,7 +54,7 @@ const headersOf = (lines: readonly string[], fits: typeof isFit): IncomingHttpHe
     const match = headerLine.exec(line)
     const name = match?.[1]?.toLowerCase() ?? ''
     const value = match?.[2] ?? ''
-    if (!fits(name, value) || headers[name] !== undefined) return undefined
+    if (!match || !fits(name, value) || headers[name] !== undefined) return undefined
     headers[name] = value
   }
   return headers

@@ -20,7 +20,11 @@ test('publishes of one moment share a request, within its limits and terms', (t)
 
   for (const n of numbers(3)) world.publish('a', n, { traceparent: 'x'.repeat(outboxLimits.batchSize / 2) })
   world.run(1000)
-  t.same(sizes(world).slice(3), [1, 1, 1])
+  t.same([...new Set(sizes(world).slice(3))], [1], 'each large message has a request of its own')
+  t.same(
+    world.log.slice(-3).map(({ n }) => n),
+    numbers(3),
+  )
   t.end()
 })
 

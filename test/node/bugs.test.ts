@@ -69,7 +69,7 @@ for (const bug of ['an exception in ordering', 'a broken invariant'])
 
 const poisons: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'hold', (_, [, , tail]) => isPoison(tail)),
-  'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'record', isPoison),
+  'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'borrow', isPoison),
   'before it is kept': (t) => plant(t, Channels.prototype, 'keep', (_, [entry]) => isPoison(entry)),
   'half-way into its ring': (t) => plant(t, Ring.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
 }

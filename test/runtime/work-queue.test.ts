@@ -8,7 +8,7 @@ const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(reso
 const publishing = (text: string): string => {
   const body = `{"channel":"a","message":{"text":"${text}"}}`
   // The fast path does not know this request, so node:http reads it.
-  const head = ['POST /main/bus/publish HTTP/1.1', 'Host: h', 'X-Odd: 1', 'Content-Type: application/json']
+  const head = ['POST /main/bus/publish HTTP/1.1', 'Host: h', 'TE: trailers', 'Content-Type: application/json']
   return `${head.join('\r\n')}\r\nContent-Length: ${body.length}\r\n\r\n${body}`
 }
 

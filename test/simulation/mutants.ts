@@ -508,7 +508,7 @@ export const mutants = {
   },
   /** The loss of a message with a time to live is no gap. */
   signalsLeaveNoFloor: {
-    edits: [['if (entry.extra.ttlMs === undefined) channel.raise', 'channel.raise']],
+    edits: [['if (entry.ttlMs === undefined) channel.raise', 'channel.raise']],
     caughtBy: 'signalExpires',
   },
   /** A replaced state is no gap. */

@@ -290,6 +290,8 @@ export class Publisher {
     const isStored = settled?.type === 'published' && settled.outcome.ok
     if (isStored) this.#acknowledged(job, settled)
     if (job.overlaps) return
+    if (job.producer && settled?.type === 'published' && !settled.outcome.ok && settled.outcome.code === 'key_conflict')
+      throw new Violation('key', `the retry of ${job.payloads[0]} is refused as another message`)
     const isPatient = job.tries < triesMost && !(job.producer && this.#prng.chance(0.3))
     if (this.#again(job, result) && isPatient) {
       this.#run.world.schedule.after(this.#prng.scaled(5, 600), () => this.#attempt(job))

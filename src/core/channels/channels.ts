@@ -47,12 +47,8 @@ class Reservations {
     this.#bytes = 0
     this.#countedMs = nowMs
     for (const origin of this.orderedLog.origins)
-      for (let seq = Math.max(origin.committed + 1, origin.first); seq <= origin.received; seq++) {
-        const entry = origin.at(seq)
-        if (!entry) continue
-        const { database, channel } = entry
+      for (const { database, channel } of origin.between(origin.committed))
         for (const name of namesIn(channel)) if (!this.channels.find(database, name)) this.#add(database, costs.channel)
-      }
   }
 
   #add(database: string, bytes: number): void {
@@ -412,7 +408,7 @@ export class Channels extends ChannelMap {
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
     for (let entry = origin.oldest(); entry && entry.seq <= seq; entry = origin.oldest()) this.#evict(entry)
     // Records that were not committed are in no ring.
-    for (let unseen = origin.committed + 1; unseen <= Math.min(seq, origin.received); unseen++) origin.drop(unseen)
+    for (const unseen of origin.between(origin.committed, seq)) origin.drop(unseen.seq)
     this.claims.forget(origin, seq)
     for (const channel of this.all()) {
       const first = channel.ring.at(0)

@@ -15,7 +15,7 @@ import { idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'
-import { type Entry, type OriginLog, sizeOf } from '../log/record-store.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ClaimBudget, ClaimOwner, Holders } from './claim-budget.js'
 
 /** An expired holder is still compared with records that were on their way when it expired. */
@@ -48,17 +48,14 @@ const continues = (previous: Entry, entry: Entry): boolean =>
   previous.seq + 1 === entry.seq &&
   previous.time + 1 === entry.time
 
-const differs = (first: Entry, message: NewMessage): boolean =>
-  first.size !== sizeOf(message) ||
-  (first.contentBytes > 0 && (first.channel !== message.channel || first.tail !== message.tail.toString()))
-
-/** A key has a digest of its message. A numbered message is compared with as much of the first one as is still kept. */
-const describeRepeat = (holder: Entry, claim: Claim, number: number, isOther: (first: Entry) => boolean): Repeat => {
+/** A key has a digest of its message. A numbered message is compared with the first one, if its content is still kept. */
+const describeRepeat = (holder: Entry, claim: Claim, number: number, message: NewMessage): Repeat => {
   const distance = holder.number - number
   const id = idBefore(holder, distance)
   if (claim.digest !== undefined) return { id, isConflict: claim.digest !== holder.claim?.digest }
   const first = holder.origin.at(holder.seq - distance)
-  return { id, isConflict: number < (holder.claim?.settled ?? 0) || (first !== undefined && isOther(first)) }
+  const isOther = first?.contentBytes ? first.channel !== message.channel || first.tail !== `${message.tail}` : false
+  return { id, isConflict: isOther || number < (holder.claim?.settled ?? 0) }
 }
 
 interface ClaimsContext {
@@ -111,7 +108,7 @@ export class Claims {
     const { database, claim, number = 0 } = message
     const holder = claim && this.#cover(database, claim, number)
     if (!claim || !holder || this.#isOver(holder, nowMs)) return undefined
-    return describeRepeat(holder, claim, number, (first) => differs(first, message))
+    return describeRepeat(holder, claim, number, message)
   }
 
   /** Returns the message that a committed record repeats. If there is none, the record becomes a holder. */
@@ -120,7 +117,7 @@ export class Claims {
     if (!claim) return undefined
     const holder = this.#cover(database, claim, number)
     if (holder && holder.time > (claim.seen ?? 0) && !this.#isOver(holder, nowMs - graceMs))
-      return describeRepeat(holder, claim, number, ({ size }) => size !== entry.size)
+      return describeRepeat(holder, claim, number, entry.borrow())
     this.hold(entry)
     return undefined
   }
@@ -203,15 +200,11 @@ export class Claims {
   }
 
   #releaseWhile(origin: OriginLog, isDue: (entry: Entry) => boolean): void {
-    let seq = Math.max(this.#expiredUpTo.get(origin) ?? 0, origin.first - 1)
-    while (seq < origin.committed) {
-      const entry = origin.next(seq, origin.committed - seq)
-      const isLeft = entry !== undefined && (entry.seq > origin.committed || !isDue(entry))
-      seq = entry ? Math.min(entry.seq - (isLeft ? 1 : 0), origin.committed) : origin.committed
-      if (!entry || isLeft) break
+    for (const entry of origin.between(this.#expiredUpTo.get(origin) ?? 0, origin.committed)) {
+      if (!isDue(entry)) return
+      this.#expiredUpTo.set(origin, entry.seq)
       this.release(entry)
     }
-    this.#expiredUpTo.set(origin, seq)
   }
 
   release(entry: Entry): void {

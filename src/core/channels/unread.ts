@@ -16,8 +16,6 @@ export interface Page {
   readonly nowMs: number
 }
 
-/** How far to look for an origin's next record before a whole ring is read instead. */
-const lookahead = 32
 /** Rings up to this size are read from the start. It is small, because records lie in many places in memory. */
 const smallRing = 4
 
@@ -40,7 +38,7 @@ const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
 const settled = ({ orderedLog, seqs, time }: ReadPosition): boolean => {
   for (const origin of orderedLog.origins) {
     const seq = seqs[origin.slot] ?? 0
-    if (seq < origin.committed && (origin.next(seq, lookahead)?.time ?? -1) < time) return false
+    if (seq < origin.committed && (origin.next(seq)?.time ?? -1) < time) return false
   }
   return true
 }
@@ -204,10 +202,7 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
   committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? 0)), 0)
 
 /** Returns the first committed record of an origin after `seq`. */
-const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => {
-  const from = Math.max(seq, origin.first - 1)
-  return origin.next(from, origin.committed - from)
-}
+const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
 /** Reads the logs of all origins in their order, and yields the unread messages of these channels. */
 function* scanned(channels: readonly Channel[], reading: ReadPosition, { scans, nowMs }: Page): Generator<Entry> {

@@ -5,94 +5,9 @@ import { type OriginStatus, type ReadPosition, UnknownOrigins } from '../channel
 import type { LogContext } from '../engine.js'
 import { formatPosition } from '../log/cursor.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
-import { type Entry, emptyCell, entryOf, OriginLog } from '../log/record-store.js'
+import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
 import type { Now, Poll } from '../protocol.js'
 import type { StreamMessage } from './port.js'
-
-/**
- * The log of a stream. Most places are never used, so it keeps a sorted list of records and searches it by bisection.
- * Methods that only view changes use are not overridden.
- */
-class StreamOrigin extends OriginLog {
-  #seqs: number[] = []
-  #cells: number[] = []
-  /** Number of records that are gone. They are removed from the lists together. */
-  #gone = 0
-  /** No record before this index is in a ring. */
-  #oldest = 0
-
-  override get first(): number {
-    return this.#seqs[0] ?? this.received + 1
-  }
-
-  override at(seq: number): Entry | undefined {
-    const index = this.#find(seq)
-    return this.#seqs[index] === seq ? this.#entry(index) : undefined
-  }
-
-  override append(entry: Entry): void {
-    this.#seqs.push(entry.seq)
-    this.#cells.push(entry.cell)
-    this.received = entry.seq
-    this.time = entry.time
-    this.touchedMs = entry.bornMs
-  }
-
-  override skip(seq: number, time: number, nowMs: number): void {
-    this.received = seq
-    this.time = Math.max(this.time, time)
-    this.touchedMs = nowMs
-  }
-
-  override drop(seq: number): void {
-    const index = this.#find(seq)
-    if (this.#seqs[index] !== seq) return
-    const entry = this.#entry(index)
-    if (!entry) return
-    entry.strip()
-    this.slabs.release(entry.cell)
-    this.#cells[index] = emptyCell
-    if (++this.#gone <= 1024 || this.#gone * 2 < this.#cells.length) return
-    this.#seqs = this.#seqs.filter((_, i) => this.#cells[i] !== emptyCell)
-    this.#cells = this.#cells.filter((cell) => cell !== emptyCell)
-    this.#gone = 0
-    this.#oldest = 0
-  }
-
-  override oldest(): Entry | undefined {
-    for (; this.#oldest < this.#cells.length; this.#oldest++) {
-      const entry = this.#entry(this.#oldest)
-      if (entry?.kept && !entry.isPinned) return entry
-    }
-    return undefined
-  }
-
-  override next(seq: number, lookahead: number): Entry | undefined {
-    const from = this.#find(seq + 1)
-    for (let index = from; index < this.#cells.length && index < from + lookahead; index++) {
-      const entry = this.#entry(index)
-      if (entry) return entry
-    }
-    return undefined
-  }
-
-  #entry(index: number): Entry | undefined {
-    const cell = this.#cells[index] ?? emptyCell
-    return cell === emptyCell ? undefined : this.slabs.entry(cell)
-  }
-
-  /** Returns the index of the first record at or after `seq`. */
-  #find(seq: number): number {
-    let low = 0
-    let high = this.#seqs.length
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if ((this.#seqs[middle] ?? 0) < seq) low = middle + 1
-      else high = middle
-    }
-    return low
-  }
-}
 
 /**
  * A place in the order: the number of a stream message, and the index of a message in its batch. The last message of a
@@ -125,7 +40,7 @@ export interface CommittedMessage {
  */
 export class StreamLog {
   readonly store: MessageStore
-  readonly origin: StreamOrigin
+  readonly origin: OriginLog
   #metNewer = false
   /** Age of the message that is being read, by the clocks of the servers and of this node. */
   #ageMs = 0
@@ -145,7 +60,7 @@ export class StreamLog {
     })
     this.store = new MessageStore({ ...context, unknownOrigins, ageMs: () => this.#ageMs })
     const { orderedLog } = this.store
-    this.origin = orderedLog.put(new StreamOrigin(stream, orderedLog.slabs))
+    this.origin = orderedLog.add(stream)
   }
 
   /**

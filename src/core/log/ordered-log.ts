@@ -34,7 +34,7 @@ export class OrderedLog {
   }
 
   add(id: NodeId): OriginLog {
-    return this.#byId.get(id) ?? this.put(new OriginLog(id, this.slabs))
+    return this.#byId.get(id) ?? this.#put(new OriginLog(id, this.slabs))
   }
 
   /** Adds an origin that returns after it was forgotten up to this record. */
@@ -44,10 +44,10 @@ export class OrderedLog {
     origin.committed = seq
     origin.evictedUpTo = seq
     origin.forgotten = seq
-    this.put(origin)
+    this.#put(origin)
   }
 
-  put<Kind extends OriginLog>(origin: Kind): Kind {
+  #put(origin: OriginLog): OriginLog {
     this.#byId.set(origin.id, origin)
     this.#arrange()
     return origin

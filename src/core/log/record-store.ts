@@ -1,4 +1,5 @@
-import { Arena, cellBits, Int32Ring, indexOf, noRegion, slabCells } from './arena.js'
+import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
+import { CellIndex } from './cell-index.js'
 import type { NodeId } from './node-id.js'
 import type {
   BorrowedRecord,
@@ -449,9 +450,6 @@ export const entryOf = (
   return entry
 }
 
-/** Replaces the cell of a record that is gone. */
-export const emptyCell = -1
-
 /**
  * The records of one node, from 1 to `received`. Old ones are removed one by one. A missing record was committed and
  * evicted, here or on the node that it was copied from.
@@ -475,9 +473,7 @@ export class OriginLog {
   /** When its last record arrived. A dead origin is forgotten some retention times later. */
   touchedMs = 0
   readonly slabsWithSpace: Slab[] = []
-  readonly #cells = new Int32Ring()
-  /** Sequence number of the first cell. */
-  #base = 1
+  readonly #cells = new CellIndex()
   /** No record before this one is in a ring. */
   #oldest = 1
 
@@ -486,19 +482,30 @@ export class OriginLog {
     readonly slabs: RecordStore,
   ) {}
 
-  /** The first record that may be held. */
-  get first(): number {
-    return this.#base
+  at(seq: number): Entry | undefined {
+    const cell = this.#cells.get(seq)
+    return cell === undefined ? undefined : this.slabs.entry(cell)
   }
 
-  at(seq: number): Entry | undefined {
-    const index = seq - this.#base
-    const cell = index < 0 ? emptyCell : (this.#cells.at(index) ?? emptyCell)
-    return cell === emptyCell ? undefined : this.slabs.entry(cell)
+  /** Returns the first record that is held after `seq`, unless it comes after `last`. */
+  next(seq: number, last = this.received): Entry | undefined {
+    const cell = this.#cells.after(seq)
+    const entry = cell === undefined ? undefined : this.slabs.entry(cell)
+    return entry && entry.seq <= last ? entry : undefined
+  }
+
+  /** Yields the records that are held after `seq`, up to and including `last`. The caller may drop them meanwhile. */
+  *between(seq: number, last = this.received): Generator<Entry> {
+    for (let entry = this.next(seq, last); entry; entry = this.next(entry.seq, last)) yield entry
+  }
+
+  /** Returns the end of a range after `seq` that holds at most `count` records, however many are missing between them. */
+  limit(seq: number, count: number): number {
+    return Math.min(this.received, this.#cells.limit(seq, count))
   }
 
   append(entry: Entry): void {
-    this.#cells.push(entry.cell)
+    this.#cells.push(entry.seq, entry.cell)
     this.received = entry.seq
     this.time = entry.time
     this.touchedMs = entry.bornMs
@@ -506,8 +513,6 @@ export class OriginLog {
 
   /** Moves `received` up to `seq`. The records between were evicted where they came from. */
   skip(seq: number, time: number, nowMs: number): void {
-    if (this.#cells.length === 0) this.#base = seq + 1
-    else for (let i = this.received; i < seq; i++) this.#cells.push(emptyCell)
     this.received = seq
     this.time = Math.max(this.time, time)
     this.touchedMs = nowMs
@@ -515,10 +520,7 @@ export class OriginLog {
 
   /** The last position before an incomplete batch. Delivered messages belong to complete batches. */
   get whole(): number {
-    for (let seq = this.received; seq > this.committed; seq--) {
-      const more = this.at(seq)?.more ?? 0
-      if (more > 0) return seq + more > this.received ? seq - 1 : this.received
-    }
+    for (const { seq, more } of this.between(this.committed)) if (seq + more > this.received) return seq - 1
     return this.received
   }
 
@@ -526,21 +528,17 @@ export class OriginLog {
   cut(): void {
     if (this.received === this.committed) return
     this.time = this.timeAt(this.committed)
-    for (; this.received > this.committed; this.received--) {
-      this.drop(this.received)
-      if (this.#cells.length > 0) this.#cells.remove(this.#cells.length - 1)
-    }
-    if (this.#cells.length === 0) this.#base = this.received + 1
+    for (const { seq } of this.between(this.committed)) this.drop(seq)
+    this.#cells.compact()
+    this.received = this.committed
   }
 
-  /** Drops one record. Leading cells are removed once their records are gone. */
   drop(seq: number): void {
     const entry = this.at(seq)
     if (!entry) return
     entry.strip()
     this.slabs.release(entry.cell)
-    this.#cells.put(seq - this.#base, emptyCell)
-    for (; this.#cells.at(0) === emptyCell; this.#base++) this.#cells.shift()
+    this.#cells.delete(seq)
   }
 
   /** A ring holds this record now. Later records may have come first. */
@@ -550,10 +548,9 @@ export class OriginLog {
 
   /** Returns the oldest record that is in a ring and not pinned. */
   oldest(): Entry | undefined {
-    if (this.#oldest < this.#base) this.#oldest = this.#base
-    for (; this.#oldest <= this.committed; this.#oldest++) {
-      const entry = this.at(this.#oldest)
-      if (entry?.kept && !entry.isPinned) return entry
+    for (let entry = this.next(this.#oldest - 1, this.committed); entry; entry = this.next(entry.seq, this.committed)) {
+      this.#oldest = entry.seq
+      if (entry.kept && !entry.isPinned) return entry
     }
     return undefined
   }
@@ -561,17 +558,14 @@ export class OriginLog {
   /** Returns the last number that is held with at most this time, or 0 if such records are gone. */
   upTo(time: number): number {
     if (this.time <= time) return this.received
-    let low = this.#base
-    let high = this.received
-    while (low < high) {
-      const middle = (low + high) >> 1
-      const entry = this.next(middle - 1, high - middle)
-      if (entry !== undefined && entry.time <= time) low = entry.seq + 1
+    let found = 0
+    for (let high = this.received; found < high; ) {
+      const middle = Math.floor((found + high) / 2)
+      const entry = this.next(middle, high)
+      if (entry && entry.time <= time) found = entry.seq
       else high = middle
     }
-    let seq = low - 1
-    while (seq >= this.#base && this.at(seq) === undefined) seq--
-    return seq < this.#base ? 0 : seq
+    return found
   }
 
   /** Returns the time of a record. If it is gone, the result lies between its time and that of the next one. */
@@ -579,17 +573,8 @@ export class OriginLog {
     if (seq >= this.received) return this.time
     const entry = this.at(seq)
     if (entry) return entry.time
-    const next = this.next(seq, this.received - seq)
+    const next = this.next(seq)
     return next ? next.time - 1 : this.time
-  }
-
-  /** Returns the next record that is held, if it is among the next `lookahead` ones. */
-  next(seq: number, lookahead: number): Entry | undefined {
-    for (let i = seq + 1; i <= seq + lookahead; i++) {
-      const entry = this.at(i)
-      if (entry) return entry
-    }
-    return undefined
   }
 }
 

@@ -132,11 +132,10 @@ export class CatchUp {
     if (!origin || Math.max(after, origin.committed) >= origin.received) return
     const copies = new Map(records.map((copy) => [copy.seq, copy]))
     const end = Math.min(to, origin.received)
-    for (let seq = Math.max(after, origin.committed) + 1; seq <= end; seq++) {
-      const entry = origin.at(seq)
-      const copy = copies.get(seq)
-      if (!entry || entry.positionSource) continue
-      if (!copy) origin.drop(seq)
+    for (const entry of origin.between(Math.max(after, origin.committed), end)) {
+      const copy = copies.get(entry.seq)
+      if (entry.positionSource) continue
+      if (!copy) origin.drop(entry.seq)
       else if (copy.position) entry.decide(copy)
     }
     this.held.push({ origin, floors: floors.filter(({ seq }) => seq > origin.committed), lost: Math.min(lost, end) })
@@ -211,10 +210,8 @@ export class CatchUp {
     const { orderedLog, staging } = this.#mesh
     const origin = orderedLog.get(id)
     if (ours) return this.#reach(id)
-    for (let seq = (origin?.committed ?? 0) + 1; origin && seq <= Math.min(decided, origin.received); seq++) {
-      const entry = origin.at(seq)
-      if (entry && !entry.positionSource) return seq - 1
-    }
+    for (const entry of origin?.between(origin.committed, decided) ?? [])
+      if (!entry.positionSource) return entry.seq - 1
     staging.dropUndecided(id, decided)
     return this.#reach(id)
   }

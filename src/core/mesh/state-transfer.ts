@@ -37,7 +37,7 @@ export const serve = (
     const known = store.orderedLog.get(origin)
     const last = known ? Math.min(to, frozen ? known.received : known.committed) : 0
     if (!known || after >= last) return []
-    const end = Math.min(last, after + share)
+    const end = Math.min(last, known.limit(after, share))
     return [{ origin: known, after, last, end, time: known.timeAt(end) }]
   })
   const time = Math.min(...ranges.map((range) => range.time))
@@ -78,12 +78,10 @@ const frameOf = (
   let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
   let { lost } = limits
   let bytes = 0
-  for (let seq = Math.max(after + 1, origin.first); seq <= to; seq++) {
-    const entry = origin.at(seq)
-    if (entry === undefined) continue
+  for (const entry of origin.between(after, to)) {
     bytes += entry.size
     if (records.length > 0 && (bytes > limits.bytes || records.length >= itemsMax)) {
-      to = seq - 1
+      to = entry.seq - 1
       break
     }
     try {
@@ -91,7 +89,7 @@ const frameOf = (
     } catch (error) {
       // Every member would fail at the same record. So the other node gets a hole, and its subscribers get a gap.
       origin.slabs.onFailure(error)
-      lost = Math.max(lost, seq)
+      lost = Math.max(lost, entry.seq)
     }
   }
   const floors = own.filter((floor) => floor.seq <= to)
@@ -250,10 +248,7 @@ export const uncommitted = (
   const entries: Entry[] = []
   for (const origin of origins) {
     const to = ends ? Math.min(ends.get(origin.id)?.to ?? 0, origin.received) : origin.received
-    for (let seq = Math.max(origin.committed + 1, origin.first); seq <= to; seq++) {
-      const entry = origin.at(seq)
-      if (entry) entries.push(entry)
-    }
+    for (const entry of origin.between(origin.committed, to)) entries.push(entry)
   }
   return entries.sort(byOrder)
 }

@@ -6,20 +6,12 @@ import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
 import type { Batch } from '../../../src/core/peer-messages.js'
 import { idOf } from '../mesh/support.js'
-import { anyMessage } from './messages.js'
+import { anyMessage, toPlain } from './messages.js'
 
 const refusalOf = (bytes: Uint8Array): PeerError => {
   const message = decode(bytes)
   if (message instanceof PeerError) return message
   throw new Error(`taken: ${JSON.stringify(message)}`)
-}
-
-/** The same tree with bytes as text, for any class of bytes. */
-const plain = (value: unknown): unknown => {
-  if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
-  if (Array.isArray(value)) return value.map(plain)
-  if (typeof value !== 'object' || value === null) return value
-  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, plain(part)]))
 }
 
 const hex = (text: string): Buffer => Buffer.from(text.replaceAll(' ', ''), 'hex')
@@ -29,7 +21,7 @@ test('every message is decoded as it was encoded', (t) => {
     fc.property(anyMessage, (message) => {
       const decoded = decode(encode(message))
       if (decoded instanceof PeerError) throw decoded
-      deepStrictEqual(plain(decoded), plain(message))
+      deepStrictEqual(toPlain(decoded), toPlain(message))
     }),
     { numRuns: 500 },
   )

@@ -5,6 +5,7 @@ import { protocols } from '../../../src/backend/wire/protocol.js'
 import type { Message } from '../../../src/core/peer-messages.js'
 import { readText } from '../../support/paths.js'
 import { idOf } from '../mesh/support.js'
+import { toPlain } from './messages.js'
 
 const [a, b] = [idOf(1), idOf(2)]
 const id = { ballot: 7, proposer: a }
@@ -12,11 +13,16 @@ const view = { ballot: 6, proposer: b }
 const have = [[a, 3] as const]
 const member = { id: a, name: 'one', address: 'one:7500', url: 'http://one' }
 const plain = { database: 'main', channel: 'news', head: '', tail: '"n":1}' }
-const traceparent = '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01'
-const keyed = { ...plain, head: '"a":1,', key: 'k', digest: 'd', traceparent }
+const attributes = ',"traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"'
+const keyed = {
+  ...plain,
+  head: '"a":1,',
+  claim: { subject: 'alice', key: 'k', digest: 7, seen: 90, holdMs: 5000 },
+  attributes,
+}
 const records = [
-  { ...keyed, seq: 4, time: 100, seen: 90, holdMs: 5000, more: 1 },
-  { ...plain, seq: 5, time: 101 },
+  { ...keyed, seq: 4, time: 100, more: 1 },
+  { ...plain, claim: { subject: '', key: 'p', settled: 2, seen: 90, holdMs: 5000 }, number: 3, seq: 5, time: 101 },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const pulse = { member: a, counter: 9 }
@@ -146,7 +152,8 @@ test('frames have the bytes that their protocol has recorded', (t) => {
       recorded[name],
       `${name}: see "Frames between nodes" in CONTRIBUTING.md`,
     )
-  for (const message of messages) t.same(decode(Buffer.from(recorded[message.type] ?? '', 'hex')), message)
+  for (const message of messages)
+    t.same(toPlain(decode(Buffer.from(recorded[message.type] ?? '', 'hex'))), toPlain(message))
   t.end()
 })
 

@@ -1,6 +1,6 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
-import type { Claim, Position, Record, ReplicatedRecord } from '../../../src/core/log/record.js'
+import { type Claim, Piece, type Position, type Record, type ReplicatedRecord } from '../../../src/core/log/record.js'
 import type { Direct, Floor, LogEnd, MemberState, Message, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'
@@ -196,3 +196,12 @@ export const anyMessage: Arbitrary<Message> = fc.oneof(
   fc.record({ type: fc.constant('relay'), from: id, to: id, message: anyDirect }),
   observerMessages({ observers, id, count, text, ends: reaches, message, records }),
 )
+
+/** The same tree with bytes and pieces as text, so that a decoded frame can be compared with its original. */
+export const toPlain = (value: unknown): unknown => {
+  if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
+  if (value instanceof Piece) return value.toString()
+  if (Array.isArray(value)) return value.map(toPlain)
+  if (typeof value !== 'object' || value === null) return value
+  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, toPlain(part)]))
+}

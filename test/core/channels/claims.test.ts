@@ -57,13 +57,19 @@ test('a producer costs the same however much it publishes, and a repeat gets the
 
 test('the ids of a repeat are exact when the requests of two nodes have mixed', (t) => {
   const { net, nodes, send, publish } = start({ retentionCount: 1 }, ['a', 'b', 'c'])
-  const [first] = [send(numbered(0, 50)), send(numbered(0, 50, 0, 'q'), nodes[1])]
+  // The clocks of the nodes differ by a few milliseconds, so one of these requests has the same Lamport times.
+  const sendRivals = (prefix: string): void => {
+    for (let ms = 0; ms < 5; ms++, net.pass(1)) send(numbered(0, 50, 0, `${prefix}${ms}`), nodes[1])
+  }
+  sendRivals('before')
+  const first = send(numbered(0, 50))
+  sendRivals('after')
   net.pass(20)
   const joined = net.add('d', { retentionCount: 1, founder: false })
   net.link(joined, nodes[0])
   net.until(() => joined.engine.ready)
   t.ok((nodes[0].status.gauges['producers'] ?? 0) > 50, 'they have mixed')
-  for (const node of [nodes[2], joined]) t.same(idsOf(publish(numbered(0, 50), node)), idsOf(first?.()))
+  for (const node of [nodes[2], joined]) t.same(idsOf(publish(numbered(0, 50), node)), idsOf(first()))
   t.end()
 })
 

@@ -143,11 +143,10 @@ test('subjectShare: one subject leaves room for others on the same database', (t
   t.end()
 })
 
-test('memoryBytes: channels, keys and subscribers are refused by name, and all of it comes back', (t) => {
+test('memoryBytes: channels and subscribers are refused by name, and all of it comes back', (t) => {
   const lone = new SingleNode({ memoryBytes: 200_000, retentionMs: 1000 })
   const takers = [
     (i: number) => lone.publish(message(`c${i}`, i)),
-    (i: number) => lone.publish(message('a', i, { key: `k${i}`, digest: '' })),
     (i: number) => lone.poll('now', [`r${i}`]),
     (i: number) => lone.poll('now', [`s${i}`], { isStream: true }),
   ]

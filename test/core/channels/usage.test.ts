@@ -21,7 +21,7 @@ test('messages keep to a quarter of the memory, and leave the room of other data
 test('a trace counts as memory of its message, until that is evicted', (t) => {
   const node = new SingleNode({ memoryBytes, retentionMs: 1000 })
   for (let i = 0; i < 200; i++) node.publish(message('a', i, { attributes: 'trace' }))
-  t.equal(node.gauge('retained_messages'), 50)
+  t.equal(node.gauge('retained_messages'), 65)
   node.pass(10_000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()
@@ -64,8 +64,8 @@ test('a cursor with many unknown origins gets its messages in small pages', (t) 
 
 test('a batch takes no more memory than the share of its database', (t) => {
   const node = new SingleNode({ memoryBytes })
-  const batch = Array.from({ length: 40 }, (_, i) => message(`c${i}`, i, { key: `k${i}`, digest: '' }))
+  const batch = Array.from({ length: 80 }, (_, i) => message(`c${i}`, i))
   t.match(node.publish(batch), { limit: 'memory' })
-  t.match(node.publish(batch.slice(10)), { ok: true })
+  t.match(node.publish(batch.slice(50)), { ok: true })
   t.end()
 })

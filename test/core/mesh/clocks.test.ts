@@ -88,12 +88,12 @@ test('a clock that jumps while its node runs changes neither the order nor the a
   const net = new SimulatedNetwork()
   const boxes = net.start(['a', 'b', 'c'])
   const [a, b, c] = boxes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const keyed = (n: number) => ({ ...message('keyed', n), key: 'k', digest: 'd' })
+  const keyed = (n: number) => message('keyed', n, { key: 'k', digest: 'd' })
   settled(net, a, a.publish(keyed(1)))
   for (const jumpMs of [10 * minute, 2 * hour, -5 * hour]) {
     b.aheadMs += jumpMs
     agree(t, net, boxes, `after ${jumpMs / minute} minutes`)
-    const other = { ...message('keyed', 'other'), key: `other-${jumpMs}`, digest: 'd' }
+    const other = message('keyed', 'other', { key: `other-${jumpMs}`, digest: 'd' })
     settled(net, b, b.publish(other))
     t.match(settled(net, c, c.publish(keyed(1))), { duplicates: [true] }, 'the key holds')
   }

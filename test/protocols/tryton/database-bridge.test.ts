@@ -62,7 +62,7 @@ test('a notification is published byte for byte, with its id as the key', async 
   )
   await until('published', () => bus.publishes.length === 1)
   const [message] = bus.publishes[0]?.messages ?? []
-  t.match(message, { database: 'my site', channel: 'user:1', key: 'm-1' })
+  t.match(message, { database: 'my site', channel: 'user:1', claim: { key: 'm-1' } })
   t.match(message, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
   t.match(bus.publishes[0], { ack: 'all', minCopies: 1 })
   t.match(feed.status, { state: 'listening', heard: 1, published: 1, losses: 0 })

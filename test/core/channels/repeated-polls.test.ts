@@ -3,30 +3,9 @@ import { test } from 'tap'
 import type { From } from '../../../src/core/protocol.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
-/** All polls share this array, as the HTTP server does for repeated polls. */
 const channels = ['a', 'b']
 
-const answers = (lone: SingleNode): unknown[] =>
-  lone.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.answer] : []))
-
-test('equal polls share one answer until something changes', (t) => {
-  const lone = new SingleNode()
-  const from: From = { cursor: lone.poll('now', channels, { waitMs: 0 }).cursor }
-  lone.publish(message('a', 1))
-  lone.effects = []
-  const all = Array.from({ length: 20 }, () => lone.poll(from, channels))
-  t.equal(new Set(answers(lone)).size, 1)
-  t.same(
-    all.map(({ texts }) => texts),
-    all.map(() => [1]),
-  )
-  t.equal(lone.engine.status(lone.now).counters.delivered, 20, 'each of them counts')
-  lone.publish(message('b', 2))
-  t.same(lone.poll(from, channels).texts, [1, 2], 'and once something has come, that too')
-  t.end()
-})
-
-test('shared answers still count gaps and look for recent messages each time', (t) => {
+test('repeated polls count gaps and look for recent messages each time', (t) => {
   const lone = new SingleNode({ retentionCount: 1 })
   const recent: From = { recentMs: 1000 }
   const old: From = { cursor: lone.poll('now', channels, { waitMs: 0 }).cursor }
