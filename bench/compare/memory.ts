@@ -1,23 +1,28 @@
 // Measures the constants in `src/core/channels/usage.ts`.
+import { randomUUID } from 'node:crypto'
 import { tableOf } from '../../src/cli/terminal.js'
+import { ownerCost } from '../../src/core/channels/claim-budget.js'
 import { costs } from '../../src/core/channels/usage.js'
 import { Engine } from '../../src/core/engine.js'
+import type { NewMessage } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Input, Poll } from '../../src/core/protocol.js'
+import { createClaim } from '../../src/protocols/publishing.js'
 
 const count = 50_000
+const large = 2 ** 40
 const now = { ms: 1000, wall: 1.7e12 }
 
-const publish = (channel: string, key?: string): Input => {
-  const message = {
-    database: 'main',
-    channel,
-    head: '',
-    tail: '"n":1}',
-    ...(key !== undefined && { key, digest: key }),
-  }
+const publish = (channel: string, more: Partial<NewMessage> = {}): Input => {
+  const message = { database: 'main', channel, head: '', tail: '"n":1}', ...more }
   return { type: 'publish', publisher: {}, ack: 'all', minCopies: 1, messages: [message] }
+}
+
+/** A claim as the server makes it for a UUID. Its message is evicted at once, so that only the claim is left. */
+const claiming = (subject: string, digest?: number): Input => {
+  const claim = createClaim({ subject }, randomUUID(), digest, digest === undefined ? 0 : undefined)
+  return publish('a', { claim, number: 0 })
 }
 
 const poll = (channels: readonly string[], more: Partial<Poll> = {}): Input => {
@@ -27,16 +32,17 @@ const poll = (channels: readonly string[], more: Partial<Poll> = {}): Input => {
 
 const hundred = Array.from({ length: 100 }, (_, i) => `shared ${i}`)
 
-const heapOf = (make: (i: number) => Input): number => {
-  const large = 2 ** 40
-  const options = { ...coreDefaults, retentionCount: large, retentionBytes: large, databaseShare: 100 }
+const heapOf = (make: (i: number) => Input, retentionCount = large): number => {
+  const options = { ...coreDefaults, retentionCount, retentionBytes: large, databaseShare: 100 }
   const engine = new Engine({ options, random: Math.random, now, Log: MeshLog })
   const fill = (from: number, to: number): void => {
     for (let i = from; i < to; i++) engine.step(make(i), now)
   }
   const used = (): number => {
     globalThis.gc?.()
-    return process.memoryUsage().heapUsed
+    globalThis.gc?.()
+    const { heapUsed, arrayBuffers } = process.memoryUsage()
+    return heapUsed + (retentionCount === large ? 0 : arrayBuffers)
   }
   fill(0, 100)
   const before = used()
@@ -52,7 +58,13 @@ const subscriber = heapOf(() => poll(['a']))
 const rows = [
   ['channel', heapOf((i) => publish(`c${i}`)), costs.channel],
   ['message, on one node', message, costs.message],
-  ['key', heapOf((i) => publish('a', `k${i}`)) - message, costs.key],
+  ['key, with its memory outside the heap', heapOf(() => claiming('', 1), 1), costs.key],
+  ['producer, likewise', heapOf(() => claiming(''), 1), costs.key],
+  [
+    'producer with a subject of its own, likewise',
+    heapOf(() => claiming(randomUUID()), 1),
+    costs.key * (1 + ownerCost),
+  ],
   ['subscriber, without its connection', subscriber, costs.subscriber],
   ['subscription', Math.round((heapOf(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
 ] as const

@@ -94,7 +94,12 @@ const shorten = (name: string, lengthMax: number): string =>
   )
 
 /** Each subject has keys of its own. Otherwise a client could block the messages of others, or find out about them. */
-export const createClaim = ({ subject }: Source, key: string, digest?: number, settled?: number): Claim => ({
+export const createClaim = (
+  { subject }: Pick<Source, 'subject'>,
+  key: string,
+  digest?: number,
+  settled?: number,
+): Claim => ({
   subject: subject === undefined ? '' : shorten(subject, literalMax.subject),
   key: shorten(key, literalMax.key),
   digest,

@@ -294,7 +294,7 @@ export const mutants = {
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {
     edits: [['if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)', '']],
-    caughtBy: ['majorityrestarts', 765],
+    caughtBy: 'joinWhileForgetting',
   },
   /** A node that reaches too few members is not ready. */
   minorityUnready: {
@@ -350,7 +350,7 @@ export const mutants = {
   /** A holder covers only numbers that are stored. A high-water mark would drop a message that was lost on the way. */
   exactRanges: {
     edits: [['holder && holder.since <= number ? holder : undefined', 'holder']],
-    caughtBy: ['producers', 1],
+    caughtBy: 'retrySkippedNumber',
   },
   /** The holder of a request covers all of its messages. */
   wholeRequest: {
@@ -363,7 +363,7 @@ export const mutants = {
       ['(this.#entryOrNone(cells[i + 1])?.since ?? settled) <= number', 'true'],
       ['isAdjacent ? previous.since : number', 'number'],
     ],
-    caughtBy: ['producers', 1],
+    caughtBy: 'wakeOldAttempt',
   },
   /** A node that joins learns the range of a holder. */
   rangesTravel: {

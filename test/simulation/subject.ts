@@ -1,7 +1,7 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
-import { useKeyAgain } from '../core/mesh/key-scenarios.js'
+import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../core/mesh/key-scenarios.js'
 import * as quorum from '../core/mesh/quorum-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
 import * as observerScenarios from '../core/observer/scenarios.js'
@@ -20,4 +20,6 @@ export const scenarios = {
   ...quorum,
   killInBatch,
   useKeyAgain,
+  retrySkippedNumber,
+  wakeOldAttempt,
 }

@@ -3,6 +3,7 @@ import {
   cutCable,
   dieOftenApart,
   diesOften,
+  joinWhileForgetting,
   lateLifeMeetsCursor,
   memberDiesAtInstall,
   memberReturns,
@@ -44,5 +45,10 @@ test('a node that joins late tells no false gap when it forgets nodes that died 
 
 test('nodes take the cursors that they give, however often nodes died on both sides of a split', (t) => {
   t.equal(dieOftenApart(), undefined)
+  t.end()
+})
+
+test('a node that joins while a dead origin is forgotten gives messages the same ids as the members', (t) => {
+  t.equal(joinWhileForgetting(), undefined)
   t.end()
 })

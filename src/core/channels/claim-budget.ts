@@ -19,7 +19,7 @@ export interface ClaimOwner {
 }
 
 /** An owner takes as much memory as this many holders. */
-const ownerCost = 1.25
+export const ownerCost = 1.25
 /** Finding the largest owners visits all of them, so each search frees this part of the budget. */
 const freedShare = 0.01
 /** A budget that stays full is logged once in this time. */

@@ -135,12 +135,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * The oldest member announces, but not while the order stands still: the renewal of a lease may be waiting. A founder
-   * that has just restarted waits too, because its cluster may find it in a moment.
+   * The oldest member announces, but not while the order stands still: the renewal of a lease may be waiting. A node
+   * that has just started waits too: it may have formed a view with other new nodes before its old cluster finds it.
    */
   get announcerTerm(): string | undefined {
     const { view, frozen } = this.viewChange
-    if (view.members.length === 1 && this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
+    if (this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>
       (origin.at(origin.committed + 1)?.bornMs ?? this.now.ms) < this.now.ms - stalledMs
     return view.members[0] === this.self && !frozen && !this.orderedLog.origins.some(isWaiting)

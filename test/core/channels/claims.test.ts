@@ -6,6 +6,7 @@ import type { Outcome } from '../../../src/core/protocol.js'
 import { earlyLimits } from '../../../src/core/publishing.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
+import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../mesh/key-scenarios.js'
 import { read, tipOf } from '../mesh/scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -25,15 +26,6 @@ const start = (options: Partial<CoreOptions> = {}, names = ['a']) => {
   }
   return { net, nodes, send, publish, node: nodes[0] }
 }
-
-/** One request of a producer. */
-const numbered = (from: number, count: number, settled: number | undefined = from, key = 'p', subject = '') => {
-  const claim = { subject, key, settled }
-  return Array.from({ length: count }, (_, i) => message('a', from + i, { claim, number: from + i }))
-}
-
-/** A retry by the key that names this number. */
-const retried = (number: number) => [message('a', number, { claim: { subject: '', key: 'p' }, number })]
 
 const keyed = (key: string, subject = '') => [message('a', key, { claim: { subject, key, digest: 1 } })]
 
@@ -73,11 +65,8 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
   t.end()
 })
 
-test('a number that was never stored is no repeat, although later ones are stored', (t) => {
-  const { node, publish } = start()
-  const cursor = tipOf(node)
-  for (const messages of [numbered(0, 2), numbered(3, 2), retried(2), retried(2), retried(4)]) publish(messages)
-  t.same(read(node, cursor).texts, [0, 1, 3, 4, 2])
+test('a number that was never stored is no repeat, and a settled one stays a repeat', (t) => {
+  t.same([retrySkippedNumber(), wakeOldAttempt()], [undefined, undefined])
   t.end()
 })
 

@@ -501,3 +501,35 @@ export const observerOutlivesMembers: Scenario = () => {
   net.pass(10 * retentionMs)
   return read(observer, cursor).gap ? undefined : 'a message is missing without a gap'
 }
+
+/** A node copies the log of a dead origin, which the members forget before that node enters their view. */
+export const joinWhileForgetting: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const options = { retentionMs: 300, observerLagMs: 100 }
+  const [a, b, dead] = net.start(['a', 'b', 'x'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  dead.publish(message('a', 0))
+  net.pass(20)
+  net.kill(dead)
+  net.until(() => a.view === 'ab')
+  const joining = net.add('j', { ...options, founder: false })
+  // The new node is held back until the dead origin is due, and then misses the start of the view that forgets it.
+  const dueMs = net.ms + 10 * options.retentionMs
+  let admittedIn: number | undefined
+  net.lose = (from, to, { type }) => {
+    if (a.view === 'abj') admittedIn ??= viewsOf(a)
+    return (from === joining && type === 'state' && net.ms < dueMs) || (to === joining && viewsOf(a) === admittedIn)
+  }
+  net.link(joining, a)
+  net.until(() => {
+    for (const member of [a, b]) member.publish(message('a', net.ms))
+    return joining.engine.ready
+  })
+  const listIds = (node: SimulatedNode): readonly string[] =>
+    node.answers.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
+  net.pass(20)
+  const known = new Set(listIds(a))
+  const other = listIds(joining)
+    .slice(-200)
+    .find((id) => !known.has(id))
+  return other && `only the new node has the id ${other}`
+}
