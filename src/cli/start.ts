@@ -49,9 +49,9 @@ interface Running {
 }
 
 /**
- * A node's messages lie outside the heap, so its old generation is smaller than its young one. Under load, V8 then runs
- * one full collection after another (findings/small-heap-is-marked-without-pause.sh). With this flag, it waits until the
- * old generation has grown. An embedded node leaves the flags of its program alone.
+ * A node's messages lie outside the heap, so its old generation is smaller than its young one. Under load, the V8 of
+ * Node.js 20 to 26 then runs a full collection about four times a second. With this flag, it waits until the old
+ * generation has grown. An embedded node leaves the flags of its program alone.
  */
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
