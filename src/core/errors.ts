@@ -83,7 +83,15 @@ export type Outcome =
       readonly limit?: Limit | undefined
     }
 
-export const keyConflict: Refusal = { code: 'key_conflict', reason: 'the key was used before for another message' }
+export const keyConflict: Refusal = {
+  code: 'key_conflict',
+  reason: 'the key or sequence number was used before for another message: a repeat must have the same bytes',
+}
+
+export const settledNumber: Refusal = {
+  code: 'key_conflict',
+  reason: 'a message with this sequence number is stored already, and its producer has settled it',
+}
 
 export const internalError: Refusal = {
   code: 'internal',

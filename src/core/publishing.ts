@@ -1,6 +1,6 @@
 import type { Channels } from './channels/channels.js'
 import type { Repeat } from './channels/claims.js'
-import { internalError, keyConflict, overloaded, overQuota, type Refusal } from './errors.js'
+import { internalError, overloaded, overQuota, type Refusal } from './errors.js'
 import { idOf } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
@@ -56,7 +56,7 @@ export class PendingPublish {
     const message = this.fresh[index] ?? 0
     this.ids[message] = first?.id ?? idOf(entry)
     this.duplicates[message] = first !== undefined
-    if (first?.isConflict) this.#failure = keyConflict
+    if (first?.conflict) this.#failure = first.conflict
     if (entry.origin.failedSeq === entry.seq) this.#failure = internalError
   }
 
@@ -150,7 +150,10 @@ const late: Refusal = {
   reason: 'this node could not take the request in time; nothing was published',
 }
 
-const outOfOrder = overloaded('publish_queue', 'the previous request of this producer is not stored: send that first')
+const outOfOrder = overloaded(
+  'publish_queue',
+  'the previous request of this producer is not stored: repeat that first, or settle it',
+)
 
 /** How long a request waits for the previous one of its producer, and which part of the queue such requests may take. */
 export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
@@ -187,8 +190,8 @@ export class Publishing {
     let refusal: Refusal | undefined = internalError
     try {
       repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
-      const hasConflict = repeats.some((repeat) => repeat?.isConflict)
-      refusal = this.#context.refusal() ?? this.#refusalOf(publish) ?? (hasConflict ? keyConflict : undefined)
+      const conflict = repeats.find((repeat) => repeat?.conflict)?.conflict
+      refusal = this.#context.refusal() ?? this.#refusalOf(publish) ?? conflict
     } catch (error) {
       results.contain(error)
     }
@@ -240,14 +243,16 @@ export class Publishing {
       if (request.type === 'publish') this.publish(request, sinceMs)
   }
 
-  expire(nowMs: number): void {
+  /** Ends requests that have waited too long. Returns true if it has resumed some whose predecessor is stored now. */
+  expire(nowMs: number): boolean {
     const { log, results } = this.#context
     log.pending.expire(nowMs)
     for (const { request } of this.queue.takeExpired(nowMs)) results.refuse(request, late)
     for (const { request } of this.#early.takeExpired(nowMs)) results.refuse(request, outOfOrder)
     this.#checkedAt = results.counters.committed
-    for (const { request, sinceMs } of this.#early.take((each) => each.type === 'publish' && !this.#isEarly(each)))
-      this.publish(request as Publish, sinceMs)
+    const due = this.#early.take((each) => each.type === 'publish' && !this.#isEarly(each))
+    for (const { request, sinceMs } of due) this.publish(request as Publish, sinceMs)
+    return due.length > 0
   }
 }
 

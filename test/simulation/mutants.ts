@@ -367,7 +367,7 @@ export const mutants = {
   },
   /** A node that joins learns the range of a holder. */
   rangesTravel: {
-    edits: [['if (this.isHolder && since < number) copy.since = since', '']],
+    edits: [['if (claim && since < number) Object.assign(copy, { since, run })', '']],
     caughtBy: ['producers', 1],
   },
   /** A request waits for the previous one of its producer. */

@@ -49,7 +49,7 @@ const claim = struct<Required<Claim>>({
 
 /** The fields that most records do not have, or that follow from the record before. */
 type Details = { readonly headLength?: number } & Partial<
-  Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'more' | 'ttlMs' | 'attributes'>
+  Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'run' | 'more' | 'ttlMs' | 'attributes'>
 >
 
 const details = struct({
@@ -61,6 +61,7 @@ const details = struct({
   attributes: optional(text(attributesBytes)),
   headLength: optional(count),
   since: optional(count),
+  run: optional(count),
 }) as Field<Details>
 
 /** Returns nil for a record that continues the one before: in the same database, and with its producer's next number. */
@@ -101,7 +102,8 @@ const addDetails = (record: Unfinished<BorrowedRecord>, raw: unknown, before: Bo
   const { database, claim, number, headLength = 0, ...rest } = details.parse(raw)
   const own = claim ?? (number === undefined ? undefined : before?.claim)
   if ((number !== undefined) !== (own !== undefined && own.digest === undefined)) throw badFrame('a stray number')
-  if ((rest.since ?? 0) > (number ?? 0) || headLength > record.tail.length) throw badFrame('details that do not fit')
+  if ((rest.since ?? 0) + (rest.run ?? 0) > (number ?? 0) || headLength > record.tail.length)
+    throw badFrame('details that do not fit')
   if (database !== undefined) record.database = database
   if (own) record.claim = own
   if (number !== undefined) record.number = number

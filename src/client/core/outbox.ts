@@ -113,7 +113,7 @@ export class Outbox {
   #requests: Request[] = []
   /** The id is empty until the first message needs it. */
   #producer = { id: '', next: 0 }
-  /** False after a failure, until a request has succeeded. */
+  /** False after a failure, until a request has succeeded and the batches have their full size again. */
   #mayOverlap = true
   readonly #failover: Failover
   /** Lowered while the client looks for the message that has caused the refusal of a batch. */
@@ -270,10 +270,10 @@ export class Outbox {
     const { message_ids: ids, copies, duplicates } = response
     const repeated = new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
-    this.#mayOverlap = true
     this.network.pool.worked(attempt.server)
     this.#failover.reset()
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
+    this.#mayOverlap = this.#batchCount === outboxLimits.batchCount
     const open = batch.map(({ publish }) => this.#items.delete(publish))
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {

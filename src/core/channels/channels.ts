@@ -2,7 +2,7 @@ import type { Limit } from '../errors.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { NewMessage } from '../log/record.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../protocol.js'
@@ -84,6 +84,8 @@ export class Channels extends ChannelMap {
   /** Channels without messages and subscribers. */
   readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
+  /** Stands in for the channel of a record that is kept only for its claim. */
+  #nowhere: ChannelRef = { database: '', name: '\0' }
   #nowMs = 0
   #heapBytes = 0
   #messageHeap = 0
@@ -338,8 +340,9 @@ export class Channels extends ChannelMap {
   #discard(entry: Entry): void {
     if (entry.isHolder) {
       entry.strip()
-      // The names of many channels may take more memory than the content, and no limit counts them any longer.
-      if (isJoined(entry.channel)) entry.channelRef = { database: entry.database, name: '\0' }
+      // Its channel may be removed now, and would then stay in memory without being counted.
+      if (this.#nowhere.database !== entry.database) this.#nowhere = { database: entry.database, name: '\0' }
+      entry.channelRef = this.#nowhere
     } else entry.origin.drop(entry.seq)
   }
 

@@ -1,8 +1,11 @@
-// Limits the memory of idempotency keys, or of producers. A full budget never refuses a publish: it ends the oldest
-// claims of the publisher that holds most, so that one busy publisher cannot push out the keys of the others.
+// Limits the memory of idempotency keys, or of producers. A full budget never refuses a publish: it ends the least
+// recently used claims of the owner that holds most, so that one busy publisher cannot push out the keys of the others.
 import type { Results } from '../results.js'
 
-/** The cells of a claim's holders, by ascending number. A single holder needs no list, which saves a fifth of a key. */
+/**
+ * Where the holders of a claim lie in the record store, by ascending sequence number. A single holder needs no array,
+ * which saves a fifth of the memory of a key.
+ */
 export type Holders = number | number[]
 
 /** The claims of one subject in one database. Publishers without a subject count as one. */
@@ -20,7 +23,7 @@ export interface ClaimOwner {
 
 /** An owner takes as much memory as this many holders. */
 export const ownerCost = 1.25
-/** Finding the largest owners visits all of them, so each search frees this part of the budget. */
+/** Finding the largest owners visits all of them, so eviction goes on until this part of the budget is free. */
 const freedShare = 0.01
 /** A budget that stays full is logged once in this time. */
 const reportMs = 60_000
@@ -38,7 +41,7 @@ export class ClaimBudget {
     private readonly max: number,
   ) {}
 
-  /** One owner is free, so that a single publisher can use the whole limit. */
+  /** The first owner is not charged, so that a single publisher can use the whole limit. */
   get used(): number {
     return this.holders + ownerCost * Math.max(0, this.owners.size - 1)
   }
@@ -56,7 +59,7 @@ export class ClaimBudget {
     if (this.used <= this.max) return
     const largestFirst = [...this.owners.values()].sort((a, b) => b.size - a.size)
     const [database, subject] = largestFirst[0]?.name.split('\0') ?? []
-    // A new iterator would pass all deleted entries of its Map again.
+    // Iterators are reused, because a new one would have to skip all the entries that were just deleted from its Map.
     const queues: Iterator<Holders>[] = []
     const target = Math.ceil(this.max * (1 - freedShare))
     for (let level = largestFirst[0]?.size ?? 0, i = 0; level > 0 && this.used > target; i++) {

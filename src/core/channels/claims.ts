@@ -1,24 +1,26 @@
 // Recognizes a message that is published again, so that a publisher can safely repeat a request at any node.
 //
-// A message makes one of two claims: an idempotency key that the application chose, or the next number of a producer,
-// as in Kafka's idempotent producer (KIP-98). A committed record that stands for a claim is a holder. It stays in the
-// log, without its content once that is evicted, and so reaches nodes that join. A key needs one holder. A producer
-// needs only a few, because each holder stands for a whole range of numbers that are known to be stored. Unlike a
-// high-water mark, a range never covers a message that was lost on the way, or that only another side of a split has.
+// A message can carry a claim: an idempotency key that the application chose, or the id of a producer together with a
+// sequence number, as in Kafka's idempotent producer (KIP-98). The node remembers a claim by keeping a committed record
+// that carries it, which is called its holder. A holder stays in the log after its content is evicted, and so reaches
+// nodes that join. A key needs one holder. A producer needs only a few, because each of its holders vouches for a whole
+// range of numbers that are known to be stored. With a high-water mark instead, the retry of a message that was lost on
+// the way, or that only the other side of a split has stored, would be dropped as a duplicate.
 //
-// A repeat is recognized in two steps:
-// 1. The node that accepts a publish looks for a holder (`find`). If there is none, it notes in the claim how much of
-//    the order it has seen.
-// 2. When the record is committed, every node looks for a holder that came after that point (`admit`). This depends on
+// A repeat is recognized in two steps, and is then answered with the id of the first message instead of being stored:
+// 1. The node that accepts a publish looks for a holder (`find`). If there is none, it notes in the claim the Lamport
+//    time up to which it has committed the order.
+// 2. When the record is committed, every node looks for a holder with a later Lamport time (`admit`). This depends on
 //    the log alone and not on a node's clock, so all nodes decide alike.
-import { idBefore } from '../log/cursor.js'
+import { keyConflict, type Refusal, settledNumber } from '../errors.js'
+import { idBefore, idOf } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ClaimBudget, ClaimOwner, Holders } from './claim-budget.js'
 
-/** An expired holder is still compared with records that were on their way when it expired. */
+/** A holder is kept this much longer than its claim lasts, so that all nodes still recognize a repeat that was under way. */
 const graceMs = 10_000
 
 /** The most holders of one producer. Only a producer that skips numbers or never settles them comes near it. */
@@ -27,8 +29,8 @@ export const holdersMax = 4096
 /** The stored message that another one repeats. */
 export interface Repeat {
   readonly id: string
-  /** True if the two messages differ, so the publisher has used a key or number twice by mistake. */
-  readonly isConflict: boolean
+  /** Set if the publish must be refused: the two messages differ, or the id of the first one is forgotten. */
+  readonly conflict?: Refusal | undefined
 }
 
 const listCells = (holders: Holders | undefined): number[] =>
@@ -41,22 +43,22 @@ const letGo = (entry: Entry): void => {
   if (!entry.kept) entry.origin.drop(entry.seq)
 }
 
-/** True if the id of `previous` follows from the id of `entry`, so that one holder is enough for both. */
+/** True if the ids of the two records differ only by one in time and number, so that `idBefore` can restore the first. */
 const continues = (previous: Entry, entry: Entry): boolean =>
   previous.positionSource === entry.positionSource &&
   previous.number + 1 === entry.number &&
   previous.seq + 1 === entry.seq &&
   previous.time + 1 === entry.time
 
-/** A key has a digest of its message. A numbered message is compared with the first one, if its content is still kept. */
-const describeRepeat = (holder: Entry, claim: Claim, number: number, message: NewMessage): Repeat => {
-  const distance = holder.number - number
-  const id = idBefore(holder, distance)
-  if (claim.digest !== undefined) return { id, isConflict: claim.digest !== holder.claim?.digest }
-  const first = holder.origin.at(holder.seq - distance)
-  const isOther = first?.contentBytes ? first.channel !== message.channel || first.tail !== `${message.tail}` : false
-  return { id, isConflict: isOther || number < (holder.claim?.settled ?? 0) }
+/** Compares in place, because the first messages of one batch may have hundreds of megabytes. */
+const differs = (first: Entry, { channel, tail }: NewMessage): boolean => {
+  if (first.contentBytes === 0) return false
+  const stored = first.borrow().tail
+  return stored.length !== tail.length || first.channel !== channel || `${stored}` !== `${tail}`
 }
+
+/** How many holders are searched for the one that knows the id of a number. Only a split leaves more than one. */
+const searchedMax = 16
 
 interface ClaimsContext {
   readonly orderedLog: OrderedLog
@@ -65,7 +67,7 @@ interface ClaimsContext {
   readonly holdMs: number
 }
 
-/** Returns a function that adds `seen` and `holdMs` to claims. Neighbours that share a claim go on sharing it. */
+/** Returns a function that adds `seen` and `holdMs` to claims. Consecutive messages with the same claim object get one copy. */
 export const completeClaims = (seen: number, holdMs?: number): ((claim: Claim | undefined) => Claim | undefined) => {
   let given: Claim | undefined
   let completed: Claim | undefined
@@ -87,11 +89,11 @@ export const completeClaims = (seen: number, holdMs?: number): ((claim: Claim | 
 /** The keys and producers of one store. */
 export class Claims {
   readonly #context: ClaimsContext
-  /** For each origin, the record up to which no holder is left. */
+  /** For each origin, the sequence number up to which all holders have been released. */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
-  /** The messages of a request share one claim, so their owner is looked up once. */
+  /** The numbered messages of a request share one claim object, so its owner is looked up once. */
   #recent: { readonly claim: Claim; readonly owner: ClaimOwner } | undefined
-
+  /** The producer's claim that `hold` saw last. Another one means that a new request begins. */
   #lastHeld: Claim | undefined
 
   constructor(context: ClaimsContext) {
@@ -108,7 +110,7 @@ export class Claims {
     const { database, claim, number = 0 } = message
     const holder = claim && this.#cover(database, claim, number)
     if (!claim || !holder || this.#isOver(holder, nowMs)) return undefined
-    return describeRepeat(holder, claim, number, message)
+    return this.#describe(holder, claim, message)
   }
 
   /** Returns the message that a committed record repeats. If there is none, the record becomes a holder. */
@@ -117,17 +119,42 @@ export class Claims {
     if (!claim) return undefined
     const holder = this.#cover(database, claim, number)
     if (holder && holder.time > (claim.seen ?? 0) && !this.#isOver(holder, nowMs - graceMs))
-      return describeRepeat(holder, claim, number, entry.borrow())
+      return this.#describe(holder, claim, entry.borrow())
     this.hold(entry)
     return undefined
   }
 
-  /** Makes a stored message a holder. If both sides of a split accepted its claim, the later one holds it on every node. */
+  /** A key has a digest of its message. A numbered message is compared with the first one, if that is still kept. */
+  #describe(holder: Entry, claim: Claim, message: NewMessage): Repeat {
+    const { database, number = 0 } = message
+    if (claim.digest !== undefined)
+      return { id: idOf(holder), conflict: claim.digest === holder.claim?.digest ? undefined : keyConflict }
+    const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
+    const from = this.#search(cells, number)
+    for (const cell of cells.slice(from, from + searchedMax)) {
+      const later = this.#entry(cell)
+      const distance = later.number - number
+      if (distance > later.run) continue
+      const first = later.origin.at(later.seq - distance)
+      return { id: idBefore(later, distance), conflict: first && differs(first, message) ? keyConflict : undefined }
+    }
+    // The message is stored, but its own holder is gone. The id of a later message is still a valid cursor.
+    const settled = this.#entryOrNone(cells.at(-1))?.claim?.settled ?? 0
+    return {
+      id: idOf(holder),
+      conflict: number < Math.max(settled, holder.claim?.settled ?? 0) ? settledNumber : undefined,
+    }
+  }
+
+  /**
+   * Makes a stored message a holder. If both sides of a split accepted its claim, every node keeps the same one: that
+   * which knows more ids, or else the later one in the order.
+   */
   hold(entry: Entry): void {
     const { database, claim, number } = entry
     if (!claim) return
     const isNewRequest = this.#lastHeld !== claim
-    this.#lastHeld = claim
+    if (claim.digest === undefined) this.#lastHeld = claim
     if (!isNewRequest && this.#extend(entry, claim)) return
     const owner = this.#findOwner(database, claim)
     const cells = listCells(owner.claims.get(claim.key))
@@ -137,22 +164,22 @@ export class Claims {
     const rival = next?.number === number ? next : undefined
     const isAdjacent = previous !== undefined && previous.number + 1 >= entry.since
     entry.since = Math.min(entry.since, next?.since ?? number, isAdjacent ? previous.since : number)
-    // The ranges of two sides of a split may overlap. `#cover` needs every holder in a range to know its start.
+    // The ranges of two sides of a split may overlap. Each holder within the merged range gets its start, for `#cover`.
     for (let i = rival ? index : index - 1; i >= 0 && this.#entry(cells[i] ?? 0).since > entry.since; i--)
       this.#entry(cells[i] ?? 0).since = entry.since
-    if (rival && !precedes(rival, entry)) {
+    if (rival && (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run)) {
       entry.claim = undefined
       return
     }
     entry.isHolder = true
     cells.splice(index, rival ? 1 : 0, entry.cell)
-    // A key stays for long, so it drops `seen`, and shares the text of its subject.
+    // There may be a million keys. To save memory, this copy leaves out `seen` and shares the owner's string.
     if (claim.digest !== undefined)
       entry.claim = { subject: owner.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
     const settled = isNewRequest && claim.settled ? this.#takeSettled(cells, claim.settled) : []
     if (cells.length > holdersMax) settled.push(...cells.splice(cells[0] === entry.cell ? 1 : 0, 1))
     if (isNewRequest) owner.claims.delete(claim.key)
-    owner.claims.set(claim.key, cells.length === 1 ? entry.cell : cells)
+    owner.claims.set(claim.key, cells.length === 1 ? (cells[0] as number) : cells)
     for (const cell of settled) letGo(this.#entry(cell))
     if (rival) letGo(rival)
     owner.budget.add(owner, (rival ? 0 : 1) - settled.length)
@@ -165,6 +192,7 @@ export class Claims {
     const previous = this.#entryOrNone(typeof holders === 'number' ? holders : holders?.[holders.length - 1])
     if (!previous || !continues(previous, entry)) return false
     entry.since = previous.since
+    entry.run = previous.run + 1
     entry.isHolder = true
     if (Array.isArray(holders)) holders[holders.length - 1] = entry.cell
     else claims.set(claim.key, entry.cell)
@@ -173,18 +201,19 @@ export class Claims {
   }
 
   /**
-   * Removes the holders of numbers that the producer will not repeat, as in RIFL (Lee et al., SOSP 2015). Only their ids
-   * are lost: a later holder covers the numbers, in case an old attempt wakes up in a paused node.
+   * Removes the holders of numbers that the producer will not repeat, as in RIFL (Lee et al., SOSP 2015). A later
+   * holder still covers these numbers. So an old attempt that wakes up in a paused node is refused, and not stored.
    */
   #takeSettled(cells: number[], settled: number): number[] {
     const taken: number[] = []
+    const end = this.#search(cells, settled)
     let kept = 0
-    cells.forEach((cell, i) => {
-      const { number } = this.#entry(cell)
-      if (number < settled && (this.#entryOrNone(cells[i + 1])?.since ?? settled) <= number) taken.push(cell)
+    for (let i = 0; i < end; i++) {
+      const cell = cells[i] as number
+      if ((this.#entryOrNone(cells[i + 1])?.since ?? settled) <= this.#entry(cell).number) taken.push(cell)
       else cells[kept++] = cell
-    })
-    cells.length = kept
+    }
+    cells.splice(kept, taken.length)
     return taken
   }
 
@@ -222,7 +251,7 @@ export class Claims {
     for (const cell of listCells(holders).toReversed()) this.release(this.#entry(cell))
   }
 
-  /** Returns a new, empty owner if there is none. Its budget keeps it from its first holder on. */
+  /** Returns the claims of this subject. A new, empty owner enters its budget only when it gets its first holder. */
   #findOwner(database: string, claim: Claim): ClaimOwner {
     if (this.#recent?.claim === claim && this.#recent.owner.size > 0) return this.#recent.owner
     const { subject, digest } = claim
@@ -233,7 +262,7 @@ export class Claims {
     return owner
   }
 
-  /** Returns the first holder whose range contains this number. The number of a key is 0. */
+  /** Returns the first holder whose range contains this number. A key has no numbers, so all its records count as 0. */
   #cover(database: string, claim: Claim, number: number): Entry | undefined {
     const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
     const holder = this.#entryOrNone(cells[this.#search(cells, number)])

@@ -125,6 +125,8 @@ export class Arena {
   /** The region that is being emptied, and the next text to move. */
   #leaving: Region | undefined
   #left = 0
+  /** Regions that were emptied in this step. Its effects may still borrow their bytes, so they are reused only later. */
+  readonly #freed: Region[] = []
   /** Copies of long texts that were read in this step, by cell. */
   readonly #fresh = new Map<number, string>()
   /** Texts that are too long for a region, by cell. */
@@ -171,7 +173,7 @@ export class Arena {
     return this.borrow(slab, index).toString()
   }
 
-  /** Returns a text where it lies, without its first `skip` bytes. */
+  /** Returns a text where it lies, without its first `skip` bytes. The piece is valid until the next step begins. */
   borrow(slab: TextColumns, index: number, skip = 0): Piece {
     const region = slab.regions[index] ?? noRegion
     const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
@@ -181,6 +183,11 @@ export class Arena {
 
   endStep(): void {
     if (this.#fresh.size > 0) this.#fresh.clear()
+    for (let region = this.#freed.pop(); region && spare.length < slackRegions; region = this.#freed.pop()) {
+      region.cells = new Int32Ring()
+      region.used = 0
+      spare.push(region)
+    }
   }
 
   release(slab: TextColumns, index: number): void {
@@ -232,10 +239,7 @@ export class Arena {
     this.#numbers.push(region.number)
     if (region === this.#open) this.#open = undefined
     if (region === this.#leaving) this.#leaving = undefined
-    if (spare.length === slackRegions) return
-    region.cells = new Int32Ring()
-    region.used = 0
-    spare.push(region)
+    if (this.#freed.length < slackRegions) this.#freed.push(region)
   }
 
   /** Moves some texts out of the emptiest region. */

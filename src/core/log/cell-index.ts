@@ -1,20 +1,21 @@
-// Finds the records of one origin by their sequence numbers.
+// Maps the numbers of one origin's records to their cells, which say where the record store keeps them.
 //
-// Most records are evicted long before a quiet channel's older ones, and most numbers of a JetStream log are never
-// used. So the index is a sorted list, whose memory follows the records that are held and not the range of their numbers.
+// The numbers have large gaps: a quiet channel keeps an old record while millions of newer ones come and go, and a
+// JetStream log reserves a whole range of numbers for each batch. So the index is a list sorted by number, whose memory
+// follows the records that are held and not the range of their numbers. A place is an index into that list.
 
 const leastRoom = 16
 
 export class CellIndex {
   #seqs = new Float64Array(0)
-  /** A removed record leaves a negative number: this many places, including its own, are known to be empty. */
+  /** A removed record leaves a negative number: this many places, from its own on, are known to be empty. */
   #cells = new Int32Array(0)
   /** The places in use. The first one always holds a record. */
   #start = 0
   #end = 0
   #count = 0
 
-  /** Adds a record. Its number must be higher than all others. */
+  /** Adds a record. Its number must be higher than all that were added since the last `compact`, or are held. */
   push(seq: number, cell: number): void {
     if (this.#end === this.#cells.length) this.compact()
     this.#seqs[this.#end] = seq
@@ -35,7 +36,7 @@ export class CellIndex {
     return place < this.#end ? this.#cells[place] : undefined
   }
 
-  /** Returns a number such that at most `count` records lie between `seq`, exclusive, and that number. */
+  /** Returns the number that lies `count` places after `seq`, or Infinity. So at most `count` records are held up to there. */
   limit(seq: number, count: number): number {
     const place = this.#skipRemoved(this.#search(seq + 1)) + count - 1
     return place < this.#end ? (this.#seqs[place] ?? 0) : Number.POSITIVE_INFINITY
@@ -65,7 +66,10 @@ export class CellIndex {
     this.#end = end
   }
 
-  /** Returns the first place with at least this number. Where numbers are consecutive, the bounds meet at once. */
+  /**
+   * Returns the first place with at least this number. Numbers rise by at least one for each place, which narrows the
+   * binary search. Without gaps, no step of it is left.
+   */
   #search(seq: number): number {
     const seqs = this.#seqs
     const last = this.#end - 1

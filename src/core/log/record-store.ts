@@ -43,7 +43,7 @@ export class Slab {
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
   /** 1 for a holder. See `Claims`. */
   readonly held = new Uint8Array(slabCells)
-  /** These columns are created for the first record that needs them. `numbers` has `number` and `since` in turn. */
+  /** These columns are created for the first record that needs them. `numbers` has `number`, `since` and `run` in turn. */
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
   /** The free cells. The lowest ones are used first. */
@@ -319,16 +319,25 @@ export class Entry {
 
   /** As in `NewMessage`, and 0 for a record without a producer. */
   get number(): number {
-    return this.slab.numbers?.[2 * this.index] ?? 0
+    return this.slab.numbers?.[3 * this.index] ?? 0
   }
 
   /** As in `Terms`. */
   get since(): number {
-    return this.slab.numbers?.[2 * this.index + 1] ?? 0
+    return this.slab.numbers?.[3 * this.index + 1] ?? 0
   }
 
   set since(since: number) {
-    if (this.slab.numbers) this.slab.numbers[2 * this.index + 1] = since
+    if (this.slab.numbers) this.slab.numbers[3 * this.index + 1] = since
+  }
+
+  /** As in `Terms`. */
+  get run(): number {
+    return this.slab.numbers?.[3 * this.index + 2] ?? 0
+  }
+
+  set run(run: number) {
+    if (this.slab.numbers) this.slab.numbers[3 * this.index + 2] = run
   }
 
   /** As in `Terms`. */
@@ -345,6 +354,7 @@ export class Entry {
     this.positionSource = copy.position
     this.claim = copy.claim
     this.since = copy.since ?? this.number
+    this.run = copy.run ?? 0
     if (copy.tail === '') this.strip()
   }
 
@@ -404,9 +414,9 @@ export class Entry {
   copy(nowMs: number): ReplicatedRecord {
     const copy = this.record() as Unfinished<ReplicatedRecord>
     copy.ageMs = Math.max(0, nowMs - this.bornMs)
-    const { position, since, number } = this
+    const { position, claim, since, run, number } = this
     if (position !== undefined) copy.position = position
-    if (this.isHolder && since < number) copy.since = since
+    if (claim && since < number) Object.assign(copy, { since, run })
     return copy
   }
 }
@@ -430,14 +440,15 @@ export const entryOf = (
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(message)
   slab.channelRefs[index] = channelRef
-  const { head, tail, claim, number = 0, since = number, attributes, ttlMs = -1, more = 0 } = message
+  const { head, tail, claim, number = 0, since = number, run = 0, attributes, ttlMs = -1, more = 0 } = message
   slab.headLengths[index] = head.length
   slab.ttls[index] = ttlMs
   slab.mores[index] = more
   slab.claims[index] = claim
-  if (number > 0) slab.numbers ??= new Float64Array(2 * slabCells)
-  if (slab.numbers) slab.numbers[2 * index] = number
+  if (number > 0) slab.numbers ??= new Float64Array(3 * slabCells)
+  if (slab.numbers) slab.numbers[3 * index] = number
   entry.since = since
+  entry.run = run
   if (attributes !== undefined) {
     slab.attributes ??= new Array<string | undefined>(slabCells).fill(undefined)
     slab.attributes[index] = attributes

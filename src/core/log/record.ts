@@ -77,6 +77,8 @@ export interface OwnedMessage extends NewMessage {
 export interface Terms {
   /** In a copy of a holder: all messages of its producer from this number up to its own are stored. */
   readonly since?: number
+  /** In a copy of a holder: this many of those messages directly precede it in the order, so their ids follow from its own. */
+  readonly run?: number
   /** In the first record of a batch: the number of records that follow. */
   readonly more?: number
 }

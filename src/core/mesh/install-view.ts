@@ -67,7 +67,7 @@ export const adoptFetched = (mesh: InstallContext): void => {
 const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
   const { id, decided, to } = decision
   const end = Math.min(to, Math.max(closed.find(({ origin }) => origin === id)?.seq ?? to, decided))
-  for (let next = end + 1; next <= to; next++) orderedLog.get(id)?.drop(next)
+  for (const { origin, seq } of orderedLog.get(id)?.between(end, to) ?? []) origin.drop(seq)
   return { ...decision, to: end }
 }
 
@@ -133,7 +133,7 @@ const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void 
 const passHoles = (orderedLog: OrderedLog, id: NodeId, to: number, time: number): void => {
   const origin = orderedLog.get(id)
   if (origin === undefined) return
-  let seq = origin.committed
-  while (seq < Math.min(to, origin.received) && origin.at(seq + 1) === undefined) seq++
+  const end = Math.min(to, origin.received)
+  const seq = (origin.next(origin.committed, end)?.seq ?? end + 1) - 1
   if (seq > origin.committed && origin.timeAt(seq) <= time) orderedLog.advanceTo(origin, seq)
 }

@@ -322,7 +322,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // The row goes with each heartbeat, because it may be lost like any message.
     if (this.gossip.tick()) this.replication.replicator.touch()
     if (ms >= this.#nextCheckMs) this.#check(ms)
-    this.publishing.expire(ms)
+    // On a single node, a request that has waited for its predecessor needs no confirmation that would commit it.
+    if (this.publishing.expire(ms)) this.replication.commit()
     this.replication.flush()
   }
 

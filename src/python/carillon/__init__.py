@@ -36,6 +36,12 @@ _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_u
 _AVOID_SECONDS = 60
 
 
+# Counts the forks that led to this process, because it may have got the process id of an ancestor that has ended.
+_forks: list[None] = []
+if hasattr(os, 'register_at_fork'):
+    os.register_at_fork(after_in_child=lambda: _forks.append(None))
+
+
 class CarillonError(Exception):
     """Programs can rely on `code`. `status` is the HTTP status of a final refusal, and `keys` are those of a publish."""
 
@@ -212,7 +218,7 @@ class Client:
         # One lock for each process: after a fork, nobody would release a lock that another thread held.
         self._token_locks: dict[int, threading.Lock] = {}
         # The ids and next numbers of idle producers, for each process: after a fork, two would use the same numbers.
-        self._producers: dict[int, list[tuple[str, int]]] = {}
+        self._producers: dict[tuple[int, int], list[tuple[str, int]]] = {}
 
     def publish(self, channel: str | Iterable[str], message: dict[str, Any], key: str | None = None,
                 timeout: float = 30, min_copies: int = 1, *, ttl: float | None = None) -> Published:
@@ -229,7 +235,7 @@ class Client:
         """Publish up to 1,000 `(channel, message)` or `(channel, message, key)`, all or none. Raises like publish()."""
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
         items, keys = [], []
-        idle = self._producers.setdefault(os.getpid(), [])
+        idle = self._producers.setdefault((os.getpid(), len(_forks)), [])
         try:
             producer, sequence = idle.pop()
         except IndexError:

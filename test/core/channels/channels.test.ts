@@ -31,7 +31,7 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
   t.end()
 })
 
-t.test('an evicted message keeps its key, but not the names of its many channels', (t) => {
+t.test('an evicted message keeps its key, but not its channels', (t) => {
   const orderedLog = new OrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, { ...coreDefaults, retentionBytes: 0 })

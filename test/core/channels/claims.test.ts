@@ -146,3 +146,33 @@ test('if both sides of a split accept a key or a number, all nodes then name the
   }
   t.end()
 })
+
+test('a single node commits a request that has waited for its predecessor', (t) => {
+  const { net, send } = start()
+  const second = send(numbered(2, 2, 0))
+  send(numbered(0, 2))
+  net.pass(5)
+  t.equal(second()?.ok, true)
+  t.end()
+})
+
+test('a repeat never gets an id that no message has', (t) => {
+  const { publish } = start()
+  const [first] = [numbered(0, 1), numbered(1, 1, 0), numbered(2, 1, 1)].map((messages) => publish(messages))
+  t.ok(first?.ok)
+  t.match(publish(numbered(0, 1)), { code: 'key_conflict', reason: /settled/ })
+  t.end()
+})
+
+test('after a split, a retry finds its id although the other side has stored its neighbours', (t) => {
+  const { net, nodes, publish } = start({}, ['a', 'b'])
+  const [a, b] = nodes
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  const ids = idsOf(publish(numbered(0, 4)))
+  publish([0, 2, 3].flatMap(retried), b)
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  for (const node of [a, b]) t.same(idsOf(publish(retried(1), node)), [ids[1]])
+  t.end()
+})

@@ -145,3 +145,13 @@ test('a very long text takes no region', (t) => {
   t.throws(() => store.read(held), /let go/)
   t.end()
 })
+
+test('borrowed bytes stay unchanged until the step ends, although their region is free', (t) => {
+  const store = new Store()
+  const { slab, index } = store.hold('first')
+  const borrowed = store.arena.borrow(slab, index)
+  store.arena.release(slab, index)
+  store.hold('other')
+  t.equal(borrowed.toString(), 'first')
+  t.end()
+})
