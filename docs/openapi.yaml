@@ -458,12 +458,10 @@ components:
       anyOf: [{ type: string, maxLength: 256 }, { type: integer, minimum: 0 }]
     SubscribeFrame:
       type: object
-      required: [type]
-      anyOf: [{ required: [id] }, { required: [subscription] }]
+      required: [type, subscription]
       properties:
         type: { const: subscribe }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
-        id: { $ref: '#/components/schemas/RequestId' }
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
@@ -471,14 +469,10 @@ components:
         from: { $ref: '#/components/schemas/From' }
     UnsubscribeFrame:
       type: object
-      required: [type]
-      anyOf: [{ required: [id, channels] }, { required: [id, patterns] }, { required: [subscription] }]
+      required: [type, subscription]
       properties:
         type: { const: unsubscribe }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
-        id: { $ref: '#/components/schemas/RequestId' }
-        channels: { $ref: '#/components/schemas/Channels' }
-        patterns: { $ref: '#/components/schemas/Patterns' }
     AuthenticateFrame:
       type: object
       required: [type, id, token]
@@ -502,7 +496,6 @@ components:
       properties:
         type: { const: subscribed }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
-        id: { $ref: '#/components/schemas/RequestId' }
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
         patterns: { $ref: '#/components/schemas/Patterns' }
         cursor: { $ref: '#/components/schemas/Cursor' }
@@ -513,9 +506,6 @@ components:
       properties:
         type: { const: unsubscribed }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
-        id: { $ref: '#/components/schemas/RequestId' }
-        channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
-        patterns: { $ref: '#/components/schemas/Patterns' }
     AuthenticatedFrame:
       type: object
       additionalProperties: false

@@ -18,7 +18,7 @@ export class ApiKey extends Permissions {
     key: string,
     claims: Claims,
   ) {
-    super(claims)
+    super({ databases: '*', ...claims })
     this.digest = digestOf(key)
   }
 }

@@ -105,6 +105,8 @@ export interface FetchedKeys {
 }
 
 const refreshMsMin = 1000
+/** The pause is this short while there are no keys at all, because nobody can log in until there are. */
+const firstPauseMs = 1000
 
 /**
  * Fetches keys from a URL, again after `cacheMs`, and when a token names an unknown key. Tokens of known keys never
@@ -120,6 +122,8 @@ export class RemoteKeys implements KeySource {
   readonly #checkedIds = new LRUCache<string, true>({ max: 256 })
   #fetching: Promise<void> | undefined
   #pausedUntilMs = 0
+  /** Why the last request failed. It stands for all tokens that come during the pause. */
+  #failure: KeysUnavailable | undefined
   #changed = (): void => {}
   #failed = (_why: string): void => {}
   #timer: NodeJS.Timeout | undefined
@@ -133,9 +137,10 @@ export class RemoteKeys implements KeySource {
 
   async #lookFor(header: TokenHeader): Promise<readonly Key[]> {
     const id = String(header.kid)
-    const mayFetch = !this.#set || this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
+    const mayFetch = this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
     if (mayFetch && (await this.#refresh())) this.#checkedIds.set(id, true)
-    const keys = matchingKeys(this.#set ?? [], header)
+    if (!this.#set) throw this.#failure
+    const keys = matchingKeys(this.#set, header)
     if (keys.length > 0 || this.#checkedIds.has(id)) return keys
     throw new BusError('auth_unavailable', 'the key of the token is not known yet, and the node cannot look for it now')
   }
@@ -144,7 +149,8 @@ export class RemoteKeys implements KeySource {
   fetch(): Promise<void> {
     this.#fetching ??= this.#request().finally(() => {
       this.#fetching = undefined
-      this.#pausedUntilMs = performance.now() + this.options.pauseMs
+      this.#pausedUntilMs =
+        performance.now() + Math.min(this.options.pauseMs, this.#set ? Number.POSITIVE_INFINITY : firstPauseMs)
     })
     return this.#fetching
   }
@@ -194,7 +200,9 @@ export class RemoteKeys implements KeySource {
       if (response.status !== 200) throw new Error(`status ${response.status} in place of 200`)
       this.#take({ url, text, atMs })
     } catch (error) {
-      throw new KeysUnavailable(`--jwks-url fails: ${messageOf((error as Error).cause ?? error)}`, { cause: error })
+      const why = messageOf((error as Error).cause ?? error)
+      this.#failure = new KeysUnavailable(`--jwks-url fails: ${why}`, { cause: error })
+      throw this.#failure
     }
   }
 

@@ -29,7 +29,7 @@ export class Patterns {
 }
 
 const nothing = new Patterns([])
-const everything = new Patterns(['*'])
+const mainOnly = new Patterns(['main'])
 
 /** The claims of a token, or the settings of an API key. */
 export interface Claims {
@@ -63,16 +63,19 @@ export class Permissions implements Identity {
   readonly info: unknown
   readonly isAdmin: boolean
   readonly subject: string | undefined
+  readonly payer: string | undefined
 
   /** Throws BusError for invalid claims. */
   constructor(claims: Claims) {
     this.publish = patternsOf(claims, 'publish') ?? nothing
     this.subscribe = patternsOf(claims, 'subscribe') ?? nothing
-    this.databases = patternsOf(claims, 'databases') ?? everything
+    this.databases = patternsOf(claims, 'databases') ?? mainOnly
     this.readsPatterns = claims.patterns === true
     this.info = claims.info
     this.isAdmin = claims.admin === true
     this.subject = idOf(claims, 'sub')
+    // The databases of the token count, and not that of a request. Otherwise one token could have many budgets.
+    this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
   }
 
   /** Throws BusError if the client has this right for no channel of the database. */
@@ -82,7 +85,10 @@ export class Permissions implements Identity {
       throw refusing(this, insufficient(`the token has no right to ${action}`))
     }
     if (right !== 'admin' && !this.databases.allow(database))
-      throw refusing(this, insufficient('the token is for other databases'))
+      throw refusing(
+        this,
+        insufficient(`the token is not for this database: add ${quoted(database)} to its claim "databases"`),
+      )
   }
 
   /** Every token gets a ticket and the addresses of the nodes. */

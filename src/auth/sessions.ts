@@ -20,16 +20,22 @@ export type Authenticate = (
   request: SessionRequest,
 ) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
 
+/** With `authCache: 0`, polls still wait this long. Otherwise their clients would ask without a pause. */
+const waitMinMs = 1000
+
 class Session extends Permissions {
   readonly text: string
 
-  constructor(claims: TokenClaims) {
+  constructor(
+    claims: TokenClaims,
+    readonly waitMaxMs: number,
+  ) {
     super(claims)
     this.text = JSON.stringify(claims)
   }
 }
 
-/** Asks the program about each request, and about each open stream after `authCache` seconds. */
+/** Asks the program about each request, and about each open stream and poll after `authCache` seconds. */
 export class SessionAuthenticator implements Authenticator {
   readonly validMs: number
   readonly #isTls: boolean
@@ -63,7 +69,7 @@ export class SessionAuthenticator implements Authenticator {
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
     const claims = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!claims) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
-    const session = new Session(claims)
+    const session = new Session(claims, Math.max(this.validMs, waitMinMs))
     // The client connects again, and then gets the channels that it may still have.
     if (caller.known instanceof Session && caller.known.text !== session.text)
       throw invalidToken('the rights of the session have changed')

@@ -12,7 +12,7 @@ export interface TokenClaims {
   readonly patterns?: boolean
   /** What lists of members show about the user: at most 512 bytes as JSON. */
   readonly info?: object
-  /** Default: all. */
+  /** Patterns of the databases that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly databases?: string | readonly string[]
   /** May see the state of the nodes. */
   readonly admin?: boolean

@@ -86,7 +86,7 @@ export const command = (): Command =>
     .option('--publish <pattern...>', 'channels that the token may publish to', [])
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
     .option('--patterns', 'the token may subscribe to patterns that --subscribe covers')
-    .option('--databases <pattern...>', 'databases of the token; default: all', [])
+    .option('--databases <pattern...>', 'databases of the token; default: main', [])
     .option('--admin', 'the token may see the state of the nodes', false)
     .option('--subject <text>', 'user of the token (sub)')
     .option('--info <json>', 'what others see of the subject in a room', objectFrom)

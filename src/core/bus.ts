@@ -1,4 +1,4 @@
-import type { ChannelList, Effect, Input, Now, Report, Status, Subscriber } from './protocol.js'
+import type { ChannelList, Effect, Input, Membership, Now, Report, Status, Subscriber } from './protocol.js'
 
 /** What the client port may use of the node. */
 export interface InnerBus {
@@ -11,12 +11,14 @@ export interface InnerBus {
   status(): Status
   /** Lists the first channels whose names contain `match`. */
   listChannels(match: string): ChannelList
+  /** Returns how many of these memberships are joins, and not renewals or reconnects. */
+  countJoins(database: string, memberships: readonly Membership[]): number
   report(report: Report): void
 }
 
 /** Receives the results of a request. Every subscriber and publisher of the client port implements it. */
 export interface ResultHandler extends Subscriber {
-  /** Takes one of the effects `answer`, `push`, `subscribed`, `resubscribed`, `refuse` and `published`. */
+  /** Takes one of the effects `answer`, `push`, `subscribed`, `deferred`, `refuse` and `published`. */
   settle(effect: Effect): void
 }
 

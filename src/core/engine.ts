@@ -1,14 +1,16 @@
 import { listChannels } from './channels/channel-list.js'
 import type { PresenceListener } from './channels/channels.js'
 import type { MessageStore } from './channels/message-store.js'
+import { leaseDatabaseOf, leaseName } from './channels/names.js'
 import { Usage } from './channels/usage.js'
+import type { Refusal } from './errors.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
 import type { NodeInfo } from './peer-messages.js'
 import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
-import type { ChannelList, Effect, Input, Now, Poll, Publish, Resubscribe, Status, Subscriber } from './protocol.js'
+import type { ChannelList, Effect, Input, Membership, Now, Poll, Publish, Status, Subscriber } from './protocol.js'
 import { stopping } from './publishing.js'
 import { Results } from './results.js'
 
@@ -49,8 +51,8 @@ export interface ReplicatedLog {
   readonly nextMs: number
   /** Set on the one node that publishes the lists of presence. It changes with the nodes that share its order. */
   readonly announcerTerm: string | undefined
-  /** Returns the messages of this database, if the node has them. */
-  storeOf(database: string): MessageStore | undefined
+  /** Returns the messages of this database, if the node has them. With `open`, it begins to read them. */
+  storeOf(database: string, open?: boolean): MessageStore | undefined
   /** Starts a step. */
   begin(now: Now): void
   publish(publish: Publish): void
@@ -58,8 +60,6 @@ export interface ReplicatedLog {
   cancel(subscriber: Subscriber): void
   /** Sends these open streams their current cursor. */
   refreshCursors(subscribers: readonly Subscriber[]): void
-  /** Changes the channels of an open stream. */
-  resubscribe(change: Resubscribe): void
   receive(input: LogInput): void
   tick(): void
   /** Ends requests that would wait for something other than a message. */
@@ -127,6 +127,11 @@ export class Engine {
     return this.#log.stores.reduce((sum, { subscribers }) => sum + subscribers.waiting, 0)
   }
 
+  /** The work that the last step has done for subscribers. See `Results.work`. */
+  get work(): number {
+    return this.#results.work
+  }
+
   /** After `leave`: false while other nodes still need this one. */
   get hasLeft(): boolean {
     return this.#log.hasLeft
@@ -147,6 +152,7 @@ export class Engine {
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
     this.#results.nowMs = now.ms
+    this.#results.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
     for (const { orderedLog } of this.#log.stores) orderedLog.slabs.endStep()
@@ -163,11 +169,9 @@ export class Engine {
     const log = this.#log
     switch (input.type) {
       case 'publish':
-        if (log.draining) this.#results.refuse(input, stopping)
-        else log.publish(input)
+        this.#publish(input)
         break
       case 'poll':
-      case 'resubscribe':
         this.#subscribe(input)
         break
       case 'cancel':
@@ -196,17 +200,39 @@ export class Engine {
     }
   }
 
-  #subscribe(request: Poll | Resubscribe): void {
+  /** A payer is charged at the node that it has asked, even if that is an observer. The log never learns who it is. */
+  #publish(publish: Publish): void {
+    const { messages, payer } = publish
+    const charged = payer === undefined ? undefined : this.#reserve(messages[0]?.database ?? '', messages, payer)
+    const refusal = this.#log.draining ? stopping : charged
+    if (refusal) this.#results.refuse(publish, refusal)
+    else this.#log.publish(publish)
+  }
+
+  #subscribe(poll: Poll): void {
     const log = this.#log
     try {
-      if (request.type === 'resubscribe') log.resubscribe(request)
-      else if (log.draining) this.#results.refuse(request, stopping)
-      else log.poll(request)
-      if (request.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(request)
+      const refusal = log.draining ? stopping : this.#reserveRooms(poll)
+      if (refusal) {
+        log.cancel(poll.subscriber)
+        this.#results.refuse(poll, refusal)
+      } else log.poll(poll)
+      if (poll.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(poll)
     } catch (error) {
-      log.cancel(request.subscriber)
-      this.#results.contain(error, [request.subscriber])
+      log.cancel(poll.subscriber)
+      this.#results.contain(error, [poll.subscriber])
     }
+  }
+
+  #reserveRooms({ subscriber: { payer }, database, memberships }: Poll): Refusal | undefined {
+    if (!memberships) return undefined
+    const leases = memberships.map(({ channel, id }) => ({ channel: leaseName(channel, id) }))
+    return this.#reserve(leaseDatabaseOf(database), leases, payer) ?? this.#reserve(database, memberships, payer)
+  }
+
+  #reserve(database: string, items: readonly { readonly channel: string }[], payer?: string): Refusal | undefined {
+    if (!this.#log.serves) return undefined
+    return this.#log.storeOf(database, true)?.channels.reserve(database, items, payer, this.#results.nowMs)
   }
 
   #tick(nowMs: number): void {
@@ -215,7 +241,6 @@ export class Engine {
     if (isDue) this.#sweptMs = nowMs
     for (const store of this.#log.stores) {
       if (isDue) store.sweep(nowMs)
-      store.subscribers.catchUp()
       store.subscribers.expire(nowMs)
     }
     if (isDue && this.ready) this.#publishPresence(nowMs)
@@ -256,6 +281,10 @@ export class Engine {
       gauges.retained_bytes += channels.bytes
     }
     return gauges
+  }
+
+  countJoins(database: string, memberships: readonly Membership[], now: Now): number {
+    return this.#leases.countJoins(database, memberships, now.ms)
   }
 
   listChannels(match: string, now: Now): ChannelList {

@@ -39,7 +39,7 @@ export type Limit =
   | 'subscriptions'
   | 'streams'
   | 'channels'
-  | 'patterns'
+  | 'budget'
   | 'memory'
   | 'databases'
   | 'history'
@@ -58,11 +58,39 @@ export interface Circumstances {
   readonly retryAfterSeconds?: number | undefined
 }
 
+/** The codes and limits with which the core refuses a request. Peers send their indexes, so add new ones at the end. */
+export const refusalCodes = [
+  'not_ready',
+  'draining',
+  'overloaded',
+  'too_few_copies',
+  'key_conflict',
+  'outcome_unknown',
+  'internal',
+  'too_many_requests',
+  'bad_request',
+  'bad_cursor',
+  'too_large',
+] as const satisfies readonly Code[]
+
+export const refusalLimits = [
+  undefined,
+  'channels',
+  'publish_queue',
+  'unacknowledged_bytes',
+  'memory',
+  'budget',
+  'subscribers',
+  'subscriptions',
+  'databases',
+  'history',
+] as const satisfies readonly (Limit | undefined)[]
+
 /** Why the core does not take a request. */
 export interface Refusal {
-  readonly code: Code
+  readonly code: (typeof refusalCodes)[number]
   readonly reason: string
-  readonly limit?: Limit | undefined
+  readonly limit?: (typeof refusalLimits)[number]
 }
 
 /** The result of a publish. */
@@ -75,13 +103,7 @@ export type Outcome =
       readonly duplicates: readonly boolean[]
     }
   /** `unknown`: the message may still be delivered, so retry with the same key. Otherwise nothing was published. */
-  | {
-      readonly ok: false
-      readonly code: Code
-      readonly reason: string
-      readonly unknown: boolean
-      readonly limit?: Limit | undefined
-    }
+  | (Refusal & { readonly ok: false; readonly unknown: boolean })
 
 export const keyConflict: Refusal = {
   code: 'key_conflict',
@@ -98,7 +120,7 @@ export const internalError: Refusal = {
   reason: "internal server error; the node's log has the details",
 }
 
-export const overloaded = (limit: Limit, reason: string): Refusal => ({ code: 'overloaded', reason, limit })
+export const overloaded = (limit: Refusal['limit'], reason: string): Refusal => ({ code: 'overloaded', reason, limit })
 
 /** An error with a stable code, for mistakes of users and peers. Bugs throw ordinary errors. */
 export class BusError extends Error {
@@ -120,5 +142,8 @@ export class BusError extends Error {
 export const shareHint = 'each database and each subject has a share of this limit'
 
 /** `reason` is for all limits but `memory`. */
-export const overQuota = (limit: Limit, reason: string): Refusal =>
+export const overQuota = (limit: Refusal['limit'], reason: string): Refusal =>
   overloaded(limit, `${limit === 'memory' ? 'the memory is full' : reason}; ${shareHint}`)
+
+/** Refuses a subject that has used up its own budget. Its status is 429, so that no proxy takes the node for broken. */
+export const overBudget = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'budget' })

@@ -49,7 +49,7 @@ export const coreDefaults = {
   unacknowledgedBytes: 64 * 2 ** 20,
   /** Maximum number of publishes that wait for a view. */
   queueMax: 10_000,
-  /** Heap for channels, keys, polls and streams, beyond which new ones are refused; 0 sets no limit. */
+  /** Heap for channels, polls and streams, beyond which new ones are refused; 0 sets no limit. */
   memoryBytes: 0,
   subscribersMax: 100_000,
   /** Channels of all polls and streams that wait: each subscriber counts once for each of its channels. */
@@ -67,14 +67,10 @@ export const coreDefaults = {
   frameBytes: 256 * 1024,
   /** Maximum number of messages that a stream gets at once. The rest follows immediately. */
   streamBatchMax: 1000,
-  /** Patterns of a database whose text before the first star begins one name. A publish tests each of them. */
-  patternsPerPrefix: 256,
-  /** Names that new patterns and `last` may visit in a minute, for one subject or else one database. */
-  visitsPerMinute: 2_000_000,
-  /** A pattern lists its channels up to this number. Beyond it, reading the log is faster than merging their rings. */
+  /** The work after which a step defers the rest of a request, or further subscribers. See `Results.work`. */
+  stepWorkMax: 10_000,
+  /** Beyond this many channels of patterns, reading the log is faster than merging their rings. */
   patternChannelsMax: 256,
-  /** Records that one poll of a pattern looks at. If none matches, it answers at once with a later cursor. */
-  scannedMax: 10_000,
   /** Channels from which one `last` takes messages. */
   lastChannelsMax: 10_000,
   /** A member stays this long after the last sign of its client, and this long after its connection has closed. */

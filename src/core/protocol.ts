@@ -1,4 +1,4 @@
-import type { Code, Limit, Outcome } from './errors.js'
+import type { Outcome, Refusal } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream/port.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
@@ -20,6 +20,8 @@ export interface Publish {
   readonly messages: readonly NewMessage[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number
+  /** As in `Subscriber`. It pays for the channels that the messages create. */
+  readonly payer?: string | undefined
 }
 
 /** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
@@ -29,14 +31,8 @@ export interface Subscriber {
   readonly headBytes?: number
   /** All subscribers of one subject share a part of the limits. */
   readonly identity?: { readonly subject?: string | undefined } | undefined
-}
-
-/** Other channels for an open stream. It costs as much as it changes, however many channels the stream has. */
-export interface Resubscribe extends Pick<Poll, 'subscriber' | 'database' | 'memberships'> {
-  readonly type: 'resubscribe'
-  /** The stream may have some of them already. */
-  readonly add: readonly string[]
-  readonly remove: readonly string[]
+  /** Whose budget pays for what the node keeps for it. Undefined for API keys, and without access control. */
+  readonly payer?: string | undefined
 }
 
 export type { Outcome } from './errors.js'
@@ -78,7 +74,7 @@ export interface Poll {
    */
   readonly lenientMs?: number | undefined
   /** Maximum size of the messages in the answer, instead of the option `answerBytes`. One message always fits. */
-  readonly bytes?: number
+  readonly bytes?: number | undefined
   /**
    * Opens a stream. The subscriber receives `subscribed` once it has all messages, and then `push` for new ones, until
    * it cancels or polls again. An `answer` ends the stream, and the subscriber continues with a poll from its cursor.
@@ -103,7 +99,6 @@ export type Input =
   | Poll
   /** The subscriber is gone. `isMoved`: the node has sent it elsewhere, so it stays present in its rooms. */
   | { readonly type: 'cancel'; readonly subscriber: Subscriber; readonly isMoved?: boolean }
-  | Resubscribe
   /** Sends these streams their current cursor. Cursors expire, even if no message comes. */
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
   /** A message of an authenticated peer, over its own link. */
@@ -174,21 +169,13 @@ export type Effect =
     }
   /** The stream reads missed messages first. Keep these `channels`, as for `subscribed`: the core shares them. */
   | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
-  /** An open stream has these channels more, from this cursor on. */
-  | {
-      readonly type: 'resubscribed'
-      readonly subscriber: Subscriber
-      readonly cursor: string
-      readonly added: readonly string[]
-    }
+  /**
+   * The step has done all the work that it may do, so each of these subscribers must poll again when its turn has come.
+   * A waiting poll continues from `cursor`, if there is one. Until then it receives nothing.
+   */
+  | { readonly type: 'deferred'; readonly subscribers: readonly Subscriber[]; readonly cursor?: string }
   /** The poll was refused. */
-  | {
-      readonly type: 'refuse'
-      readonly subscriber: Subscriber
-      readonly code: Code
-      readonly reason: string
-      readonly limit?: Limit | undefined
-    }
+  | ({ readonly type: 'refuse'; readonly subscriber: Subscriber } & Refusal)
   | { readonly type: 'published'; readonly publisher: Publisher; readonly outcome: Outcome }
   /** Connect to this peer, and keep trying until `forget`. */
   | { readonly type: 'dial'; readonly peer: NodeId; readonly address: string }

@@ -1,6 +1,8 @@
 import type { Channels } from './channels/channels.js'
 import type { Repeat } from './channels/claims.js'
-import { internalError, overloaded, overQuota, type Refusal } from './errors.js'
+import { isLeaseDatabase, isPresenceName } from './channels/names.js'
+import { reserve } from './channels/usage.js'
+import { internalError, overloaded, type Refusal } from './errors.js'
 import { idOf } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
@@ -191,7 +193,7 @@ export class Publishing {
     try {
       repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
       const conflict = repeats.find((repeat) => repeat?.conflict)?.conflict
-      refusal = this.#context.refusal() ?? this.#refusalOf(publish) ?? conflict
+      refusal = this.#context.refusal() ?? conflict ?? this.#refusalOf(publish)
     } catch (error) {
       results.contain(error)
     }
@@ -223,10 +225,14 @@ export class Publishing {
     const channels = this.#context.channels()
     const copies = this.#context.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
-    if (this.#context.unconfirmedBytes() + sizeOfAll(messages) > options.unacknowledgedBytes)
+    const [bytes, max] = [sizeOfAll(messages), options.unacknowledgedBytes]
+    const room = max - this.#context.unconfirmedBytes()
+    if (bytes > room || (room < max * reserve.share && bytes > max * reserve.smallShare))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
-    const limit = channels.reserve(messages, results.nowMs)
-    return limit && overQuota(limit, 'there are too many channels')
+    // Leases and lists were admitted when their members joined. A refusal here would hit all members of the batch.
+    const [{ database = '', channel = '' } = {}] = messages
+    if (isLeaseDatabase(database) || isPresenceName(channel)) return undefined
+    return channels.reserve(database, messages, undefined, results.nowMs)
   }
 
   #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {

@@ -52,6 +52,8 @@ export class OwnPublisher {
 export class Results {
   /** The time of the current step, by the monotonic clock. */
   nowMs = 0
+  /** What the current step has done for subscribers. One unit is a record that was passed, or a name that was compared. */
+  work = 0
   readonly counters = {
     published: 0,
     committed: 0,

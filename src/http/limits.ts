@@ -20,8 +20,7 @@ export const httpDefaults = {
   /** Patterns of one subscriber, and stars in a pattern. 400 */
   patternsPerRequest: 32,
   starsPerPattern: 8,
-  /** Presence channels in which one subscriber is a member; the member's id; its info as JSON. 400 */
-  membershipsPerRequest: 32,
+  /** The id of a member of a room, and its info as JSON. 400 */
   memberBytes: 128,
   infoBytes: 512,
   /** A member's poll waits half of this at most, and its event stream lasts twice as long. */

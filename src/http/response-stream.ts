@@ -1,9 +1,8 @@
-import type { From } from '../core/protocol.js'
 import { type Body, framed } from '../runtime/rope.js'
 import type { Protocol } from './connections/connection.js'
 import { type ErrorResponse, errorResponseOf } from './errors.js'
 import type { HttpOptions } from './limits.js'
-import type { Authorized, HttpRequest } from './request.js'
+import type { HttpRequest } from './request.js'
 import { type End, type Format, Stream, type Streams, type StreamTransport, type TransportCounts } from './stream.js'
 
 /** Everything that a `ResponseStream` writes. */
@@ -43,12 +42,7 @@ export class ResponseStream implements StreamTransport, Protocol {
     request.connection.proceed()
   }
 
-  follow({ channels, memberships }: Authorized, from: From = 'now'): void {
-    this.stream.memberships = memberships
-    this.stream.follow(channels, from)
-  }
-
-  /** Sends the head. `follow` does that itself. */
+  /** Sends the head. `started` does that itself. */
   begin(first: Body): void {
     this.#hasBegun = true
     this.request.connection.protocol = this

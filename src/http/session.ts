@@ -72,7 +72,7 @@ export class HttpSession implements Protocol {
   }
 
   get canMove(): boolean {
-    return !this.connection.isLeaving && this.request?.isPolling === true && !this.request.hasNoPosition
+    return !this.connection.isLeaving && this.request?.poll?.hasNoPosition === false
   }
 
   /** When the client came to this node. An HTTP proxy chooses a node for each poll, and shares its connections among clients. */
@@ -83,7 +83,7 @@ export class HttpSession implements Protocol {
   /** Answers the poll with a cursor and closes the connection, so that even a TCP balancer chooses a node again. */
   move(): void {
     this.connection.isLeaving = true
-    this.request?.stopWaiting()
+    this.request?.poll?.stopWaiting()
   }
 
   get deadlineMs(): number {
@@ -196,8 +196,8 @@ export class HttpSession implements Protocol {
   inputEnded(): void {
     const { request, connection } = this
     if (request ? request.missingBytes > 0 : this.#parser) this.#breakOff(incomplete)
-    else if (request?.isPolling && connection.hasInput) request.stopWaiting()
-    else if (!request || request.isPolling || (request.stream && !request.answered)) connection.close()
+    else if (request?.poll && connection.hasInput) request.poll.stopWaiting()
+    else if (!request || (request.stream && !request.answered)) connection.close()
   }
 
   expire(): void {

@@ -5,6 +5,7 @@ import { BusError, shareHint } from '../core/errors.js'
 import type { Answer, Effect, From, Membership } from '../core/protocol.js'
 import { type Body, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
+import type { Authorized } from './bus-request.js'
 import { readingMs } from './connections/connection.js'
 import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
 import type { HttpOptions } from './limits.js'
@@ -34,7 +35,7 @@ export interface StreamTransport {
   readonly counts: TransportCounts
   /** True if the client is known to reconnect and continue from its cursor when the node ends the stream. */
   readonly resumes?: boolean
-  /** The stream has these new channels, from this cursor on. */
+  /** The stream has begun at this cursor. */
   started(cursor: string, channels: readonly string[]): void
   /** The client has all messages up to the present. A stream from `now` has them at its start, without this call. */
   caughtUp(cursor: string): void
@@ -84,7 +85,7 @@ export class Stream implements ResultHandler {
   writtenMs: number
   subscription?: object | undefined
   channels: readonly string[] = []
-  /** Set before `follow`, if the client is a member of some of its channels. */
+  /** Set if the client is a member of some of its channels. */
   memberships: readonly Membership[] | undefined
   /** Set if this connection has a member: when its client was last checked. Messages to it prove nothing. */
   probedMs: number | undefined
@@ -101,11 +102,8 @@ export class Stream implements ResultHandler {
   /** Set for one of many subscriptions: the stream that stands for their connection. */
   readonly parent: Stream | undefined
   #children: Set<Stream> | undefined
-  #from: From = 'now'
   #hasStarted = false
   #isCatchingUp = false
-  /** New channels that the client does not know of yet. */
-  #added: readonly string[] = []
   #isSubscribed = false
 
   /** `request` has opened the stream. */
@@ -141,6 +139,10 @@ export class Stream implements ResultHandler {
     return this.request.identity
   }
 
+  get payer(): string | undefined {
+    return this.request.payer
+  }
+
   get headBytes(): number {
     return this.parent ? 0 : this.request.headBytes
   }
@@ -150,65 +152,14 @@ export class Stream implements ResultHandler {
     return this.#isSubscribed && !this.#isBehind
   }
 
-  /** A stream from `earliest` or `last` has no cursor until its first page has found room in the socket. */
-  get #position(): From {
-    return fromText(this.#cursor)
-  }
-
-  /**
-   * Subscribes to these channels in place of the current ones. Without `from` the position stays the same. `added`: the
-   * new channels.
-   */
-  follow(channels: readonly string[], from?: From, added = channels): void {
-    const before = this.channels
+  /** Subscribes to these channels. A stream does that at most once. */
+  follow({ channels, memberships }: Authorized, from: From = 'now'): void {
     this.channels = channels
-    this.#keepMemberships()
-    if (from !== undefined) this.#isCatchingUp = from !== 'now'
-    if (this.#hasStarted || added.length > 0) this.#added = added
-    this.#hasStarted = false
-    this.#from = from ?? (before.length === 0 ? 'now' : this.#position)
-    this.#isSubscribed = false
-    if (channels.length > 0) this.#poll(this.#from)
-    else this.#streams.bus.step({ type: 'cancel', subscriber: this })
-  }
-
-  /** Adds channels at the current position. */
-  add(channels: readonly string[]): void {
-    if (this.isCurrent) this.#resubscribe(channels, [])
-    else {
-      const added = channels.filter((channel) => !this.channels.includes(channel))
-      this.follow([...this.channels, ...added], undefined, added.length > 0 ? added : channels)
-    }
-  }
-
-  /** Returns the channels that the stream had. */
-  remove(channels: readonly string[]): readonly string[] {
-    const unwanted = new Set(channels)
-    const removed = this.channels.filter((channel) => unwanted.has(channel))
-    const left = this.channels.filter((channel) => !unwanted.has(channel))
-    if (!this.isCurrent || left.length === 0) this.follow(left, undefined, [])
-    else {
-      this.channels = left
-      this.#resubscribe([], removed)
-    }
-    return removed
-  }
-
-  #resubscribe(add: readonly string[], remove: readonly string[]): void {
-    this.#keepMemberships(add)
-    const {
-      memberships,
-      request: { database },
-    } = this
-    this.#streams.bus.step({ type: 'resubscribe', subscriber: this, database, memberships, add, remove })
-  }
-
-  /** The client is a member only of channels that it follows. */
-  #keepMemberships(added: readonly string[] = []): void {
-    this.memberships &&= this.memberships.filter(
-      ({ channel }) => this.channels.includes(channel) || added.includes(channel),
-    )
-    if (this.memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
+    this.memberships = memberships
+    if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
+    this.#isCatchingUp = from !== 'now'
+    this.#cursor = cursorOf(from)
+    this.#poll()
   }
 
   settle(effect: Effect): void {
@@ -223,13 +174,13 @@ export class Stream implements ResultHandler {
       case 'catching_up':
         this.channels = effect.channels
         break
-      case 'resubscribed':
-        this.channels = [...this.channels, ...effect.added]
-        this.owner.started(effect.cursor, effect.added)
+      case 'deferred':
+        this.#isSubscribed = false
+        this.#streams.resumeSoon(this)
         break
       case 'answer':
         this.#isSubscribed = false
-        this.#start(cursorOf(this.#from))
+        this.#start(this.#cursor)
         // Another subscription may have filled the socket meanwhile.
         this.#isBehind ||= effect.answer.messages.length > 0 && this.socket.writableNeedDrain
         if (!this.#isBehind) this.#deliver(effect.answer)
@@ -253,7 +204,7 @@ export class Stream implements ResultHandler {
     this.#isBehind = this.socket.writableNeedDrain
     if (this.#isBehind) return
     this.#isSubscribed = false
-    this.#poll(this.#position)
+    this.#poll()
   }
 
   /** The socket has sent everything. */
@@ -290,7 +241,8 @@ export class Stream implements ResultHandler {
     this.#streams.bus.step({ type: 'cancel', subscriber: this, isMoved: this.request.connection.isLeaving })
   }
 
-  #poll(from: From): void {
+  /** Until the first page has found room in the socket, the cursor may still be a word such as `earliest`. */
+  #poll(): void {
     const { bus, options } = this.#streams
     bus.step({
       type: 'poll',
@@ -298,7 +250,7 @@ export class Stream implements ResultHandler {
       database: this.request.database,
       channels: this.channels,
       memberships: this.memberships,
-      from,
+      from: fromText(this.#cursor),
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
       waitMs: options.heartbeatMs,
@@ -311,8 +263,7 @@ export class Stream implements ResultHandler {
     if (this.#hasStarted) return
     this.#hasStarted = true
     this.#cursor = cursor
-    if (this.#added.length > 0) this.owner.started(cursor, this.#added)
-    this.#added = []
+    this.owner.started(cursor, this.channels)
   }
 
   #markCaughtUp(cursor: string): void {
@@ -359,7 +310,7 @@ export class Streams {
   #slow = 0
   readonly #all = new Set<Stream>()
   readonly #quota: Quota
-  /** Streams that may not read missed messages while clients leave too much unread. */
+  /** Streams that may not read missed messages while their clients leave too much unread. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
@@ -421,12 +372,13 @@ export class Streams {
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
   resumeSoon(stream: Stream): void {
     if (stream.isDue) return
+    const { client } = stream.request
     stream.isDue = true
     this.context.workQueue.later(() => {
       stream.isDue = false
-      if (!this.context.connections.isBacklogged) stream.resume()
+      if (!this.context.connections.isBacklogged(client)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
-    })
+    }, client)
   }
 
   check(ms: number): void {

@@ -17,7 +17,7 @@ import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
-import type { ChannelList, Effect, Input, Report, Status } from '../core/protocol.js'
+import type { ChannelList, Effect, Input, Membership, Report, Status } from '../core/protocol.js'
 import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
@@ -311,6 +311,10 @@ export class Node implements InnerBus {
     return this.#engine.listChannels(match, clock.now())
   }
 
+  countJoins(database: string, memberships: readonly Membership[]): number {
+    return this.#engine?.countJoins(database, memberships, clock.now()) ?? 0
+  }
+
   report(report: Report): void {
     if (report.event === 'duplicate_node_name')
       this.#reportFailure(`another node of the cluster is named ${this.#self.name}: give each node a --name of its own`)
@@ -490,12 +494,12 @@ export class Node implements InnerBus {
         this.#answer(effect)
         break
       case 'push':
+      case 'deferred':
         this.#push(effect)
         break
       case 'refuse':
       case 'subscribed':
       case 'catching_up':
-      case 'resubscribed':
         this.#settle(effect.subscriber, effect)
         break
       case 'published':
@@ -528,7 +532,7 @@ export class Node implements InnerBus {
   }
 
   /** Sends messages to streams. This call site sees one class only, which lets V8 cache the method lookup. */
-  #push(effect: Extract<Effect, { type: 'push' }>): void {
+  #push(effect: Extract<Effect, { type: 'push' | 'deferred' }>): void {
     for (const subscriber of effect.subscribers)
       try {
         ;(subscriber as ResultHandler).settle(effect)

@@ -5,8 +5,8 @@ import { isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { Claim, NewMessage, Unfinished } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
+import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import type { BusRequest, PublishFormat } from '../http/request.js'
 import {
   checkChannel,
   checkKey,

@@ -2,8 +2,8 @@ import { isPresenceName, patternName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { DeliveredMessage, Membership } from '../core/protocol.js'
 import type { Identity } from '../http/access/authenticator.js'
+import { type Authorized, type BusRequest, isUnnamed } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { type Authorized, type BusRequest, isUnnamed } from '../http/request.js'
 import { checkChannel, fits, isNull, refuse, textOf, wrongType } from '../json/fields.js'
 import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
@@ -51,7 +51,7 @@ export const interestReaders = {
 }
 
 /** Returns the channels and patterns as one list for the core. Throws BusError for an invalid pattern. */
-export const namesOf = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
+const namesOf = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
   if (!patterns) return channels
   const { patternsPerRequest, starsPerPattern } = options
   if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use wider ones`)
@@ -90,8 +90,7 @@ const membershipsOf = (
   if (member === undefined) return info === undefined ? undefined : refuse('info needs member')
   const entry = entryOf(member, info, request)
   const rooms = channels.filter(isPresenceName)
-  const max = request.context.options.membershipsPerRequest
-  if (rooms.length === 0 || rooms.length > max) refuse(`member needs 1 to ${max} channels that begin with presence:`)
+  if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
   return rooms.map((channel) => ({ channel, id: member, entry }))
 }
 
@@ -102,8 +101,8 @@ export const authorize = (request: BusRequest, interest: Interest): Authorized =
 }
 
 /** Ends the poll no later than the client's session or token. */
-export const waitWithin = (waitMs: number, { untilMs }: Identity): number =>
-  untilMs === undefined ? waitMs : Math.min(waitMs, Math.max(0, untilMs - performance.now()))
+export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number =>
+  Math.min(waitMs, waitMaxMs, untilMs === undefined ? waitMs : Math.max(0, untilMs - performance.now()))
 
 /** Matches text that JSON writes unchanged. */
 const unescaped = /^[ !#-[\]-~]*$/

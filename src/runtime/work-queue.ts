@@ -1,37 +1,58 @@
+// Shares the time of the event loop among clients, so that the costly requests of one never hold up the others.
+//
+// While there is time, a request is handled at once. Otherwise it waits here, as does the rest of any work that is done
+// in slices. The clients that wait are served by deficit round robin (Shreedhar and Varghese, 1995): each is charged the
+// time that its work took, and one that has had more than the others is skipped until they have caught up. A client that
+// waits alone gets all the time. The work of one client runs in the order in which it was added.
 import { performance } from 'node:perf_hooks'
 import { Queue } from './queue.js'
 
 type Work = () => void
 
-/** Bytes of responses that one turn builds before further polls wait. */
-const turnBytes = 2 ** 17
+/** A client with work that waits. */
+interface Account {
+  readonly client: string
+  readonly tasks: Queue<Work>
+  /** Time that it has used, and that the others have not had yet. */
+  debtMs: number
+}
 
-/** If other events take longer than the budget, new connections get as much time as they, up to this many budgets. */
-const budgetsMax = 20
+/** The time that each client gets in one round. */
+const quantumMs = 0.25
 
-/**
- * Runs deferred work in small portions between other events, so that a burst never blocks new requests.
- * It takes new connections, waiting input, large bodies, large fan-outs, streams that catch up, and expired time limits.
- * The order is kept.
- */
+/** Requests that are handled at once may take this long in one turn of the event loop. */
+export const immediateMs = 1
+
+/** If other events take longer than `turnMs`, waiting work gets as much time as they, up to this many times `turnMs`. */
+const stretchMax = 20
+
+/** Work that no single client has caused, such as expired time limits. New connections are apart: there may be a flood. */
+const ownWork = { node: '\0node', connections: '\0connections' }
+
 export class WorkQueue {
-  /** True if work is waiting. New work must then wait behind it. A field, because each request reads it. */
-  isBusy = false
   readonly #options: { readonly turnMs: number }
   readonly #now: () => number
-  readonly #deferred = new Queue<Work>()
-  /** New connections alternate with other work, because a flood can bring thousands. */
-  readonly #newConnections = new Queue<Work>()
-  #isNewConnectionsTurn = false
+  readonly #accounts = new Map<string, Account>()
+  /** All accounts in the order of their turns, except for the one whose turn it is. */
+  readonly #round = new Queue<Account>()
+  #current: Account | undefined
+  /** The client whose waiting work is running. */
+  #running: string | undefined
+  #waiting = 0
   #immediate: NodeJS.Immediate | undefined
   #untilMs: number | undefined
-  #spentBytes = 0
+  #spentMs = 0
   /** When the last turn ended, if it left work. */
   #endedMs = Number.POSITIVE_INFINITY
 
   constructor(options: { readonly turnMs: number }, now: () => number = () => performance.now()) {
     this.#options = options
     this.#now = now
+  }
+
+  /** True if work is waiting. */
+  get isBusy(): boolean {
+    return this.#waiting > 0
   }
 
   /** Returns the time at which the work of this event-loop turn should end. */
@@ -47,22 +68,6 @@ export class WorkQueue {
     this.#untilMs = undefined
   }
 
-  /** Counts a response that this turn has built. Hundreds of clients may poll for megabytes in the same moment. */
-  spend(bytes: number): void {
-    const wasSpent = this.isSpent
-    this.#spentBytes += bytes
-    if (this.isSpent && !wasSpent) setImmediate(this.#refill)
-  }
-
-  /** True if the next response that may be large should wait. */
-  get isSpent(): boolean {
-    return this.#spentBytes >= turnBytes
-  }
-
-  readonly #refill = (): void => {
-    this.#spentBytes = 0
-  }
-
   /** True if the caller should defer the rest of its work. */
   isOver(untilMs: number): boolean {
     return this.isBusy || this.isPast(untilMs)
@@ -72,44 +77,87 @@ export class WorkQueue {
     return this.#now() >= untilMs
   }
 
-  later(work: Work): void {
-    this.#deferred.add(work)
-    this.isBusy = true
+  /** Runs the work of a client at once, and returns true. Returns false if the caller must pass it to `later` instead. */
+  tryNow(client: string, work: Work): boolean {
+    if (client === this.#running) work()
+    else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(client))) return false
+    else {
+      const startMs = this.#now()
+      work()
+      this.#spentMs += this.#now() - startMs
+      // Small requests may need many turns to spend the time. That saves a callback in each of them.
+      if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
+    }
+    return true
+  }
+
+  readonly #refill = (): void => {
+    this.#spentMs = 0
+  }
+
+  later(work: Work, client = ownWork.node): void {
+    let account = this.#accounts.get(client)
+    if (!account) {
+      account = { client, tasks: new Queue(), debtMs: 0 }
+      this.#accounts.set(client, account)
+      this.#round.add(account)
+    }
+    account.tasks.add(work)
+    this.#waiting++
     this.#immediate ??= setImmediate(this.#run)
   }
 
   /** Defers the first work of a new connection. */
   begin(work: Work): void {
-    this.#newConnections.add(work)
-    this.isBusy = true
-    this.#immediate ??= setImmediate(this.#run)
+    this.later(work, ownWork.connections)
   }
 
-  #take(): Work | undefined {
-    this.#isNewConnectionsTurn = !this.#isNewConnectionsTurn
-    const [first, second] = this.#isNewConnectionsTurn
-      ? [this.#newConnections, this.#deferred]
-      : [this.#deferred, this.#newConnections]
-    const work = first.take() ?? second.take()
-    this.isBusy = first.length > 0 || second.length > 0
-    return work
+  /** Returns the account whose turn it is. */
+  #next(): Account | undefined {
+    let account = this.#current ?? this.#round.take()
+    if (account && this.#round.length === 0) account.debtMs = 0
+    while (account && account.debtMs >= quantumMs) {
+      account.debtMs -= quantumMs
+      this.#round.add(account)
+      account = this.#round.take()
+    }
+    this.#current = account
+    return account
+  }
+
+  /** Runs one task, and returns the time at which it ended. */
+  #runTask(startMs: number): number {
+    const account = this.#next()
+    if (!account) return startMs
+    this.#waiting--
+    this.#running = account.client
+    try {
+      account.tasks.take()?.()
+    } finally {
+      this.#running = undefined
+      if (account.tasks.length === 0) {
+        this.#accounts.delete(account.client)
+        this.#current = undefined
+      }
+    }
+    const endMs = this.#now()
+    account.debtMs += endMs - startMs
+    return endMs
   }
 
   readonly #run = (): void => {
     const { turnMs } = this.#options
-    const startMs = this.#now()
-    const othersMs = startMs - this.#endedMs
-    const untilMs = startMs + turnMs
-    const latestMs = startMs + Math.max(turnMs, Math.min(othersMs, budgetsMax * turnMs))
-    this.#untilMs = untilMs
+    let nowMs = this.#now()
+    const untilMs = nowMs + Math.max(turnMs, Math.min(nowMs - this.#endedMs, stretchMax * turnMs))
+    this.#untilMs = nowMs + turnMs
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
     try {
-      do this.#take()?.()
-      while (this.isBusy && this.#now() < (this.#newConnections.length > 0 ? latestMs : untilMs))
+      do nowMs = this.#runTask(nowMs)
+      while (this.isBusy && nowMs < untilMs)
     } finally {
       this.#untilMs = undefined
-      this.#endedMs = this.isBusy ? this.#now() : Number.POSITIVE_INFINITY
+      this.#endedMs = this.isBusy ? nowMs : Number.POSITIVE_INFINITY
     }
     if (this.isBusy) return
     clearImmediate(this.#immediate)

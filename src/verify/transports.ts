@@ -67,7 +67,7 @@ export const openSocket = (server: string, { path, token }: Pick<RunContext, 'pa
 const ws: Transport = async function* (reading) {
   const { server, channels, patterns, from, signal } = reading
   const socket = openSocket(server, reading)
-  socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', id: 1, channels, patterns, from })))
+  socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', subscription: 1, channels, patterns, from })))
   socket.on('close', (code) => socket.emit('error', new Error(`closed with ${code}`))).on('error', () => {})
   try {
     for await (const [data] of on(socket, 'message', { signal })) yield [entryOf(undefined, String(data))]

@@ -72,7 +72,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   const events = '/main/bus/events?channel=a'
   const cases = [
     [events, { sub: 'ann' }, /has no right to subscribe/],
-    [events, { sub: 'ben', subscribe: '*', databases: 'shop' }, /other databases/],
+    [events, { sub: 'ben', subscribe: '*', databases: 'shop' }, /its claim "databases"/],
     [events, { sub: 'eve', subscribe: '*' }, /revoked/],
     ['/metrics', { sub: 'ann' }, /not an admin/],
   ] as const

@@ -109,3 +109,12 @@ test('known keys do not wait for a URL that hangs, and a redirect is named', asy
   source.fetch().catch(() => {})
   t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
 })
+
+test('a URL that fails from the start is not asked for each token', async (t) => {
+  const server = await FakeServer.listen(() => ({ status: 500 }))
+  t.teardown(() => server.close())
+  const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 0, pauseMs: 60_000 })
+  for (let i = 0; i < 200; i++)
+    await t.rejects(async () => source.keysFor({ alg: 'ES256', kid: '1' }), /--jwks-url fails/)
+  t.ok(server.asked.length < 20)
+})

@@ -244,3 +244,11 @@ test('the cache of tokens drops the oldest when it is full', async (t) => {
     await authenticator.admit({ ...caller, headers: { authorization: `Bearer ${tokens[i]}` } })
   t.equal(authenticator.counters().auth_checks, 4)
 })
+
+test('a token without the claim databases is valid for main only, and its refusal names the claim', async (t) => {
+  const { stage } = await startAuthServer(t)
+  const ask = async (claims: object) =>
+    stage.post('/shop/bus/poll', pollOf('a'), [bearer(await mint({ subscribe: 'a', ...claims }))])
+  t.match(await ask({}), { status: 403, body: /add .*shop.* to its claim .*databases/ })
+  t.match([await ask({ databases: 'shop' }), await ask({ databases: '*' })], [{ status: 200 }, { status: 200 }])
+})

@@ -94,15 +94,20 @@ test('a socket publishes and subscribes as its ticket allows, also when that has
     return (await Promise.race([late.refused, late.opened])) === 401
   }
   await until('the ticket has run out', isRefused, 10_000)
-  const ask = async (request: { readonly id: number; readonly [name: string]: unknown }): Promise<object> => {
+  const ask = async (request: { readonly [name: string]: unknown }): Promise<object> => {
     await socket.send(request)
-    return socket.frames.find(({ id }) => id === request.id)
+    return socket.frames.find(
+      (frame) => (frame['id'] ?? frame['subscription']) === (request['id'] ?? request['subscription']),
+    )
   }
   t.match(await ask({ type: 'publish', id: 1, channel: 'b', message: {} }), { type: 'published' })
   t.match(await ask({ type: 'publish', id: 2, channel: 'a', message: {} }), {
     type: 'error',
     error: { code: 'forbidden' },
   })
-  t.match(await ask({ type: 'subscribe', id: 3, channels: ['b'] }), { type: 'error', error: { code: 'forbidden' } })
-  t.match(await ask({ type: 'subscribe', id: 4, channels: ['a'] }), { type: 'subscribed' })
+  t.match(await ask({ type: 'subscribe', subscription: 3, channels: ['b'] }), {
+    type: 'error',
+    error: { code: 'forbidden' },
+  })
+  t.match(await ask({ type: 'subscribe', subscription: 4, channels: ['a'] }), { type: 'subscribed' })
 })

@@ -221,8 +221,8 @@ test('a poll ends when its connection closes', async (t) => {
 
 test('an internal error gives 500, and other requests are served', async (t) => {
   const stage = await TestServer.set(t)
-  stage.bus.onStep = () => {
-    throw new Error('a bug')
+  stage.bus.onStep = ({ type }) => {
+    if (type === 'poll') throw new Error('a bug')
   }
   const reply = await stage.post('/main/bus/poll', '{"channels":["a"]}')
   t.equal(reply.status, 500)

@@ -18,11 +18,18 @@ for (const fastPath of [true, false]) {
   })
 }
 
-test('a poll that has waited for its turn is refused while clients leave too much unread', async (t) => {
+test('a busy node refuses the poll of a client that leaves too much unread, and of no other', async (t) => {
   const stage = await TestServer.set(t)
   const { connections, context } = stage.server.server
-  Object.defineProperty(context.workQueue, 'isSpent', { value: true })
-  connections.unsentBytes = context.options.outboundTotalBytes + 1
+  let isOver = false
+  const keepBusy = (): void => void (isOver || context.workQueue.later(keepBusy))
+  keepBusy()
+  t.teardown(() => {
+    isOver = true
+  })
+  connections.unsent.add('another client', context.options.outboundTotalBytes / 2)
+  t.equal((await stage.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200)
+  connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes / 2)
   t.match(await stage.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
-  t.equal(stage.bus.polls.length, 0)
+  t.equal(stage.bus.polls.length, 1)
 })

@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap'
 import { anonymous, type Identity } from '../../src/http/access/authenticator.js'
-import { clientNameOf, TrustedProxies } from '../../src/http/access/client-address.js'
+import { customerOf, TrustedProxies } from '../../src/http/access/client-address.js'
 import { PublishRate } from '../../src/http/access/publish-rate.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { isNetwork } from '../../src/runtime/address.js'
@@ -21,7 +21,7 @@ const rateOf = (publishRate: number, publishBurst: number, more = {}) => {
   const rate = new PublishRate(options, new TrustedProxies(options), () => clock.ms)
   const charge = (messages: number, address = '10.0.0.1', identity: Identity = anonymous): number | undefined => {
     try {
-      rate.charge(messages, identity, address)
+      rate.charge(messages, { identity, client: identity.subject ?? address })
       return undefined
     } catch (error) {
       return (error as { retryAfterSeconds: number }).retryAfterSeconds
@@ -74,7 +74,7 @@ test('there are so many accounts', (t) => {
 test('identifies clients by subject, or by address prefix', (t) => {
   const nameFrom = (trustedProxies: readonly string[], address: string, forwarded?: string, identity?: Identity) => {
     const proxies = new TrustedProxies({ trustedProxies, proxyCount: 0 })
-    return clientNameOf(identity ?? anonymous, proxies.clientOf(from(address, forwarded)))
+    return identity?.subject ? `subject ${identity.subject}` : customerOf(proxies.clientOf(from(address, forwarded)))
   }
   const proxies = ['127.0.0.1', '10.0.0.0/8', 'fd00::/8']
   const rows: readonly (readonly [address: string, forwarded: string | undefined, name: string])[] = [

@@ -25,7 +25,7 @@ const linesRoute = (streams: Streams): Route => ({
   right: 'subscribe',
   handle(request) {
     const wanted = authorize(request, { channels: new URLSearchParams(request.query).getAll('channel') })
-    new ResponseStream(request, streams, lines, streams.countsOf('lines')).follow(wanted)
+    new ResponseStream(request, streams, lines, streams.countsOf('lines')).stream.follow(wanted)
   },
 })
 

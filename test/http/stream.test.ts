@@ -13,7 +13,7 @@ const readOn = async (count: number, eachMs: number, turns: number): Promise<num
     bus: {} as InnerBus,
     counters: {} as Counters,
     options: httpDefaults,
-    connections: { isClosing: false, isBacklogged: false },
+    connections: { isClosing: false, isBacklogged: () => false },
     workQueue: new WorkQueue({ turnMs: 10 }, () => nowMs),
     authenticator: undefined,
   })

@@ -209,6 +209,13 @@ test('authenticate decides by the sessions of the program', async (t) => {
   for (const { done } of ended) await t.rejects(done, { code: 'forbidden' })
 })
 
+test('a poll waits no longer than its session is trusted', async (t) => {
+  const node = await embed(t, { authenticate: () => ({ subscribe: 'a' }), authCache: 1, listen: '127.0.0.1:0' })
+  const body = '{"channels":["a"],"timeout":300}'
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
+  t.match(await (await fetch(`${node.url}/main/bus/poll`, request)).json(), { messages: { length: 0 } })
+})
+
 test('a node attaches to a server with TLS, whose own pages may send cookies', async (t) => {
   const authority = new Authority(t.testdir({}), 'ca')
   const { cert, key } = authority.issue('program')

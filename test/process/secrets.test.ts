@@ -163,6 +163,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   const socket = new SocketReader(port, `/main/bus/socket?ticket=${ticket}`)
   await socket.send({
     type: 'subscribe',
+    subscription: 1,
     id: secrets.good ?? '',
     channels: [`a ${ticket.slice(0, 100)}`],
     token: secrets.bad,

@@ -85,7 +85,7 @@ test('a WebSocket client that does not read its answers is not read either', asy
   const socket = stage.socket()
   await socket.opened
   socket.ws.pause()
-  const request = JSON.stringify({ type: 'subscribe', id: 'x'.repeat(250), channels: [] })
+  const request = JSON.stringify({ type: 'publish', id: 'x'.repeat(250) })
   await until('it is cut', async () => {
     if (socket.ws.bufferedAmount < 2 ** 20) for (let i = 0; i < 1000; i++) socket.ws.send(request)
     return (await stage.count('streams_slow')) === 1

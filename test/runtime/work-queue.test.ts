@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { WorkQueue } from '../../src/runtime/work-queue.js'
+import { immediateMs, WorkQueue } from '../../src/runtime/work-queue.js'
 import { codeOf, type RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 
@@ -38,28 +38,24 @@ test('runs as many tasks in order as the time budget allows', async (t) => {
   t.notOk(turns.isBusy)
 })
 
-for (const [name, add, expected] of [
-  ['new connections get as much time as other events, up to 20 budgets', 'begin', [1, 1, 7, 20]],
-  ['other deferred work gets one budget, however busy the node is', 'later', [1, 1, 1, 1]],
-] as const)
-  test(name, async (t) => {
-    let nowMs = 0
-    const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
-    let done = 0
-    for (let i = 0; i < 100; i++)
-      turns[add](() => {
-        done++
-        nowMs++
-      })
-    const counts: number[] = []
-    for (const othersMs of [0, 0, 7, 500]) {
-      const before = done
-      nowMs += othersMs
-      await nextTurn()
-      counts.push(done - before)
-    }
-    t.same(counts, expected)
-  })
+test('waiting work gets as much time as other events, up to 20 times its own', async (t) => {
+  let nowMs = 0
+  const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
+  let done = 0
+  for (let i = 0; i < 100; i++)
+    turns.later(() => {
+      done++
+      nowMs++
+    })
+  const counts: number[] = []
+  for (const othersMs of [0, 0, 7, 500]) {
+    const before = done
+    nowMs += othersMs
+    await nextTurn()
+    counts.push(done - before)
+  }
+  t.same(counts, [1, 1, 7, 20])
+})
 
 test('runs many tasks in order and releases them', async (t) => {
   const turns = new WorkQueue({ turnMs: 0 }, () => 0)
@@ -88,10 +84,10 @@ test('a long task pauses when its time is over or others wait', async (t) => {
 })
 
 test('new tasks alternate with older ones', async (t) => {
-  const turns = new WorkQueue({ turnMs: 1 }, () => 0)
   const order: string[] = []
-  for (const name of ['a', 'b', 'c', 'd']) turns.later(() => order.push(name))
+  const turns = new WorkQueue({ turnMs: 10 }, () => order.length / 4)
   for (const name of ['x', 'y']) turns.begin(() => order.push(name))
+  for (const name of ['a', 'b', 'c', 'd']) turns.later(() => order.push(name))
   await nextTurn()
   t.equal(order.join(''), 'xaybcd')
   t.notOk(turns.isBusy)
@@ -112,14 +108,39 @@ test('new tasks alternate with older ones', async (t) => {
   t.equal(order.join(''), 'xaybcdz', 'a mistake holds up nobody')
 })
 
-test('a turn builds a limited number of bytes', async (t) => {
-  const queue = new WorkQueue({ turnMs: 2 })
-  queue.spend(2 ** 16)
-  t.notOk(queue.isSpent)
-  queue.spend(2 ** 16)
-  t.ok(queue.isSpent)
+test('requests run at once until their time in the turn is spent, and never overtake their own client', async (t) => {
+  let nowMs = 0
+  const queue = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  const work = (): void => {
+    nowMs += 0.6 * immediateMs
+  }
+  t.same(
+    ['a', 'a', 'a', 'b'].map((client) => queue.tryNow(client, work)),
+    [true, true, false, false],
+  )
   await nextTurn()
-  t.notOk(queue.isSpent)
+  queue.later(work, 'a')
+  t.same(
+    ['a', 'b'].map((client) => queue.tryNow(client, work)),
+    [false, true],
+  )
+})
+
+test('clients that wait get equal time, however many or long their tasks are', async (t) => {
+  let nowMs = 0
+  const queue = new WorkQueue({ turnMs: 1000 }, () => nowMs)
+  let order = ''
+  const add = (client: string, count: number, ms: number): void => {
+    for (let i = 0; i < count; i++)
+      queue.later(() => {
+        order += client
+        nowMs += ms
+      }, client)
+  }
+  add('E', 5, 1)
+  add('a', 6, 0.25)
+  await nextTurn()
+  t.equal(order, 'EaaaaEaaEEE')
 })
 
 test('all tasks share one time budget', async (t) => {

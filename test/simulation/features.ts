@@ -90,6 +90,7 @@ export class Features {
     for (let from = start; ; ) {
       const poll: Poll = { type: 'poll', subscriber: {}, database, channels, from, limit, waitMs: 0 }
       const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
+      if (effect?.type === 'deferred') continue
       if (effect?.type !== 'answer') throw new Violation('pattern', `${life.host.name} gives ${JSON.stringify(effect)}`)
       const { answer } = effect
       messages.push(...answer.messages)

@@ -360,7 +360,7 @@ export const mutants = {
   /** Settled numbers stay covered, for an old attempt that wakes up in a paused node. */
   settledStayCovered: {
     edits: [
-      ['(this.#entryOrNone(cells[i + 1])?.since ?? settled) <= number', 'true'],
+      ['(this.#entryOrNone(cells[i + 1])?.since ?? settled) <= this.#entry(cell).number', 'true'],
       ['isAdjacent ? previous.since : number', 'number'],
     ],
     caughtBy: 'wakeOldAttempt',
@@ -463,7 +463,7 @@ export const mutants = {
 
   /** A new pattern takes the floors of its channels. */
   patternTakesFloors: {
-    edits: [['channel.cover(match)', '']],
+    edits: [['pattern.cover(channel)\n    this.addHeap', 'this.addHeap']],
     caughtBy: ['features', 2],
   },
   /** Each later eviction raises the floors of a pattern. */
@@ -473,7 +473,7 @@ export const mutants = {
   },
   /** A pattern learns of new channels. */
   patternLearns: {
-    edits: [['for (const pattern of this.patternsOf(channel)) pattern.add(channel, this.#listedMax)', '']],
+    edits: [['for (const pattern of patterns) this.#link(pattern, channel)', '']],
     caughtBy: ['features', 1],
   },
   /** A message wakes the subscribers of its patterns. */
@@ -488,7 +488,7 @@ export const mutants = {
   },
   /** A message in several rings comes once. */
   mergeOnce: {
-    edits: [['if (!previous?.is(first.entry)) yield', 'yield']],
+    edits: [['if (previous?.is(first.entry)) pass', 'if (false) pass']],
     caughtBy: ['features', 1],
   },
   /** A full ring removes a message from itself only. */
@@ -498,7 +498,7 @@ export const mutants = {
   },
   /** A subscriber learns only of the channels that it follows. */
   ownChannels: {
-    edits: [['selection.among(entry.channel)', "entry.channel.split('\\n')"]],
+    edits: [['all.filter(isSelected)', 'all']],
     caughtBy: ['features', 1],
   },
   /** An expired message is skipped. */

@@ -148,7 +148,7 @@ const withFeatures: Tuning = {
     ...withObservers.core?.(prng),
     channelRetention: prng.chance(0.5) ? ['state.*=newest', 'b.*=2'] : [],
     patternChannelsMax: prng.pick([0, 2, 256]),
-    scannedMax: prng.pick([1, 5, 10_000]),
+    stepWorkMax: prng.pick([1, 15, 10_000]),
   }),
   load: (prng) => ({ ...lightLoad(prng), hasFeatures: true }),
 }

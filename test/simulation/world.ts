@@ -5,6 +5,7 @@ import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Effect, Input } from '../../src/core/protocol.js'
 import { Prng } from '../../src/verify/prng.js'
+import { Deferrals } from '../support/deferrals.js'
 import { checkWire, copy } from './copy.js'
 import { Dialer } from './dialer.js'
 import { Host, Life, type Pending } from './life.js'
@@ -186,6 +187,8 @@ export class World {
     this.schedule.after(this.prng.between(0.1, 20), () => pending.failed())
   }
 
+  readonly #deferrals = new Deferrals()
+
   /** Takes one step of an engine, now; never from within another one. */
   input(life: Life, input: Input): void {
     if (!life.alive) return
@@ -202,6 +205,7 @@ export class World {
     this.#witness?.stepped(life, effects, input)
     for (const effect of effects) this.#carryOut(life, effect)
     if (life.alive) this.#setAlarm(life)
+    for (const poll of this.#deferrals.take(input, effects)) if (this.#deferrals.isDue(poll)) this.input(life, poll)
   }
 
   #tell(life: Life, input: Input): void {

@@ -79,7 +79,7 @@ export const limitAttacks = {
     connections: 150,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
-      const subscribe = { type: 'subscribe', id: 1, channels: ['normal', ...newNames(999)] }
+      const subscribe = { type: 'subscribe', subscription: 1, channels: ['normal', ...newNames(999)] }
       socket.once('data', () => socket.write(frame(1, JSON.stringify(subscribe))))
     },
   },

@@ -46,7 +46,7 @@ for (const [name, { count, item }] of Object.entries(contents))
 test('names in the requests of streams that are behind', async (t) => {
   const names = Array.from({ length: 950 }, (_, i) => `${' '.repeat(2050)}"channel number ${i}"`)
   const backlog = Array.from({ length: 50 }, (_, i) => `"large messages ${i}"`)
-  const request = `{"type":"subscribe","id":1,"from":"earliest","channels":[${[...backlog, ...names]}]}`
+  const request = `{"type":"subscribe","subscription":1,"from":"earliest","channels":[${[...backlog, ...names]}]}`
   for (let sent = 0; sent < sentBytes; sent += request.length) {
     const socket = new WebSocket(`ws://${host}:${port}/main/bus/socket`).on('error', () => {})
     t.teardown(() => socket.terminate())

@@ -1,5 +1,5 @@
 import type { InnerBus, ResultHandler } from '../../src/core/bus.js'
-import type { Code } from '../../src/core/errors.js'
+import type { Refusal } from '../../src/core/errors.js'
 import type {
   Answer,
   ChannelList,
@@ -74,7 +74,7 @@ export class FakeBus implements InnerBus {
     for (const subscriber of subscribers) settle(subscriber, { type: 'answer', subscribers, answer })
   }
 
-  refuse(code: Code): void {
+  refuse(code: Refusal['code']): void {
     for (const subscriber of this.waiting) settle(subscriber, { type: 'refuse', subscriber, code, reason: 'refused' })
     this.waiting.clear()
   }
@@ -95,6 +95,10 @@ export class FakeBus implements InnerBus {
     this.matches.push(match)
     const channels = [{ database: 'main', channel: 'a', depth: 3, rate: 0.5, subscribers: 1, quietMs: 7 }]
     return { total: 1, truncated: false, channels }
+  }
+
+  countJoins(): number {
+    return 0
   }
 
   report(report: Report): void {

@@ -93,10 +93,11 @@ export class TestProcesses {
     count: number,
     flags: readonly string[] = [],
     programs: readonly string[] = [],
+    variables: NodeJS.ProcessEnv = {},
   ): Promise<TestProcesses> {
     const ports = await Promise.all(Array.from({ length: 3 * count }, freePort))
     const peers = ports.slice(count, 2 * count).map((port) => `${host}:${port}`)
-    const env = { CARILLON_SECRET: 'a secret that only the tests know' }
+    const env = { CARILLON_SECRET: 'a secret that only the tests know', ...variables }
     const nodes = peers.map((peer, i) => {
       const name = `node-${i + 1}`
       const join = peers.filter((other) => other !== peer).join(',')

@@ -18,6 +18,7 @@ import type {
 } from '../../src/core/protocol.js'
 import { bodyOf } from '../../src/json/latin1.js'
 import { headText } from '../../src/protocols/subscribing.js'
+import { Deferrals } from './deferrals.js'
 
 export const wallMs = Date.UTC(2026, 0, 1)
 
@@ -61,6 +62,10 @@ let made = 0
 export class SingleNode {
   readonly engine: Engine
   effects: Effect[] = []
+  /** The most work that one step has done. */
+  mostWork = 0
+  readonly #deferrals = new Deferrals()
+  readonly #deferred: Poll[] = []
 
   constructor(
     options: Partial<CoreOptions> = {},
@@ -82,12 +87,21 @@ export class SingleNode {
   step(input: Parameters<Engine['step']>[0]): readonly Effect[] {
     const effects = this.engine.step(input, this.now)
     this.effects.push(...effects)
+    this.mostWork = Math.max(this.mostWork, this.engine.work)
+    this.#deferred.push(...this.#deferrals.take(input, effects))
     return effects
+  }
+
+  /** Sends the deferred polls again, as the client port does. */
+  resume(): void {
+    for (let poll = this.#deferred.shift(); poll; poll = this.#deferred.shift())
+      if (this.#deferrals.isDue(poll)) this.step(poll)
   }
 
   /** Lets time pass, and wakes the engine at the times that it asks for. */
   pass(ms: number): void {
     const end = this.ms + ms
+    this.resume()
     while (this.engine.wakeAt <= end) {
       this.ms = Math.max(this.ms + 1, Math.ceil(this.engine.wakeAt))
       this.step({ type: 'tick' })
@@ -110,7 +124,8 @@ export class SingleNode {
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): PollResult {
     const subscriber: Subscriber = {}
     this.step({ type: 'poll', subscriber, database: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
-    return new PollResult(this, subscriber)
+    this.resume()
+    return new PollResult(this, more.subscriber ?? subscriber)
   }
 
   received(from: NodeId, message: Message): readonly Effect[] {

@@ -1,4 +1,5 @@
 import { Packr, Unpackr } from 'msgpackr'
+import { refusalCodes, refusalLimits } from '../../core/errors.js'
 import {
   type Batch,
   type ClockTimes,
@@ -102,21 +103,12 @@ const accepted = struct<Omit<Accepted, 'ok'>>({
   copies: count,
   duplicates: list(flag, messagesMax),
 })
-const code: Field<Refused['code']> = oneOf(
-  ...([
-    'not_ready',
-    'draining',
-    'overloaded',
-    'too_few_copies',
-    'key_conflict',
-    'outcome_unknown',
-    'internal',
-  ] as const),
-)
-const limits: readonly Refused['limit'][] = [undefined, 'channels', 'publish_queue', 'unacknowledged_bytes', 'memory']
-/** Any other limit is sent without its name. */
-const limit: Field<Refused['limit']> = { ...oneOf(...limits), pack: (name) => Math.max(0, limits.indexOf(name)) }
-const refused = struct<Omit<Required<Refused>, 'ok'>>({ code, reason: text(1024), unknown: flag, limit })
+const refused = struct<Omit<Required<Refused>, 'ok'>>({
+  code: oneOf(...refusalCodes),
+  reason: text(1024),
+  unknown: flag,
+  limit: oneOf(...refusalLimits),
+})
 
 const outcome: Field<Outcome> = {
   pack: (value) => (value.ok ? [true, accepted.pack(value)] : [false, refused.pack({ limit: undefined, ...value })]),

@@ -9,9 +9,9 @@ import type { Answer, DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { Results } from '../results.js'
 import { type Channel, SharedChannels, type Subscription } from './channel.js'
 import type { Channels, PresenceListener } from './channels.js'
-import { isPresenceName, Selection } from './names.js'
+import { isPresenceName } from './names.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
-import { listed, newest, type Page, recent, unread } from './unread.js'
+import { bytesOf, countMatches, listed, newest, type Page, recent, selecting, unread } from './unread.js'
 import type { Usage } from './usage.js'
 
 export interface MessageStoreOptions {
@@ -29,6 +29,12 @@ export interface StoreContext extends MessageStoreOptions {
   readonly orderedLog: OrderedLog
   readonly channels: Channels
 }
+
+/** The work of `last`, for each channel that it may read. */
+const freshStartWork = 6
+
+/** The work of putting a message into an answer: for itself, for each of its bytes, and for each unknown origin in its id. */
+const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
 
 /** Finds the position of a subscriber, looks for what it has not had, and makes answers of it. */
 export class AnswerBuilder {
@@ -104,18 +110,24 @@ export class AnswerBuilder {
     return this.make([], this.tip, [], undefined)
   }
 
-  #page(limit: number, bytes = this.context.options.answerBytes, scans = Number.POSITIVE_INFINITY): Page {
-    return { limit, bytes, scans, nowMs: this.context.results.nowMs }
+  #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): Page {
+    const { results, options } = this.context
+    return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax }
   }
 
   /** Returns the first messages of a poll. Undefined if `last` would have to read too many channels. */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
-    const page = this.#page(limit, bytes, options.scannedMax)
-    if (start.recentMs !== undefined) return recent(channels, page.nowMs - start.recentMs, start, page)
-    if (start.last === undefined) return unread(channels, start, page)
-    const all = this.context.channels.expand(channels, options.visitsPerMinute)
-    return !all || all.length > options.lastChannelsMax ? undefined : newest(all, start.last, start, page)
+    if (start.last === undefined && start.recentMs === undefined)
+      return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
+    // These starts are no positions, so a later step could not continue them. They get as much work as they may need.
+    const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
+    if (start.recentMs !== undefined) return recent(channels, page.step.nowMs - start.recentMs, start, page)
+    // A pattern also has channels whose messages are gone, for three more retention times.
+    if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
+    const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
+    page.step.work += all.length
+    return all.length > options.lastChannelsMax ? undefined : newest(all, start.last ?? 1, start, page)
   }
 
   /** Returns the current lists of the presence channels among these, for a subscriber that starts at this cursor. */
@@ -126,13 +138,13 @@ export class AnswerBuilder {
     })
   }
 
-  /** What this poll gets now, if anything. All that it has not read yet is in the channels that have changed. */
-  offer(poll: Subscription, channels: readonly Channel[], before: Position): Answer | undefined {
+  /** Returns the one answer that this poll gets now, or none. All that it has not read yet is in the channels that have changed. */
+  offer(poll: Subscription, channels: readonly Channel[], before: Position): readonly Answer[] {
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, this.#page(poll.limit))
     const gap = poll.gap ?? gapOf(channels, reading)
-    if (found.length === 0 && (gap === undefined || gap === poll.gap)) return undefined
-    return this.make(channels, reading, found, gap)
+    if (found.length === 0 && (gap === undefined || gap === poll.gap)) return []
+    return [this.make(channels, reading, found, gap)]
   }
 
   /** Returns all messages since `before`. Streams stay open, so long answers are split. */
@@ -154,7 +166,7 @@ export class AnswerBuilder {
     entries: readonly Entry[],
     gap: GapReason | undefined,
   ): Answer {
-    const { orderedLog, results } = this.context
+    const { orderedLog, results, options } = this.context
     if (gap === 'unknown_origin') reading.markGapReported()
     // The subscriber hears of deleted messages once.
     reading.missed = undefined
@@ -162,14 +174,20 @@ export class AnswerBuilder {
     // `map` creates another kind of array than a loop, and V8 would then compile all code that reads it twice.
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
-    let selection: Selection | undefined
+    let isSelected: ((channel: Channel) => boolean) | undefined
+    const messageWork = answerWork.message + reading.unknownOrigins.length * answerWork.origin
+    results.work += channels.length + messageWork
     for (const entry of entries) {
       const late = entry.time < reading.time
       last = reading.take(entry)
       const message = toDelivered(entry, last, late)
+      results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
       if (entry.channelRef instanceof SharedChannels) {
-        selection ??= new Selection(reading.names?.map((name) => ({ name })) ?? channels)
-        messages[i++] = onChannels(message, selection.among(entry.channel))
+        isSelected ??= selecting(reading.names ?? channels.map(({ name }) => name))
+        results.work += entry.channelRef.all.length
+        // The subscriber never learns of the channels that it does not follow.
+        const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
+        messages[i++] = onChannels(message, names)
       } else messages[i++] = message
     }
     // The cursor moves only now, or it could pass a floor before the gap is reported.
@@ -180,7 +198,8 @@ export class AnswerBuilder {
     }
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
-    const first = gap && (oldest(listed(channels)) ?? entries[0])
+    const first =
+      gap && (oldest(countMatches(channels) > options.patternChannelsMax ? [] : listed(channels)) ?? entries[0])
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
     if (!reading.hasMore) return answer
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.

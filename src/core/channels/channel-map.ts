@@ -1,11 +1,15 @@
 import { detachString, type RecordStore } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Poll } from '../protocol.js'
-import { Channel } from './channel.js'
+import { Channel, Pattern } from './channel.js'
 import { NameIndex } from './name-index.js'
 import { isLeaseDatabase, isPatternName } from './names.js'
-import { Pattern, PatternIndex } from './patterns.js'
+import { PatternIndex } from './patterns.js'
 import { retentionsOf } from './retention.js'
+import { costs } from './usage.js'
+
+/** The work of adding a channel to a pattern, beside the one unit for comparing its name. */
+const linkWork = 4
 
 class Database {
   /** Patterns are among them. */
@@ -21,21 +25,20 @@ class Database {
 }
 
 /** Finds channels by name or by pattern, and the patterns of a channel. */
-export class ChannelMap {
+export abstract class ChannelMap {
   readonly #databases = new Map<string, Database>()
   /** The database that was used last. */
   #recent: Database | undefined
   readonly #records: RecordStore
-  readonly #listedMax: number
   readonly #retentionOf: ReturnType<typeof retentionsOf>
-  /** Names that searches have visited so far. */
-  visited = 0
 
   constructor(records: RecordStore, options: CoreOptions) {
     this.#records = records
-    this.#listedMax = options.patternChannelsMax
     this.#retentionOf = retentionsOf(options)
   }
+
+  /** Counts more heap for this channel, or less if `bytes` is negative. */
+  protected abstract addHeap(channel: Channel, bytes: number): void
 
   *all(): IterableIterator<Channel> {
     for (const { channels } of this.#databases.values()) yield* channels.values()
@@ -61,40 +64,29 @@ export class ChannelMap {
     return found
   }
 
-  patternsOf({ database, name }: Channel): readonly Pattern[] {
-    return this.#of(database)?.patterns.matching(name) ?? []
+  /** Continues the search for the channels of a new pattern, with at most this much work. Returns the work that it did. */
+  search(pattern: Pattern, workMax: number): number {
+    const { database, glob, searchFrom } = pattern
+    if (searchFrom === undefined) return 0
+    let work = 0
+    for (const channel of this.#of(database)?.names?.from(searchFrom) ?? []) {
+      if (!channel.name.startsWith(glob.prefix)) break
+      pattern.searchFrom = channel.name
+      if (work > 0 && work >= workMax) return work
+      work += 1 + (channel.name.length >> 5)
+      if (!glob.matches(channel.name) || pattern.channels.has(channel)) continue
+      channel.patterns = [...channel.patterns.filter(({ gone }) => !gone), pattern]
+      work += linkWork + channel.patterns.length
+      this.#link(pattern, channel)
+    }
+    pattern.searchFrom = undefined
+    return work
   }
 
-  /**
-   * Returns the most patterns that a name with this prefix is tested against. Returns 0 if no pattern has this prefix
-   * yet, so that the patterns of one client cannot keep out a wider one.
-   */
-  countPatterns(database: string, prefix: string): number {
-    const patterns = this.#of(database)?.patterns
-    let most = 0
-    if (patterns?.withPrefix(prefix).length)
-      this.visited += patterns.visit(prefix, ({ tests }) => {
-        most = Math.max(most, tests)
-      })
-    return most
-  }
-
-  /** Returns the channels that have messages, also those of the patterns. Undefined after too many visits. */
-  expand(channels: readonly Channel[], visitsMax: number): readonly Channel[] | undefined {
-    const until = this.visited + visitsMax
-    const found = new Set<Channel>()
-    const add = (channel: Channel): unknown => channel.ring.length > 0 && found.add(channel)
-    for (const channel of channels)
-      if (!(channel instanceof Pattern)) add(channel)
-      else if (channel.channels) channel.channels.forEach(add)
-      else if (this.visited >= until) return undefined
-      else this.#search(channel, add)
-    return [...found]
-  }
-
-  #search({ database, glob }: Pattern, found: (channel: Channel) => void): void {
-    const visit = (channel: Channel): unknown => glob.matches(channel.name) && found(channel)
-    this.visited += this.#of(database)?.names?.visit(glob.prefix, visit) ?? 0
+  #link(pattern: Pattern, channel: Channel): void {
+    pattern.channels.add(channel)
+    pattern.cover(channel)
+    this.addHeap(pattern, costs.match)
   }
 
   protected add(database: string, name: string): Channel {
@@ -103,30 +95,32 @@ export class ChannelMap {
       ? new Pattern(own, detachString(name), this.#records)
       : new Channel(own, detachString(name), this.#records, this.#retentionOf(own, name))
     channels.set(channel.name, channel)
-    if (!(channel instanceof Pattern)) return channel
-    patterns.add(channel)
-    this.#search(channel, (match) => {
-      channel.add(match, this.#listedMax)
-      channel.cover(match)
-    })
+    if (channel instanceof Pattern) patterns.add(channel)
     return channel
   }
 
-  /** The channel has messages or floors now. */
+  /** The channel has messages or floors now. Its name is tested against the patterns once, and not for each message. */
   protected index(channel: Channel): void {
-    this.#of(channel.database)?.names?.add(channel)
-    for (const pattern of this.patternsOf(channel)) pattern.add(channel, this.#listedMax)
+    const database = this.#of(channel.database)
+    const patterns = database?.patterns.matching(channel.name) ?? []
+    database?.names?.add(channel)
+    if (patterns.length > 0) channel.patterns = patterns.slice()
+    for (const pattern of patterns) this.#link(pattern, channel)
   }
 
   protected unindex(channel: Channel): void {
     this.#of(channel.database)?.names?.delete(channel)
-    for (const pattern of this.patternsOf(channel)) pattern.channels?.delete(channel)
+    for (const pattern of channel.patterns) if (pattern.channels.delete(channel)) this.addHeap(pattern, -costs.match)
+    channel.patterns = []
   }
 
   protected delete(channel: Channel): void {
     const database = this.#of(channel.database)
     database?.channels.delete(channel.name)
-    if (channel instanceof Pattern) database?.patterns.delete(channel)
+    if (channel instanceof Pattern) {
+      database?.patterns.delete(channel)
+      channel.channels.clear()
+    }
     if (database?.channels.size !== 0) return
     this.#databases.delete(database.name)
     this.#recent = undefined

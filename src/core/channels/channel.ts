@@ -1,9 +1,10 @@
 import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
-import type { Position } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../protocol.js'
+import { Glob } from './glob.js'
+import { plainName } from './names.js'
 import type { Retention } from './retention.js'
 
 /** This many of the last records are checked one by one. */
@@ -76,6 +77,8 @@ interface LocalFloor {
 /** Shared by all channels without evicted messages. It stays empty. */
 const noFloors = new Map<OriginLog, LocalFloor>()
 
+const noPatterns: readonly Pattern[] = []
+
 /** One channel: its messages, what was evicted, and its subscribers. */
 export class Channel implements ChannelRef {
   readonly ring: Ring
@@ -92,6 +95,13 @@ export class Channel implements ChannelRef {
   isReleased = false
   /** True if the channel was removed. Another one may have its name now. */
   gone = false
+  /** The patterns that match it, while it is counted. Some of them may be gone. */
+  patterns = noPatterns
+  /** The payer whose request has created it, and the heap that is charged for it. See `Usage`. */
+  owner: string | undefined
+  heapBytes = 0
+  /** Until this time it stays without messages and subscribers, in whole milliseconds. */
+  reservedUntilMs = 0
 
   constructor(
     readonly database: string,
@@ -134,11 +144,6 @@ export class Channel implements ChannelRef {
     last.moved(index, place)
   }
 
-  /** The subscriber at this place has given the channel another index. */
-  reindex(place: number, index: number): void {
-    this.#indexes[place] = index
-  }
-
   raise(origin: OriginLog, seq: number, atMs: number, first = seq): void {
     if (this.floors.size === 0) this.floors = new Map()
     const floor = this.floors.get(origin)
@@ -165,19 +170,48 @@ export class Channel implements ChannelRef {
   }
 }
 
+/**
+ * A pattern is a channel without messages. It has subscribers and the highest floors of its channels, so waiting,
+ * quotas and gaps work as they do by name.
+ */
+export class Pattern extends Channel {
+  readonly glob: Glob
+  /** The counted channels that it matches. */
+  readonly channels = new Set<Channel>()
+  /** The name at which the search for its channels continues. Undefined once the search is complete. */
+  searchFrom: string | undefined
+
+  constructor(database: string, name: string, records: RecordStore) {
+    super(database, name, records, { count: 0, isState: false })
+    this.glob = new Glob(plainName(name))
+    this.searchFrom = this.glob.prefix
+  }
+
+  /** Takes over what one of its channels has lost. */
+  cover({ losses }: Channel): void {
+    if (losses.size === 0) return
+    for (const [origin, { first, seq, atMs }] of losses) this.raise(origin, seq, atMs, first)
+  }
+}
+
 /** Where a message on several channels is. It is stored once, and kept while one of these rings holds it. */
 export class SharedChannels implements ChannelRef {
+  /** Those of `all` whose rings still hold the message. */
+  readonly channels: Set<Channel>
+
   constructor(
     readonly database: string,
     /** See `joinNames`. */
     readonly name: string,
-    public channels: readonly Channel[],
-  ) {}
+    readonly all: readonly Channel[],
+  ) {
+    this.channels = new Set(all)
+  }
 }
 
 /** Returns the channels whose rings hold a kept message. */
 export const channelsOf = ({ channelRef }: Entry): readonly Channel[] =>
-  channelRef instanceof SharedChannels ? channelRef.channels : [channelRef as Channel]
+  channelRef instanceof SharedChannels ? [...channelRef.channels] : [channelRef as Channel]
 
 /** A node in a list of polls with nearly the same timeout. A subscription is its own node, to save an object. */
 export class TimeoutNode {
@@ -192,10 +226,10 @@ export class TimeoutNode {
 export class Subscription extends TimeoutNode {
   /** A gap that is reported with the next message. */
   gap: GapReason | undefined
-  /** A stream that still reads what it has missed. It gets no new messages until it has all. */
+  /** True if it reads what it has missed, or was deferred. It is offered no messages until it has polled again. */
   isBehind = false
-  /** It has yet to be offered the messages since this position, because earlier steps had too much to do. */
-  since: Position | undefined
+  /** A copy, because a stream may get another token. */
+  readonly payer: string | undefined
   /** Only while a step looks for the subscribers of changed channels. */
   group: AudienceGroup | undefined
   /** Its place among the subscribers of its first channel, and among those of each channel if it has several. */
@@ -204,8 +238,7 @@ export class Subscription extends TimeoutNode {
 
   constructor(
     readonly subscriber: Subscriber,
-    /** Polls with the same channels share one list. A stream has its own. */
-    readonly channels: Channel[],
+    readonly channels: readonly Channel[],
     readonly limit: number,
     /** When a poll is answered at the latest. */
     readonly untilMs: number,
@@ -214,11 +247,12 @@ export class Subscription extends TimeoutNode {
     readonly isStream = false,
   ) {
     super()
+    this.payer = subscriber.payer
   }
 
   /** True for a stream that has received everything so far. */
   get isCurrent(): boolean {
-    return this.isStream && !this.isBehind && this.since === undefined
+    return this.isStream && !this.isBehind
   }
 
   join(): void {
@@ -233,24 +267,6 @@ export class Subscription extends TimeoutNode {
     const { channels } = this
     for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#placeIn(index))
     this.subscriber.subscription = undefined
-  }
-
-  add(channel: Channel): void {
-    this.#places ??= [this.#place]
-    this.#places.push(channel.join(this, this.channels.length))
-    this.channels.push(channel)
-  }
-
-  /** For a stream: one channel less. The last one takes its index. */
-  remove(index: number): void {
-    const { channels } = this
-    channels[index]?.leave(this.#placeIn(index))
-    const last = channels.pop()
-    const place = this.#places?.pop() ?? this.#place
-    if (!last || index === channels.length) return
-    channels[index] = last
-    this.moved(index, place)
-    last.reindex(place, index)
   }
 
   /** Its place in the channel with this index has changed. */
@@ -271,7 +287,7 @@ export interface Audience {
 }
 
 /** Up to this many changed channels are listed for a subscriber. Longer lists would take too much memory. */
-export const listedMax = 16
+const listedMax = 16
 
 /** Subscribers of the same changed channels. */
 class AudienceGroup implements Audience {

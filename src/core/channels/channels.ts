@@ -1,61 +1,16 @@
-import type { Limit } from '../errors.js'
+import { overBudget, overQuota, type Refusal } from '../errors.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { NewMessage } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../protocol.js'
-import { Channel, channelsOf, SharedChannels } from './channel.js'
+import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
-import { isJoined, namesIn } from './names.js'
-import { Pattern } from './patterns.js'
-import { costs, type SharedLimit, Usage } from './usage.js'
-
-/** Counting takes some milliseconds while a member is silent, so it is not done for each publish. */
-const recountMs = 100
-
-/**
- * Heap for the channels of uncommitted messages. `Usage` counts those only at their commit, and thousands of
- * messages may wait for it.
- */
-class Reservations {
-  readonly #byDatabase = new Map<string, number>()
-  #bytes = 0
-  #countedMs = Number.NEGATIVE_INFINITY
-
-  constructor(
-    private readonly orderedLog: OrderedLog,
-    private readonly channels: ChannelMap,
-    private readonly memory: SharedLimit,
-  ) {}
-
-  /** Returns false and reserves nothing if the database has no room for these bytes. */
-  reserve(database: string, bytes: number, nowMs: number): boolean {
-    const { memory, orderedLog } = this
-    const isSettled = orderedLog.origins.every(({ received, committed }) => received <= committed)
-    if (isSettled || nowMs - this.#countedMs >= recountMs) this.#recount(nowMs)
-    const own = this.#byDatabase.get(database) ?? 0
-    if (!memory.hasRoom(database, own + bytes) || memory.used + this.#bytes + bytes > memory.max) return false
-    this.#add(database, bytes)
-    return true
-  }
-
-  #recount(nowMs: number): void {
-    if (this.#bytes > 0) this.#byDatabase.clear()
-    this.#bytes = 0
-    this.#countedMs = nowMs
-    for (const origin of this.orderedLog.origins)
-      for (const { database, channel } of origin.between(origin.committed))
-        for (const name of namesIn(channel)) if (!this.channels.find(database, name)) this.#add(database, costs.channel)
-  }
-
-  #add(database: string, bytes: number): void {
-    this.#byDatabase.set(database, (this.#byDatabase.get(database) ?? 0) + bytes)
-    this.#bytes += bytes
-  }
-}
+import { Glob } from './glob.js'
+import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName } from './names.js'
+import { costs, Usage } from './usage.js'
 
 /** Floors live this many retention times. Then `evictedUpTo` of the origin replaces them. */
 const floorLives = 3
@@ -65,10 +20,21 @@ const sweepCount = 4000
 /** A pattern stays this long without subscribers. Otherwise each long poll would search for its channels again. */
 const patternIdleMs = 60_000
 
+/**
+ * What one payer may have at a node: leases and patterns together, and patterns that begin alike. The node renews each
+ * lease again and again, and tests each new channel against all patterns that begin like its name.
+ */
+export const standingLimits = { count: 1000, overlappingPatterns: 64 }
+
+const overlaps = ({ prefix: a }: Glob, { prefix: b }: Glob): boolean => a.startsWith(b) || b.startsWith(a)
+
 const heapOf = ({ attributes, channelRef }: Entry): number => {
   const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
   return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
 }
+
+/** A message or a membership. */
+type Named = { readonly channel: string }
 
 /** Learns of each change of a lease or a list. `isKept`: the channel has a message. */
 export type PresenceListener = (channel: Channel, isKept: boolean) => void
@@ -80,14 +46,12 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
   readonly claims: Claims
-  readonly #reservations: Reservations
   /** Channels without messages and subscribers. */
   readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
   /** Stands in for the channel of a record that is kept only for its claim. */
   #nowhere: ChannelRef = { database: '', name: '\0' }
   #nowMs = 0
-  #heapBytes = 0
   #messageHeap = 0
   bytes = 0
   count = 0
@@ -103,28 +67,61 @@ export class Channels extends ChannelMap {
   ) {
     super(orderedLog.slabs, options)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
-    this.#reservations = new Reservations(orderedLog, this, usage.memory)
   }
 
-  /** Reserves memory for the new channels of a publish. Returns the limit if there is no room. */
-  reserve(messages: readonly NewMessage[], nowMs: number): Limit | undefined {
-    let added: Set<string> | undefined
-    for (const { database, channel } of messages)
-      for (const name of this.find(database, channel)?.isCounted ? [] : namesIn(channel)) {
-        if (this.find(database, name)?.isCounted) continue
-        added ??= new Set()
-        added.add(name)
-      }
-    if (!added) return undefined
-    const database = messages[0]?.database ?? ''
-    if (!this.usage.channels.hasRoom(database, added.size)) return 'channels'
-    const bytes = added.size * costs.channel
-    return this.#reservations.reserve(database, bytes, nowMs) ? undefined : 'memory'
+  /**
+   * Creates the channels that a request will leave behind: those of its messages, rooms, leases and patterns. They count
+   * at once, because thousands of requests may wait for their commit. The payer is charged for as long as they exist.
+   * `items` may be joined names. Returns why there is no room, and then creates nothing.
+   */
+  reserve(database: string, items: readonly Named[], payer: string | undefined, nowMs: number): Refusal | undefined {
+    this.#nowMs = nowMs
+    const names = new Set<string>()
+    for (const { channel } of items)
+      if (!this.#isAdmitted(database, channel))
+        for (const name of namesIn(channel)) if (!this.#isAdmitted(database, name)) names.add(name)
+    if (names.size === 0) return undefined
+    const { usage, options } = this
+    const isStanding = isLeaseDatabase(database) || [...names].some(isPatternName)
+    const refusal =
+      (isStanding && payer !== undefined ? this.#checkStanding(payer, [...names]) : undefined) ??
+      usage.checkMemory(database, payer, names.size * costs.channel)
+    if (refusal) return refusal
+    if (!usage.channels.hasRoom(database, names.size)) return overQuota('channels', 'there are too many channels')
+    for (const name of names) {
+      const channel = this.open(database, name)
+      channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
+      if (channel.owner !== undefined) continue
+      channel.owner = payer
+      usage.charge(payer, channel.heapBytes)
+      if (isStanding) usage.standingOf(payer)?.add(channel)
+    }
+    return undefined
   }
 
-  #addHeap(database: string, bytes: number): void {
-    this.#heapBytes += bytes
-    this.usage.memory.add(database, bytes)
+  #isAdmitted(database: string, name: string): boolean {
+    const channel = this.find(database, name)
+    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.#nowMs + patternIdleMs)
+    return channel !== undefined && (channel.isCounted || this.#nowMs < channel.reservedUntilMs)
+  }
+
+  #checkStanding(payer: string, names: readonly string[]): Refusal | undefined {
+    const { count, overlappingPatterns } = standingLimits
+    const own = this.usage.standingOf(payer) ?? new Set()
+    if (own.size + names.length > count)
+      return overBudget(`a subject has at most ${count} rooms and patterns at a node: unused ones end in a minute`)
+    const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
+    if (added.length === 0) return undefined
+    const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
+    if (added.every((glob) => all.filter((other) => overlaps(glob, other)).length <= overlappingPatterns))
+      return undefined
+    return overBudget(`at most ${overlappingPatterns} patterns of a subject begin alike: put more text before the star`)
+  }
+
+  protected addHeap(channel: Channel, bytes: number): void {
+    channel.heapBytes += bytes
+    this.usage.memory.add(channel.database, bytes)
+    this.usage.charge(channel.owner, bytes)
   }
 
   #addMessageHeap(bytes: number): void {
@@ -136,7 +133,7 @@ export class Channels extends ChannelMap {
     const known = this.find(database, name)
     if (known) return known
     const channel = this.add(database, name)
-    this.#addHeap(channel.database, costs.channel + name.length)
+    this.addHeap(channel, costs.channel + name.length)
     return channel
   }
 
@@ -150,6 +147,7 @@ export class Channels extends ChannelMap {
   #count(channel: Channel): void {
     if (channel.isCounted) return
     channel.isCounted = true
+    channel.reservedUntilMs = 0
     this.index(channel)
     this.size++
     this.usage.channels.add(channel.database, 1)
@@ -157,7 +155,7 @@ export class Channels extends ChannelMap {
 
   /** Its last subscriber has left. A poll may have a thousand channels, so they are removed a few at a time. */
   release(channel: Channel): void {
-    if (channel instanceof Pattern) channel.usedMs = this.#nowMs
+    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.#nowMs + patternIdleMs)
     if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
     channel.isReleased = true
     this.#released.push(channel)
@@ -175,9 +173,8 @@ export class Channels extends ChannelMap {
 
   /** Removes a channel without messages, and completely if it has no subscribers. */
   #settle(channel: Channel): void {
-    if (channel instanceof Pattern && channel.subscribers.length > 0) channel.usedMs = this.#nowMs
-    const isUsed = channel instanceof Pattern ? this.#nowMs - channel.usedMs < patternIdleMs : !channel.isEmpty
-    if (isUsed || channel.gone) return
+    const hasContent = !(channel.isEmpty || channel instanceof Pattern)
+    if (hasContent || this.#nowMs < channel.reservedUntilMs || channel.gone) return
     if (channel.isCounted) {
       channel.isCounted = false
       this.unindex(channel)
@@ -187,17 +184,22 @@ export class Channels extends ChannelMap {
     if (channel.subscribers.length > 0) return
     channel.gone = true
     this.delete(channel)
-    this.#addHeap(channel.database, -costs.channel - channel.name.length)
+    this.#giveBack(channel)
+  }
+
+  #giveBack(channel: Channel): void {
+    this.usage.standingOf(channel.owner)?.delete(channel)
+    this.addHeap(channel, -channel.heapBytes)
   }
 
   /** Another log replaces this one, which has one database only. */
-  close(database: string): void {
+  close(): void {
     for (const origin of this.orderedLog.origins) this.claims.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
       if (channel.isCounted) this.usage.channels.add(channel.database, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
+      this.#giveBack(channel)
     }
-    this.#addHeap(database, -this.#heapBytes)
     this.#addMessageHeap(-this.#messageHeap)
   }
 
@@ -222,7 +224,7 @@ export class Channels extends ChannelMap {
     // With two messages, the older one is about to go.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
-    for (const pattern of this.patternsOf(channel)) {
+    for (const pattern of channel.patterns) {
       if (hasLost) pattern.cover(channel)
       this.#touch(pattern)
     }
@@ -286,7 +288,7 @@ export class Channels extends ChannelMap {
 
   /** `count` is 1 for a message that is kept from now on, and -1 for one that goes. */
   #charge(entry: Entry, count: 1 | -1): void {
-    if (entry.isPinned) this.#addHeap(entry.database, count * entry.size)
+    if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
     else {
       this.bytes += count * entry.size
       this.count += count
@@ -328,8 +330,8 @@ export class Channels extends ChannelMap {
     this.#changed(channel, true)
     const { channelRef } = entry
     if (channelRef instanceof SharedChannels) {
-      channelRef.channels = channelRef.channels.filter((other) => other !== channel)
-      if (channelRef.channels.length > 0) return
+      channelRef.channels.delete(channel)
+      if (channelRef.channels.size > 0) return
     }
     if (!entry.isPinned) this.counters.evicted++
     this.#charge(entry, -1)
@@ -381,6 +383,7 @@ export class Channels extends ChannelMap {
         return
       }
       const channel = next.value
+      if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       this.#dropExpired(channel, nowMs)
       channel.fold(atMs)
       this.#settle(channel)

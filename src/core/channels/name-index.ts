@@ -44,17 +44,11 @@ export class NameIndex<Item extends Named> {
     if (block?.length === 0) this.#blocks.splice(at, 1)
   }
 
-  /** Visits the items whose names begin with `prefix`, and returns their number. */
-  visit(prefix: string, visit: (item: Item) => void): number {
-    let count = 0
-    for (let at = search(this.#blocks, prefix, lastName); at < this.#blocks.length; at++) {
+  /** Yields the items in order, beginning with the first whose name is not before this one. */
+  *from(name: string): Generator<Item> {
+    for (let at = search(this.#blocks, name, lastName); at < this.#blocks.length; at++) {
       const block = this.#blocks[at] as Item[]
-      for (let i = count === 0 ? search(block, prefix, ownName) : 0; i < block.length; i++, count++) {
-        const item = block[i] as Item
-        if (!item.name.startsWith(prefix)) return count
-        visit(item)
-      }
+      yield* block.slice(search(block, name, ownName))
     }
-    return count
   }
 }

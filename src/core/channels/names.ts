@@ -42,16 +42,16 @@ export const leaseName = (presence: string, member: string): string => `${presen
 /** The channels that a subscriber follows, by name or by pattern. */
 export class Selection {
   readonly #names = new Set<string>()
-  readonly globs: Glob[] = []
+  readonly #globs: Glob[] = []
 
-  constructor(channels: readonly { readonly name: string; readonly glob?: Glob }[]) {
-    for (const { name, glob } of channels)
-      if (isPatternName(name)) this.globs.push(glob ?? new Glob(plainName(name)))
+  constructor(names: readonly string[]) {
+    for (const name of names)
+      if (isPatternName(name)) this.#globs.push(new Glob(plainName(name)))
       else this.#names.add(name)
   }
 
   has(name: string): boolean {
-    return this.#names.has(name) || this.globs.some((glob) => glob.matches(name))
+    return this.#names.has(name) || this.#globs.some((glob) => glob.matches(name))
   }
 
   /** Returns the channels of a message that the subscriber follows. It never learns of the others. */

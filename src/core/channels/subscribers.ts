@@ -1,15 +1,14 @@
-import { type Limit, overQuota, type Refusal } from '../errors.js'
-import { type Cursor, formatCursor } from '../log/cursor.js'
+import type { Refusal } from '../errors.js'
+import { type Cursor, formatPosition } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
-import type { Answer, GapReason, Poll, Resubscribe, Subscriber } from '../protocol.js'
+import type { Answer, GapReason, Poll, Subscriber } from '../protocol.js'
 import type { Results } from '../results.js'
 import { AnswerBuilder, gapOf, type StoreContext } from './answer-builder.js'
-import { type Audience, audiencesOf, type Channel, Subscription } from './channel.js'
-import { isPresenceName } from './names.js'
-import { PatternLimits } from './pattern-limits.js'
+import { type Audience, audiencesOf, type Channel, type Pattern, Subscription } from './channel.js'
+import { isPatternName, isPresenceName } from './names.js'
 import type { ReadPosition } from './read-position.js'
-import { PostponedSubscriptions, WaitingList } from './waiting-list.js'
+import { WaitingList } from './waiting-list.js'
 
 /** A subscriber that may be owed a gap waits no longer. By then, its node usually knows. */
 const gapDueMs = 1000
@@ -18,10 +17,23 @@ const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is not one 
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)
 
-/** Subscribers that get the same answer. */
+/** The work of sending an answer to one subscriber, beside building it. */
+const sendWork = 100
+
+/** Subscribers that get the same answers. */
 interface Group {
-  readonly answer: Answer | undefined
+  readonly isStream: boolean
+  readonly answers: readonly Answer[]
+  /** What it took to build the answers. Each payer in the group is charged in full, as its frames may differ. */
+  readonly work: number
   readonly subscribers: Subscriber[]
+}
+
+/** One call of `wake`. */
+interface Waking {
+  readonly before: Position
+  readonly workByPayer: Map<string, number>
+  readonly deferred: Subscription[]
 }
 
 /**
@@ -30,14 +42,13 @@ interface Group {
  */
 export class Subscribers {
   readonly builder: AnswerBuilder
-  readonly patterns: PatternLimits
   readonly #results: Results
   readonly #waiting: WaitingList
-  readonly #postponed = new PostponedSubscriptions()
+  readonly #owedGaps = new WeakMap<Subscriber, GapReason>()
+
   constructor(readonly context: StoreContext) {
     this.#results = context.results
     this.builder = new AnswerBuilder(context)
-    this.patterns = new PatternLimits(context)
     this.#waiting = new WaitingList(context.channels)
   }
 
@@ -51,7 +62,7 @@ export class Subscribers {
   }
 
   get nextMs(): number {
-    return this.#postponed.size > 0 ? 0 : this.#waiting.nextMs
+    return this.#waiting.nextMs
   }
 
   poll(poll: Poll): void {
@@ -69,10 +80,31 @@ export class Subscribers {
 
   #poll(poll: Poll): void {
     const start = this.builder.startOf(poll)
-    const refusal = start && this.patterns.open(poll, poll.channels)
-    if (!start || refusal) this.#reject(poll, refusal ?? badCursor)
+    if (!start) this.#reject(poll, badCursor)
+    else if (!this.openPatterns(poll)) return
     else if (poll.isStream) this.#follow(poll, start)
     else this.#read(poll, start)
+  }
+
+  /** Returns true if all patterns of the poll know their channels. Otherwise the poll is refused or deferred. */
+  openPatterns(poll: Poll): boolean {
+    const { subscriber, database } = poll
+    const { channels, options, results } = this.context
+    if (!poll.channels.some(isPatternName)) return true
+    const wanted = poll.channels.filter(isPatternName).map((channel) => ({ channel }))
+    const refusal = channels.reserve(database, wanted, subscriber.payer, results.nowMs)
+    if (refusal) {
+      this.#reject(poll, refusal)
+      return false
+    }
+    for (const { channel } of wanted) {
+      const pattern = channels.open(database, channel) as Pattern
+      results.work += channels.search(pattern, options.stepWorkMax - results.work)
+      if (pattern.searchFrom === undefined) continue
+      results.emit({ type: 'deferred', subscribers: [subscriber] })
+      return false
+    }
+    return true
   }
 
   #reject(poll: Poll, refusal: Refusal): void {
@@ -82,14 +114,10 @@ export class Subscribers {
 
   /** Returns the first messages of a poll, or refuses it. */
   #find(poll: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
-    const find = () => this.builder.find(poll, start, channels)
-    const found = start.last === undefined ? find() : this.patterns.search(poll, find)
-    if (found && !('code' in found)) return found
+    const found = this.builder.find(poll, start, channels)
+    if (found) return found
     const max = this.context.options.lastChannelsMax
-    this.#reject(
-      poll,
-      found ?? { code: 'bad_request', reason: `last reads at most ${max} channels: use a narrower pattern` },
-    )
+    this.#reject(poll, { code: 'bad_request', reason: `last reads at most ${max} channels: use a narrower pattern` })
     return undefined
   }
 
@@ -104,7 +132,9 @@ export class Subscribers {
     }
     const found = this.#find(poll, start, channels)
     if (!found) return
-    const gap = gapOf(channels, start)
+    const gap =
+      poll.lenientMs === undefined ? gapOf(channels, start) : this.#readLeniently(poll, start, channels, found)
+    if (gap === 'deferred') return
     if (found.length > 0 || start.hasMore || (gap && poll.lenientMs === undefined) || poll.waitMs <= 0) {
       this.#results.answer([poll.subscriber], this.builder.make(channels, start, found, gap))
       return
@@ -115,12 +145,24 @@ export class Subscribers {
     this.#wait(poll, all, ahead, gap)
   }
 
+  /**
+   * Returns the gap of a Tryton client. Such a client takes neither a cursor nor a gap from an empty answer, so a search
+   * that has run out of work is deferred, and its gap is remembered.
+   */
+  #readLeniently({ subscriber }: Poll, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
+    const gap = this.#owedGaps.get(subscriber) ?? gapOf(channels, start)
+    if (found.length > 0 || !start.hasMore) return gap
+    if (gap) this.#owedGaps.set(subscriber, gap)
+    const { cursor } = this.builder.make(channels, start, found, undefined)
+    this.#results.emit({ type: 'deferred', subscribers: [subscriber], cursor })
+    return 'deferred'
+  }
+
   /** A stream keeps its subscriptions while it reads what it has missed. So no other subscriber can take its place. */
   #follow(poll: Poll, start: ReadPosition): void {
     const { subscriber } = poll
     const stream = this.#streamOf(poll)
     if (!stream) return
-    this.#postponed.resume(stream)
     const found = this.#find(poll, start, stream.channels)
     if (!found) return
     const gap = gapOf(stream.channels, start)
@@ -171,28 +213,6 @@ export class Subscribers {
     return stream
   }
 
-  /** A stream that has all messages goes on with other channels. The new ones begin where it is. */
-  resubscribe(change: Resubscribe): void {
-    const { subscriber } = change
-    const stream = subscriber.subscription
-    if (!(stream instanceof Subscription)) return
-    const refusal = this.patterns.open(change, change.add)
-    if (refusal) {
-      this.#results.emit({ type: 'refuse', subscriber, ...refusal })
-      return
-    }
-    const added = this.#waiting.change(stream, change)
-    this.#postponed.resubscribed(stream)
-    if (typeof added === 'string') this.#refuse(subscriber, added)
-    else if (change.add.length > 0) {
-      const cursor = stream.ahead
-        ? formatCursor(stream.ahead)
-        : this.builder.ofSubscription(stream, stream.since).text()
-      this.#results.emit({ type: 'resubscribed', subscriber, cursor, added: added.map(({ name }) => name) })
-      if (stream.isCurrent) this.#pushLists(subscriber, added, cursor)
-    }
-  }
-
   /** Returns the position of the subscriber if it is ahead of this node. */
   #aheadOf(start: ReadPosition, gap: GapReason | undefined): ReadPosition | undefined {
     if (start.isFresh) return undefined
@@ -201,79 +221,78 @@ export class Subscribers {
   }
 
   /** Returns whether this subscriber may wait. If not, refuses it. */
-  #admits({ subscriber, database, channels }: Poll): boolean {
-    const limit = this.context.usage.limitFor(subscriber, database, channels.length)
-    if (limit) this.#refuse(subscriber, limit)
-    return limit === undefined
-  }
-
-  #refuse(subscriber: Subscriber, limit: Limit): void {
-    this.#results.emit({ type: 'refuse', subscriber, ...overQuota(limit, 'too many polls and streams wait') })
+  #admits(poll: Poll): boolean {
+    const refusal = this.context.usage.checkSubscriber(poll.subscriber, poll.database, poll.channels.length)
+    if (refusal) this.#results.refuse(poll, refusal)
+    return refusal === undefined
   }
 
   cancel({ subscription }: Subscriber): void {
     if (subscription instanceof Subscription) this.#end(subscription)
   }
 
-  /** Offers the messages since `before` to the subscribers of the changed channels. */
+  /**
+   * Offers the messages since `before` to the subscribers of the changed channels. Thousands of them may need answers of
+   * their own, or belong to one payer. Those that exceed the work of a step are deferred.
+   */
   wake(before: Position): void {
     const changed = this.context.channels.takeDirty()
     if (changed.length === 0) return
-    this.#postponed.work = 0
-    for (const audience of audiencesOf(changed)) this.#wakeAudience(audience, before)
+    const waking: Waking = { before, workByPayer: new Map(), deferred: [] }
+    for (const audience of audiencesOf(changed))
+      try {
+        this.#deliver(audience, waking)
+      } catch (error) {
+        const subscribers = audience.subscriptions.map(({ subscriber }) => subscriber)
+        this.#fail(error, subscribers)
+      }
+    if (waking.deferred.length > 0) this.#defer(waking)
   }
 
-  /** Answers subscribers that earlier steps have postponed. */
-  catchUp(): void {
-    this.#postponed.work = 0
-    for (const [subscription, channels] of this.#postponed) {
-      if (this.#postponed.isOver) return
-      const since = this.#postponed.resume(subscription)
-      if (since) this.#wakeAudience({ channels, subscriptions: [subscription] }, since)
+  #defer({ deferred, before }: Waking): void {
+    const plain: Subscriber[] = []
+    for (const subscription of deferred) {
+      const { ahead, gap, subscriber } = subscription
+      subscription.isBehind = true
+      // Such a subscriber has a cursor that says more than this node's position.
+      if (ahead || gap) this.#results.emit({ type: 'deferred', subscribers: [subscriber] })
+      else plain.push(subscriber)
     }
+    this.#results.emit({ type: 'deferred', subscribers: plain, cursor: formatPosition(before) })
   }
 
-  #wakeAudience(audience: Audience, before: Position): void {
-    try {
-      this.#deliver(audience, before)
-    } catch (error) {
-      const subscribers = audience.subscriptions.map(({ subscriber }) => subscriber)
-      this.#fail(error, subscribers)
-    }
-  }
-
-  #deliver({ channels, subscriptions }: Audience, before: Position): void {
-    const streams: Subscriber[] = []
-    const groups = new Map<number, Group>()
-    for (const subscription of subscriptions) {
+  #deliver(audience: Audience, { before, workByPayer, deferred }: Waking): void {
+    const { results, options } = this.context
+    const groups = new Map<number | Subscription, Group>()
+    for (const subscription of audience.subscriptions) {
       if (subscription.isBehind) continue
-      if (subscription.since || this.#postponed.isOver) this.#postponed.postpone(subscription, before, channels)
-      else if (subscription.isStream) streams.push(subscription.subscriber)
-      else if (subscription.ahead || subscription.gap || subscriptions.length === 1) {
-        const answer = this.#offer(subscription, channels, before)
-        if (answer && this.#takes(subscription, answer)) this.#results.answer([subscription.subscriber], answer)
-      } else this.#group(subscription, groups, channels, before)
+      const { payer, isStream, ahead, gap, limit } = subscription
+      const key = ahead || gap ? subscription : isStream ? 0 : limit
+      const spent = payer === undefined ? 0 : (workByPayer.get(payer) ?? 0)
+      let group = groups.get(key)
+      if (spent > options.stepWorkMax || (!group && results.work > options.stepWorkMax)) {
+        deferred.push(subscription)
+        continue
+      }
+      if (!group) {
+        group = this.#createGroup(subscription, audience.channels, before)
+        groups.set(key, group)
+      }
+      if (payer !== undefined) workByPayer.set(payer, spent + group.work + sendWork)
+      const [answer] = group.answers
+      if (answer && (isStream || this.#takes(subscription, answer))) group.subscribers.push(subscription.subscriber)
     }
-    for (const { answer, subscribers } of groups.values())
-      if (answer && subscribers.length > 0) this.#results.answer(subscribers, answer)
-    if (streams.length === 0) return
-    for (const answer of this.builder.pages(channels, before)) {
-      this.#postponed.answered(channels, answer.messages.length)
-      this.#results.push(streams, answer)
-    }
+    for (const { isStream, answers, subscribers } of groups.values())
+      for (const answer of subscribers.length > 0 ? answers : [])
+        if (isStream) results.push(subscribers, answer)
+        else results.answer(subscribers, answer)
   }
 
-  #offer(poll: Subscription, channels: readonly Channel[], before: Position): Answer | undefined {
-    const answer = this.builder.offer(poll, channels, before)
-    this.#postponed.answered(channels, answer?.messages.length ?? 0, poll.ahead?.origins.length)
-    return answer
-  }
-
-  /** Polls with the same limit get the same answer. */
-  #group(poll: Subscription, groups: Map<number, Group>, channels: readonly Channel[], before: Position): void {
-    const group = groups.get(poll.limit) ?? { answer: this.#offer(poll, channels, before), subscribers: [] }
-    groups.set(poll.limit, group)
-    if (group.answer && this.#takes(poll, group.answer)) group.subscribers.push(poll.subscriber)
+  #createGroup(first: Subscription, channels: readonly Channel[], before: Position): Group {
+    const { work } = this.#results
+    const { isStream } = first
+    const answers = isStream ? [...this.builder.pages(channels, before)] : this.builder.offer(first, channels, before)
+    return { isStream, answers, work: this.#results.work - work, subscribers: [] }
   }
 
   /** Sends streams that have all messages their current cursor. */
@@ -302,13 +321,13 @@ export class Subscribers {
   #endPolls(polls: readonly Subscription[]): void {
     const plain: Subscriber[] = []
     for (const poll of polls) {
-      const { since, ahead, gap, subscriber, channels } = poll
+      const { isBehind, ahead, gap, subscriber, channels } = poll
       this.#end(poll)
-      if (!since && !ahead && !gap) plain.push(subscriber)
+      // A deferred poll is about to come again, and gets its answer then.
+      if (isBehind) continue
+      if (!ahead && !gap) plain.push(subscriber)
       else {
-        // A postponed subscriber returns with the position from which it has messages to read.
-        const at = this.builder.ofSubscription(poll, since)
-        at.hasMore = since !== undefined
+        const at = this.builder.ofSubscription(poll)
         this.#results.answer([subscriber], this.builder.make(channels, at, [], at.hasNewGap ? 'unknown_origin' : gap))
       }
     }
@@ -325,7 +344,12 @@ export class Subscribers {
     return true
   }
 
-  #wait({ subscriber, limit, waitMs, lenientMs }: Poll, channels: Channel[], ahead?: Cursor, gap?: GapReason): void {
+  #wait(
+    { subscriber, limit, waitMs, lenientMs }: Poll,
+    channels: readonly Channel[],
+    ahead?: Cursor,
+    gap?: GapReason,
+  ): void {
     // A whole number needs no object of its own.
     const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(2) ? Math.min(waitMs, gapDueMs) : waitMs))
     const poll = new Subscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
@@ -334,7 +358,7 @@ export class Subscribers {
   }
 
   #end(subscription: Subscription): void {
-    this.#postponed.end(subscription)
+    this.#results.work += subscription.channels.length
     this.#waiting.remove(subscription)
   }
 }

@@ -1,4 +1,4 @@
-import type { Limit } from '../errors.js'
+import { overBudget, overQuota, type Refusal } from '../errors.js'
 import type { Cursor } from '../log/cursor.js'
 import type { ChannelRef } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
@@ -18,6 +18,8 @@ export const costs = {
   key: 300,
   subscriber: 3000,
   subscription: 45,
+  /** A channel that a pattern matches. */
+  match: 50,
   origin: 110,
 } as const
 
@@ -30,11 +32,25 @@ const messageShare = 0.25
 /** Keys and producers have budgets of these sizes beside `memoryBytes`. Half of their memory lies outside the heap. */
 const claimShares = { keys: 0.25, producers: 0.1 }
 
+/**
+ * The last third of a limit is kept for those who need little of it: at most 0.5 %. Unlike a share for each subject, this
+ * also holds if a subject fills the memory of all members through many nodes and workers.
+ */
+export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21 }
+
+/** What one payer makes the node keep. */
+interface Account {
+  bytes: number
+  /** Its leases and patterns. They cause work for as long as they exist, so their number is limited, too. */
+  standing?: Set<ChannelRef>
+}
+
 /** What is counted of a subscription. */
 interface Counted {
   readonly subscriber: Subscriber
   readonly channels: readonly ChannelRef[]
   readonly ahead: Cursor | undefined
+  readonly payer: string | undefined
 }
 
 /** Heap of a subscriber without its subscriptions. Its cursor counts if it names other origins than this node knows. */
@@ -70,6 +86,12 @@ export class SharedLimit {
     return Math.ceil(left * this.share) - own
   }
 
+  /** True if less than the reserve would be left for this tenant after it has taken this much more. */
+  isScarce(tenant: string, count: number): boolean {
+    const room = this.roomFor(tenant)
+    return room - count < (room + this.usedBy(tenant)) * reserve.share
+  }
+
   usedBy(tenant: string): number {
     return this.#byTenant.get(tenant) ?? 0
   }
@@ -101,12 +123,12 @@ export class Quota {
     return subject === undefined ? room : Math.min(room, this.#subjectsOf(database).roomFor(subject, room))
   }
 
-  /** `count` is negative for what is given back. `subjectCount` is for things that the database counts elsewhere. */
-  add(database: string, subject: string | undefined, count: number, subjectCount = count): void {
+  /** `count` is negative for what is given back. */
+  add(database: string, subject: string | undefined, count: number): void {
     this.byDatabase.add(database, count)
     if (subject === undefined) return
     const subjects = this.#subjectsOf(database)
-    subjects.add(subject, subjectCount)
+    subjects.add(subject, count)
     if (subjects.isUnused) this.#bySubject.delete(database)
     else this.#bySubject.set(database, subjects)
   }
@@ -128,7 +150,7 @@ export class Usage {
   readonly messageHeapMax: number
   readonly #subscribers: Quota
   readonly #subscriptions: Quota
-  readonly #memory: Quota
+  readonly #accounts = new Map<string, Account>()
 
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
@@ -138,33 +160,56 @@ export class Usage {
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
     this.#subscribers = new Quota(options.subscribersMax, options)
     this.#subscriptions = new Quota(options.subscriptionsMax, options)
-    this.#memory = new Quota(memoryBytes * (1 - messageShare), options)
+    this.memory = new SharedLimit(memoryBytes * (1 - messageShare), options.databaseShare / 100)
     this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
     this.subscriptions = this.#subscriptions.byDatabase
-    this.memory = this.#memory.byDatabase
   }
 
-  /** Returns the limit that a subscriber would exceed with this many more channels. */
-  limitFor({ identity, subscription }: Subscriber, database: string, channels: number): Limit | undefined {
+  /** Returns why this payer may not make the node keep this many more bytes, if there is a reason. */
+  checkMemory(database: string, payer: string | undefined, bytes: number): Refusal | undefined {
+    const { memory, channels } = this
+    if (payer !== undefined && (memory.isScarce(database, bytes) || channels.isScarce(database, 0))) {
+      const small = Math.min(memory.max * reserve.smallShare, reserve.smallBytesMax)
+      if (bytes + (this.#accounts.get(payer)?.bytes ?? 0) > small)
+        return overBudget('memory is scarce, and this subject holds more than others: use fewer channels, or wait')
+    }
+    return memory.hasRoom(database, bytes) ? undefined : overQuota('memory', '')
+  }
+
+  /** Returns why this subscriber may not wait on this many channels, if there is a reason. */
+  checkSubscriber({ identity, payer }: Subscriber, database: string, channels: number): Refusal | undefined {
     const subject = identity?.subject
-    if (this.#memory.roomFor(database, subject) < 1) return 'memory'
-    if (subscription === undefined && this.#subscribers.roomFor(database, subject) < 1) return 'subscribers'
-    return this.#subscriptions.roomFor(database, subject) < channels ? 'subscriptions' : undefined
+    const reason = 'too many polls and streams wait'
+    if (this.#subscribers.roomFor(database, subject) < 1) return overQuota('subscribers', reason)
+    if (this.#subscriptions.roomFor(database, subject) < channels) return overQuota('subscriptions', reason)
+    return this.checkMemory(database, payer, costs.subscriber + channels * costs.subscription)
   }
 
   /** `count` is 1 for a subscriber that begins to wait, and -1 for one that ends. */
   countSubscriber(subscription: Counted, count: 1 | -1): void {
-    const { subscriber, channels } = subscription
-    const bytes = count * bytesOf(subscription)
-    this.countSubscriptions(subscriber, channels[0]?.database ?? '', count * channels.length, count, bytes)
+    const { subscriber, channels, payer } = subscription
+    const database = channels[0]?.database ?? ''
+    const bytes = bytesOf(subscription) + channels.length * costs.subscription
+    this.#subscribers.add(database, subscriber.identity?.subject, count)
+    this.#subscriptions.add(database, subscriber.identity?.subject, count * channels.length)
+    this.memory.add(database, count * bytes)
+    // Its channels may exist only because it waits for them.
+    this.charge(payer, count * (bytes + channels.length * costs.channel))
   }
 
-  countSubscriptions({ identity }: Subscriber, database: string, count: number, subscribers = 0, bytes = 0): void {
-    const subject = identity?.subject
-    const heap = bytes + count * costs.subscription
-    this.#subscribers.add(database, subject, subscribers)
-    this.#subscriptions.add(database, subject, count)
-    // The channels of a subject may exist only because it waits for them.
-    this.#memory.add(database, subject, heap, heap + count * costs.channel)
+  /** `bytes` is negative for what is given back. */
+  charge(payer: string | undefined, bytes: number): void {
+    if (payer === undefined) return
+    const account = this.#accounts.get(payer) ?? { bytes: 0 }
+    account.bytes += bytes
+    if (account.bytes > 0) this.#accounts.set(payer, account)
+    else this.#accounts.delete(payer)
+  }
+
+  /** Returns the leases and patterns of a payer. The caller may change the set while the payer is charged for them. */
+  standingOf(payer: string | undefined): Set<ChannelRef> | undefined {
+    const account = payer === undefined ? undefined : this.#accounts.get(payer)
+    if (account) account.standing ??= new Set()
+    return account?.standing
   }
 }

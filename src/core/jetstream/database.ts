@@ -90,11 +90,7 @@ export class Database {
       else this.publishing.queue.addPoll(poll, results.nowMs)
       return
     }
-    const refusal = subscribers.patterns.open(poll, poll.channels)
-    if (refusal) {
-      results.refuse(poll, refusal)
-      return
-    }
+    if (!subscribers.openPatterns(poll)) return
     const start = this.order.before(poll, stream?.first ?? 1)
     if (this.order.takeNewer() && results.nowMs - checkedMs > freshMs) {
       this.follow.open()
@@ -146,7 +142,7 @@ export class Database {
   /** Subscribers get their last cursor, and hear of the gap when they return with it. */
   begin(stream: NodeId): void {
     this.order.store.subscribers.end()
-    this.order.store.channels.close(this.name)
+    this.order.store.channels.close()
     this.history.endAll({ code: 'not_ready', reason: 'the stream was deleted and created again' })
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
     this.order = new StreamLog(stream, this.context)

@@ -179,7 +179,7 @@ class HistorySubscriber {
   ) {
     this.untilMs = results.nowMs + poll.waitMs
     this.#bytesMax = poll.bytes ?? options.answerBytes
-    this.#channels = new Selection(poll.channels.map((name) => ({ name })))
+    this.#channels = new Selection(poll.channels)
     this.place = order.reached(start)
     this.#isFresh = start.isFresh || start.missed !== undefined
     this.gap = start.missed

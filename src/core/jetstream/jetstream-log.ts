@@ -12,7 +12,6 @@ import {
   ownStatus,
   type Poll,
   type Publish,
-  type Resubscribe,
   type Subscriber,
 } from '../protocol.js'
 import { Database } from './database.js'
@@ -45,8 +44,8 @@ export class JetStreamLog implements ReplicatedLog {
     return [...this.#databases.values()].map(({ order }) => order.store)
   }
 
-  storeOf(database: string): MessageStore | undefined {
-    return this.#databases.get(database)?.order.store
+  storeOf(database: string, open = false): MessageStore | undefined {
+    return (open ? this.#open(database) : this.#databases.get(database))?.order.store
   }
 
   /** The oldest ready node announces. All nodes share one order, so no list has to be repeated. */
@@ -112,10 +111,6 @@ export class JetStreamLog implements ReplicatedLog {
 
   cancel(subscriber: Subscriber): void {
     this.#asked.get(subscriber)?.cancel(subscriber)
-  }
-
-  resubscribe(change: Resubscribe): void {
-    this.#asked.get(change.subscriber)?.order.store.subscribers.resubscribe(change)
   }
 
   refreshCursors(subscribers: readonly Subscriber[]): void {

@@ -1,4 +1,4 @@
-import type { Code } from '../errors.js'
+import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OwnedMessage } from '../log/record.js'
 import type { NodeInfo } from '../peer-messages.js'
@@ -116,7 +116,7 @@ export type DatabaseEvent = { readonly database: string } & (
       /** True if the message is certainly not stored. */
       readonly sure: boolean
       /** Present if it is useless to try again. */
-      readonly code?: Code
+      readonly code?: Refusal['code']
     }
   /** One page. `ends`: the stream has no more messages. */
   | {

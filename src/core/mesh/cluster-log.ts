@@ -20,7 +20,7 @@ import type {
   View,
   ViewId,
 } from '../peer-messages.js'
-import { type Now, noInfo, type Poll, type Resubscribe, type Subscriber } from '../protocol.js'
+import { type Now, noInfo, type Poll, type Subscriber } from '../protocol.js'
 import { stopping } from '../publishing.js'
 import type { Results } from '../results.js'
 import type { FailureDetector } from './failure-detector.js'
@@ -156,10 +156,6 @@ export abstract class ClusterLog {
 
   cancel(subscriber: Subscriber): void {
     this.store.subscribers.cancel(subscriber)
-  }
-
-  resubscribe(change: Resubscribe): void {
-    this.store.subscribers.resubscribe(change)
   }
 
   refreshCursors(subscribers: readonly Subscriber[]): void {

@@ -2,7 +2,7 @@ import type { Channel } from '../channels/channel.js'
 import { leaseDatabaseOf, leaseName } from '../channels/names.js'
 import { detachString } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Membership, Poll, Resubscribe, Subscriber } from '../protocol.js'
+import type { Membership, Poll, Subscriber } from '../protocol.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** A lease is renewed when less than this part of its time is left. */
@@ -42,8 +42,16 @@ export class Leases {
     if (seat) seat.dueMs = 0
   }
 
+  /** Returns how many of these memberships are joins: no node holds a lease for them, or is about to write one. */
+  countJoins(database: string, memberships: readonly Membership[], nowMs: number): number {
+    return memberships.filter(({ channel, id }) => {
+      const lease = this.find(leaseDatabaseOf(database), leaseName(channel, id))
+      return (lease?.ring.at(0)?.expiresMs ?? lease?.reservedUntilMs ?? 0) <= nowMs
+    }).length
+  }
+
   /** The subscriber is a member of these channels now, and of no others. */
-  hold({ subscriber, database, memberships = [] }: Poll | Resubscribe): void {
+  hold({ subscriber, database, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
     const seats = memberships.map((membership) => this.#seatOf(leaseDatabaseOf(database), membership))
@@ -99,7 +107,7 @@ export class Leases {
     const lease = this.find(database, name)
     const leftMs = (lease?.ring.at(0)?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
-      out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) }, !lease)
+      out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
     seat.news = undefined
     if (subscribers.size > 0 || news === 'asked') {
       seat.dueMs = nowMs + leftMs - presenceTimeoutMs * renewedBelow

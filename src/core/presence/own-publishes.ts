@@ -24,14 +24,12 @@ export class OwnPublishes {
   readonly #open = new Map<string, Batch>()
   #batches: Batch[] = []
 
-  /** `isNew`: its channel does not exist. A quota may refuse that, and must not stop the members that are there. */
-  add(writer: Writer, message: NewMessage, isNew: boolean): void {
-    const key = `${message.database}\0${isNew}`
+  add(writer: Writer, message: NewMessage): void {
     const bytes = sizeOf(message)
-    let batch = this.#open.get(key)
+    let batch = this.#open.get(message.database)
     if (!batch || batch.messages.length >= messagesMax || batch.bytes + bytes > bytesMax) {
       batch = { messages: [], writers: [], bytes: 0 }
-      this.#open.set(key, batch)
+      this.#open.set(message.database, batch)
       this.#batches.push(batch)
     }
     batch.messages.push(message)

@@ -134,7 +134,7 @@ export class Rooms {
     if (!isStale && count === before.count && (before.members?.every(({ id }) => members.has(id)) ?? true)) return
     const isListed = count === members.size && count <= this.options.presenceMembersMax
     const tail = isListed ? listTail(members, before) : `"count":${count}}`
-    out.add(room, { database: room.database, channel: room.name, head: '', tail }, !last)
+    out.add(room, { database: room.database, channel: room.name, head: '', tail })
     room.listedMs = nowMs
     room.dueMs = nowMs
   }

@@ -34,6 +34,10 @@ export interface Identity {
   readonly untilMs?: number
   /** The subject of its token. */
   readonly subject?: string | undefined
+  /** Names the user for its budgets. Equal subjects of different databases are different users. */
+  readonly payer?: string | undefined
+  /** A poll waits no longer, so that the next one is checked again. */
+  readonly waitMaxMs?: number
   /** Set if the client came with a ticket: the fingerprint of the key that signed it. */
   readonly ticketKey?: string | undefined
   /** May read the whole state of the node. */

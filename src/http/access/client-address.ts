@@ -2,7 +2,6 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isIPv6 } from 'node:net'
 import { bareAddress, Networks } from '../../runtime/address.js'
 import type { HttpOptions } from '../limits.js'
-import type { Identity } from './authenticator.js'
 
 /** Where a request comes from. */
 export interface Origin {
@@ -56,10 +55,6 @@ export const customerOf = (address: string): string => {
   const all = [...groups, ...new Array<string>(Math.max(0, missing)).fill('0'), ...(tail ? tail.split(':') : [])]
   return all.slice(0, 4).join(':')
 }
-
-/** Returns the name of a client in the rate limit: the subject of its token, or else its address. */
-export const clientNameOf = ({ subject }: Identity, address: string): string =>
-  subject === undefined ? customerOf(address) : `subject ${subject}`
 
 const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
 

@@ -3,7 +3,7 @@ import { BusError } from '../../core/errors.js'
 import type { ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import type { Identity } from './authenticator.js'
-import { clientNameOf, type TrustedProxies } from './client-address.js'
+import type { TrustedProxies } from './client-address.js'
 
 /** The number of messages that a client may publish at once, and the time for which it holds. */
 interface Bucket {
@@ -38,9 +38,9 @@ export class PublishRate {
   }
 
   /** Throws BusError `too_many_requests` if the client has to wait. The bucket then stays as it is. */
-  charge(messages: number, identity: Identity, clientAddress: string): void {
+  charge(messages: number, { identity, client }: { readonly identity: Identity; readonly client: string }): void {
     if (identity.isServer) return
-    const bucket = this.#bucketOf(clientNameOf(identity, clientAddress))
+    const bucket = this.#bucketOf(client)
     const missing = Math.min(messages, this.options.publishBurst) - bucket.available
     if (missing > tolerance) throw this.#rateError(missing)
     bucket.available -= messages
@@ -83,7 +83,7 @@ export class PublishRate {
   #rateError(missing: number): BusError {
     const { publishRate } = this.options
     const retryAfterSeconds = Math.max(1, Math.ceil(missing / publishRate - tolerance))
-    const words = `at most ${publishRate} messages a second are taken from one client`
+    const words = `at most ${publishRate} messages and joins a second are taken from one client`
     return new BusError('too_many_requests', words, { limit: 'publish_rate', retryAfterSeconds })
   }
 }

@@ -1,16 +1,8 @@
 import { Quota } from '../../core/channels/usage.js'
 import { BusError, shareHint } from '../../core/errors.js'
-import type { WorkQueue } from '../../runtime/work-queue.js'
 import type { Identity } from '../access/authenticator.js'
 import { customerOf } from '../access/client-address.js'
 import type { HttpOptions } from '../limits.js'
-
-/** Reading this much JSON may take a millisecond. */
-const costlyBytes = 32 * 1024
-
-/** True if a body of this size must wait for its turn. Hundreds of large bodies may be complete in the same moment. */
-export const mustWait = (bytes: number, workQueue: WorkQueue): boolean =>
-  bytes >= costlyBytes && workQueue.isOver(workQueue.untilMs())
 
 interface Sender {
   readonly database: string

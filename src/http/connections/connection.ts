@@ -55,11 +55,13 @@ export class Connection {
   ended = false
   /** True if it closes after the next response; see `HttpServer.move`. */
   isLeaving = false
+  /** Who has sent its last request. See `BusRequest.client`. */
+  client = ''
   #held: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
   #isScheduled = false
-  #unsentBytes = 0
+  #unsent: { readonly client: string; readonly bytes: number } | undefined
   #heapBytes = 0
   /** Set while the client has not read its response. */
   #readByMs: number | undefined
@@ -108,7 +110,7 @@ export class Connection {
     this.all.workQueue.later(() => {
       this.#isScheduled = false
       this.#readHeld()
-    })
+    }, this.client)
   }
 
   #readHeld(): void {
@@ -149,7 +151,7 @@ export class Connection {
   whenSent(bytes: number, sent: () => void): void {
     const { options } = this.all
     this.countUnsent(bytes)
-    if (this.all.isBacklogged) {
+    if (this.all.isBacklogged(this.client)) {
       this.#cut()
       return
     }
@@ -163,8 +165,10 @@ export class Connection {
 
   /** Sets the bytes that wait for the client to read them. */
   countUnsent(bytes: number): void {
-    this.all.unsentBytes += bytes - this.#unsentBytes
-    this.#unsentBytes = bytes
+    const { client } = this
+    if (this.#unsent) this.all.unsent.add(this.#unsent.client, -this.#unsent.bytes)
+    this.#unsent = bytes > 0 ? { client, bytes } : undefined
+    this.all.unsent.add(client, bytes)
   }
 
   /** Sets the heap that a large head or an incomplete message takes. Returns false if its address has no room left. */
@@ -239,15 +243,15 @@ export class Connection {
   }
 }
 
-/** One address may use this part of the request memory that other addresses leave. */
+/** One address or client may use this part of what the others leave, of the request memory and of unread responses. */
 const addressShare = 0.8
 
 const ignore = (): void => {}
 
 /** All client connections, with the limits that they share. */
 export class Connections {
-  /** Bytes that clients have not read yet, of all connections. */
-  unsentBytes = 0
+  /** Bytes that clients have not read yet. */
+  readonly unsent: SharedLimit
   /** True when the server accepts no more connections. */
   isClosing = false
   readonly requestMemory: SharedLimit
@@ -266,6 +270,7 @@ export class Connections {
     private readonly proxies: Pick<TrustedProxies, 'has'>,
   ) {
     this.requestMemory = new SharedLimit(options.requestMemoryBytes, addressShare)
+    this.unsent = new SharedLimit(options.outboundTotalBytes, addressShare)
     const all = this.#all
     const closed = (socket: Socket): void => this.#closed(socket)
     this.#listeners = {
@@ -289,9 +294,9 @@ export class Connections {
     return this.#all.size
   }
 
-  /** True if clients have left more responses unread than the node keeps. */
-  get isBacklogged(): boolean {
-    return this.unsentBytes > this.options.outboundTotalBytes
+  /** True if this client has left more responses unread than the node keeps for it. */
+  isBacklogged(client: string): boolean {
+    return this.unsent.roomFor(client) < 0
   }
 
   [Symbol.iterator](): Iterator<Connection> {

@@ -1,5 +1,6 @@
 import type { Answer, From } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
+import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
 import { decoded } from '../../http/router.js'
 import { fromText } from '../../http/stream.js'
@@ -44,7 +45,7 @@ const pageBody = ({ messages, cursor, gap, more }: Answer): Body => {
 
 /** `POST /{database}/bus/poll` */
 export const poll: Route['handle'] = (request, body) => {
-  const { context, database, headers, identity } = request
+  const { context, headers, identity } = request
   const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout } = fields
@@ -56,12 +57,10 @@ export const poll: Route['handle'] = (request, body) => {
   if (subscriptions) {
     if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
       refuse('either subscriptions, or channels and cursor')
-    new PollOfMany(request, limit).begin(subscriptions, waitMs)
+    new PollOfMany(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
     return
   }
-  const { channels, memberships } = authorize(request, fields)
-  const from = cursor ?? 'now'
-  request.poll({ database, channels, memberships, from, limit, waitMs, lenientMs: undefined, format: pageBody })
+  new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, pageBody).begin()
 }
 
 /** What a stream asks for in its query. */

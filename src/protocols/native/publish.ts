@@ -1,6 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../../core/errors.js'
-import { type BusRequest, countOf, type PublishFormat } from '../../http/request.js'
+import { type BusRequest, countOf, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import {

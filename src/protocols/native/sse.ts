@@ -126,7 +126,7 @@ export const eventsRoute = (streams: Streams): Route => {
       const from = typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from
       const response = new ResponseStream(request, streams, format, counts)
       response.resumes = isEventSource(request) || promisesToResume(request)
-      response.follow(authorized, from)
+      response.stream.follow(authorized, from)
     } else {
       const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, streams.options)
       const response = new ResponseStream(request, streams, format, counts)
@@ -134,7 +134,7 @@ export const eventsRoute = (streams: Streams): Route => {
       response.begin('')
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // They start one at a time, because each may have messages to read.
-      for (const wanted of all) request.context.workQueue.later(() => subscriptions.add(wanted))
+      for (const wanted of all) request.context.workQueue.later(() => subscriptions.add(wanted), request.client)
     }
   }
   const methods = ['GET', 'HEAD', 'POST']

@@ -1,10 +1,10 @@
-import type { ResultHandler } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
-import type { Answer, Effect, From } from '../../core/protocol.js'
-import type { Identity } from '../../http/access/authenticator.js'
-import { type ErrorResponse, errorResponseOf } from '../../http/errors.js'
+import type { Answer, From } from '../../core/protocol.js'
+import { type Authorized, checkAccess } from '../../http/bus-request.js'
+import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
-import { type Authorized, checkAccess, type HttpRequest } from '../../http/request.js'
+import { LongPoll } from '../../http/long-poll.js'
+import type { HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
 import { cursorOf, type Format, fromText, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
 import { checkChannel, Fields, isNull, refuse, textOf, wholeOf } from '../../json/fields.js'
@@ -189,12 +189,11 @@ export class Subscriptions {
     if (parent.isClosed) return
     this.remove(subscription)
     try {
-      const { channels, memberships } = this.#allowance.take(wanted)
+      const authorized = this.#allowance.take(wanted)
       const stream = new Stream(streams, parent.request, this.#transportOf(subscription), parent)
       this.#all.set(subscription, stream)
       streams.add(stream)
-      stream.memberships = memberships
-      stream.follow(channels, wanted.from)
+      stream.follow(authorized, wanted.from)
     } catch (error) {
       this.#refuse(subscription, parent.request.refusalOf(error))
     }
@@ -212,7 +211,7 @@ export class Subscriptions {
   async authorize(): Promise<void> {
     const { request } = this.parent
     for (const [subscription, stream] of this.#all) {
-      await new Promise<void>((resolve) => request.context.workQueue.later(resolve))
+      await new Promise<void>((resolve) => request.context.workQueue.later(resolve, request.client))
       if (stream.isClosed) continue
       try {
         checkAccess(request.identity, stream)
@@ -245,111 +244,30 @@ export class Subscriptions {
 /** A response takes no further subscriptions beyond this size. Those keep their cursor. */
 const responseBytes = 2 ** 20
 
-/** One subscription of a poll, as a subscriber of the core. */
-class Part implements ResultHandler {
-  subscription?: object | undefined
-  isSettled = false
-  readonly identity: Identity
-
-  constructor(
-    private readonly poll: PollOfMany,
-    readonly wanted: Wanted,
-    readonly authorized: Authorized,
-    readonly headBytes: number,
-  ) {
-    this.identity = poll.request.identity
-  }
-
-  settle(effect: Effect): void {
-    if (this.isSettled) return
-    this.isSettled = true
-    this.poll.settled(this.wanted, effect)
-  }
-}
-
-/**
- * A poll for many subscriptions. It waits until one of them has a result. Then the others are read without waiting,
- * which gives each a fresh cursor.
- */
-export class PollOfMany implements Framing {
+/** A poll for many subscriptions. Its response is a list of frames. */
+export class PollOfMany extends LongPoll<Wanted> implements Framing {
+  readonly #allowance = new Allowance(this.request)
   readonly #body = new RopeBuilder()
   #size = 0
-  #open: readonly Part[] = []
-  #isEnding = false
 
-  constructor(
-    readonly request: HttpRequest,
-    private readonly limit: number,
-  ) {}
-
-  begin(all: readonly Wanted[], waitMs: number): void {
-    const { request } = this
-    const allowance = new Allowance(request)
-    request.stream = this
-    request.session.hasPolled = true
-    this.#open = all.flatMap((wanted, i) => {
-      try {
-        return new Part(this, wanted, allowance.take(wanted), i === 0 ? request.headBytes : 0)
-      } catch (error) {
-        this.#addError(wanted, request.refusalOf(error))
-        return []
-      }
-    })
-    this.#isEnding = waitMs === 0 || this.#size > 0
-    this.#read(this.#isEnding ? 0 : waitMs)
-    // Its client may have left already.
-    request.connection.proceed()
+  protected authorize(wanted: Wanted): Authorized {
+    return this.#allowance.take(wanted)
   }
 
-  /** Hands the open subscriptions to the core. Waiting stops at the first that has a result at once. */
-  #read(waitMs: number): void {
-    const { bus, options } = this.request.context
-    const { database } = this.request
-    for (const part of this.#open) {
-      if (part.isSettled) continue
-      if (this.#size >= responseBytes || (waitMs > 0 && this.#isEnding)) break
-      const { authorized, wanted } = part
-      const { limit } = this
-      bus.step({
-        type: 'poll',
-        subscriber: part,
-        database,
-        channels: authorized.channels,
-        memberships: authorized.memberships,
-        from: wanted.from,
-        limit,
-        bytes: options.pageBytes,
-        waitMs,
-      })
-    }
-    this.#respondIfDue()
-  }
-
-  settled(wanted: Wanted, effect: Effect): void {
-    if (effect.type === 'refuse') this.#addError(wanted, errorResponseOf(effect.code, effect.reason, effect))
-    else if (effect.type === 'answer' && this.#size < responseBytes) {
-      const { subscription, from } = wanted
-      addAnswer(this, this.#body, subscription, effect.answer, cursorOf(from))
-      const { cursor, more } = effect.answer
+  protected take({ subscription, from }: Wanted, result: Answer | ErrorResponse): boolean {
+    if ('status' in result) {
+      this.request.context.counters.refuse(result, this.request.clientAddress)
+      addFrame(this, this.#body, frameStart('error', subscription), result.body)
+    } else {
+      const { cursor, more } = result
+      addAnswer(this, this.#body, subscription, result, cursorOf(from))
       addFrame(this, this.#body, frameStart('heartbeat', subscription), textOfJson({ cursor, more }))
     }
-    this.#respondIfDue()
-    this.stopWaiting()
+    return this.#size >= responseBytes
   }
 
-  stopWaiting(): void {
-    if (this.#isEnding) return
-    this.#isEnding = true
-    this.request.context.workQueue.later(() => {
-      if (this.request.answered) return
-      this.#cancel()
-      this.#read(0)
-    })
-  }
-
-  #addError({ subscription }: Wanted, refusal: ErrorResponse): void {
-    this.request.context.counters.refuse(refusal, this.request.clientAddress)
-    addFrame(this, this.#body, frameStart('error', subscription), refusal.body)
+  protected override respond(): void {
+    this.request.respond(200, json, this.wrap(this.#body.end()))
   }
 
   add(builder: RopeBuilder, before: string, middle: string, after: string): void {
@@ -361,23 +279,5 @@ export class PollOfMany implements Framing {
 
   wrap(frames: Body): Body {
     return framed('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
-  }
-
-  #respondIfDue(): void {
-    const { request } = this
-    if (request.answered || (this.#size < responseBytes && this.#open.some(({ isSettled }) => !isSettled))) return
-    this.close()
-    request.context.workQueue.spend(this.#size)
-    request.respond(200, json, this.wrap(this.#body.end()))
-  }
-
-  #cancel(): void {
-    for (const part of this.#open)
-      if (!part.isSettled) this.request.context.bus.step({ type: 'cancel', subscriber: part })
-  }
-
-  close(): void {
-    this.#cancel()
-    for (const part of this.#open) part.isSettled = true
   }
 }

@@ -1,7 +1,6 @@
 import { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { BusError } from '../../core/errors.js'
-import { mustWait } from '../../http/connections/body.js'
 import type { Protocol } from '../../http/connections/connection.js'
 import { excessOf, type HttpRequest } from '../../http/request.js'
 import { bodyOf } from '../../json/latin1.js'
@@ -97,7 +96,7 @@ export class WebSocketLink extends Duplex {
   }
 }
 
-/** Reads the frames of a WebSocket, and passes its messages on, large ones in turns. */
+/** Reads the frames of a WebSocket, and passes its messages on when it is the turn of its client. */
 export class FrameReader implements Protocol {
   readonly isBusy = false
   readonly isIdle = false
@@ -157,12 +156,10 @@ export class FrameReader implements Protocol {
   }
 
   #pass(data: Buffer, isBinary: boolean): void {
-    const { connection, context } = this.request
-    if (!mustWait(data.length, context.workQueue)) {
-      this.listener.received(data, isBinary)
-      return
-    }
-    this.#waitingBytes = data.length
+    const { request } = this
+    const { connection, context } = request
+    if (request.tryNow(() => this.listener.received(data, isBinary))) return
+    this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     context.workQueue.later(() => {
       // A message that has exceeded a limit is dropped.
@@ -170,7 +167,7 @@ export class FrameReader implements Protocol {
       this.#waitingBytes = 0
       this.#count()
       connection.resume()
-    })
+    }, request.client)
   }
 
   /** Charges the client for its incomplete or waiting message. */

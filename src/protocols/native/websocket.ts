@@ -3,17 +3,18 @@ import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import { BusError, type Code } from '../../core/errors.js'
 import { isSameOrigin } from '../../http/access/cors.js'
+import { BusRequest } from '../../http/bus-request.js'
 import { type ErrorResponse, errorResponseFor } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
-import { BusRequest, type HttpRequest, type Route } from '../../http/request.js'
+import type { HttpRequest, Route } from '../../http/request.js'
 import { type End, Stream, type Streams, type StreamTransport, type TransportCounts } from '../../http/stream.js'
 import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
 import { bodyOf } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
-import { authorize, channelsOf, interestReaders, namesOf } from '../subscribing.js'
+import { authorize } from '../subscribing.js'
 import { readQuery, type StreamQuery } from './poll.js'
 import { publish } from './publish.js'
-import { fromOf, promisesToResume, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
+import { promisesToResume, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
 import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
@@ -74,15 +75,6 @@ export const requestFields = new Fields({ id: idOf, type: typeOf, subscription: 
 
 export const tokenFields = new Fields({ token: (reader: JsonReader) => textOf(reader, 'token') })
 
-/** The other fields of `subscribe` and `unsubscribe`. */
-export const channelFields = new Fields({ channels: channelsOf, from: fromOf, ...interestReaders })
-
-/** Throws BusError if a socket would have too many of these. Duplicates matter near the limit only. */
-const checkCount = (what: string, current: readonly string[], more: readonly string[], max: number): void => {
-  if (current.length + more.length <= max || new Set([...current, ...more]).size <= max) return
-  throw new BusError('bad_request', `at most ${max} ${what} on a socket`)
-}
-
 /** Returns the names of the core as the members `channels` and `patterns` of a frame. */
 const membersFor = (names: readonly string[]): object => {
   const patterns = names.filter(isPatternName).map(plainName)
@@ -133,7 +125,7 @@ class WebSocketPublish extends BusRequest {
   }
 }
 
-/** The format of the channels that a socket follows without a subscription number. */
+/** The format of the channels in the URL of a socket. */
 const ownFormat = frames.formatOf(undefined)
 
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
@@ -143,8 +135,6 @@ class WebSocketSession implements StreamTransport, FrameListener {
   #subscriptions: Subscriptions | undefined
   /** Publishes without a response. */
   #publishing = 0
-  /** The request whose channels the stream does not follow yet. Later requests wait for it. */
-  #subscribing: { readonly id: RequestId | undefined } | undefined
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
 
@@ -180,15 +170,15 @@ class WebSocketSession implements StreamTransport, FrameListener {
   begin(query: StreamQuery): void {
     try {
       this.streams.add(this.#stream)
-      if (query.channels?.length || query.patterns || query.member !== undefined) this.#follow(query, undefined)
+      if (query.channels?.length || query.patterns || query.member !== undefined)
+        this.#stream.follow(authorize(this.request, query), query.from)
     } catch (error) {
       this.end(errorResponseFor(error))
     }
   }
 
   started(cursor: string, channels: readonly string[]): void {
-    const id = this.#endSubscribing()
-    this.#stream.write(jsonFrame({ type: 'subscribed', id, ...membersFor(channels), cursor }))
+    this.#stream.write(jsonFrame({ type: 'subscribed', ...membersFor(channels), cursor }))
   }
 
   caughtUp(cursor: string): void {
@@ -196,18 +186,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   end(why: End): void {
-    const id = this.#endSubscribing()
     if (why === 'slow') {
       this.#stream.close()
       this.ws.close(closeCodes.slow, 'too slow: continue with the last cursor')
-      return
-    }
-    this.#refuse(why, id)
-    // The stream keeps its other channels.
-    if (id !== undefined && this.#stream.isCurrent) return
-    // Without a subscription there is nothing to lose, so the client may try another cursor.
-    if (id !== undefined && why.code === 'bad_cursor') this.#stream.follow([])
-    else this.#close(closeCodeOf(why.code), why)
+    } else this.#endWith(why)
   }
 
   overrun(error: unknown): void {
@@ -244,26 +226,23 @@ class WebSocketSession implements StreamTransport, FrameListener {
     const fields: Partial<ReturnType<typeof requestFields.readBody>> = {}
     try {
       requestFields.readBody(this.#read(data), undefined, fields)
-      if (fields.type === undefined) refuse('type is missing')
-      const isNumbered = fields.subscription !== undefined && fields.type?.endsWith('subscribe')
-      if (fields.id === undefined && !isNumbered) refuse('id is missing')
+      const { type = refuse('type is missing') } = fields
+      const needed = type.endsWith('subscribe') ? 'subscription' : 'id'
+      if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
     } catch (error) {
       // A client that sends malformed requests would repeat them.
       this.#endWith(this.request.refusalOf(error), fields.id, closeCodes.malformed)
       return
     }
-    const { type, id, subscription } = fields
+    const { type, id = 0, subscription = 0 } = fields
     if (type !== 'publish' && !this.#isOpen) return
     try {
-      if (type === 'subscribe' && subscription !== undefined) this.#addSubscription(data)
-      else if (type === 'unsubscribe' && subscription !== undefined) this.#removeSubscription(subscription)
-      else if (id === undefined) return
+      if (type === 'subscribe') this.#addSubscription(data)
+      else if (type === 'unsubscribe') this.#removeSubscription(subscription)
       else if (type === 'publish') this.#publish(id, data)
-      else if (type === 'authenticate') void this.#authenticate(id, data)
-      else if (type === 'subscribe') this.#follow(channelFields.readBody(this.#read(data), this.#options), id)
-      else this.#unsubscribe(id, data)
+      else void this.#authenticate(id, data)
     } catch (error) {
-      if (id === undefined) this.#endWith(this.request.refusalOf(error))
+      if (fields.id === undefined) this.#endWith(this.request.refusalOf(error))
       else this.#refuse(this.request.refusalOf(error), id)
     }
   }
@@ -296,44 +275,6 @@ class WebSocketSession implements StreamTransport, FrameListener {
 
   #read(data: Buffer): JsonReader {
     return new JsonReader(data, this.#options)
-  }
-
-  /** Adds channels to those that have no subscription number. */
-  #follow(wanted: Partial<StreamQuery>, id: RequestId | undefined): void {
-    const stream = this.#stream
-    const { channelsPerRequest, patternsPerRequest, membershipsPerRequest } = this.#options
-    const current = stream.channels
-    if (wanted.from !== undefined && current.length > 0) {
-      throw new BusError('bad_request', 'a socket has one position: from can be given with the first channels only')
-    }
-    const { channels, memberships } = authorize(this.request, wanted)
-    checkCount('channels', current, channels, channelsPerRequest)
-    if (wanted.patterns)
-      checkCount('patterns', current.filter(isPatternName), channels.filter(isPatternName), patternsPerRequest)
-    if (memberships) {
-      const others = (stream.memberships ?? []).filter(({ channel }) => !channels.includes(channel))
-      if (others.length + memberships.length > membershipsPerRequest)
-        refuse(`a socket is a member of at most ${membershipsPerRequest} channels`)
-      stream.memberships = [...others, ...memberships]
-    }
-    this.#subscribing = { id }
-    this.request.connection.pause()
-    if (current.length > 0) stream.add(channels)
-    else stream.follow(channels, wanted.from)
-  }
-
-  /** Returns the id of the request that has its result now. */
-  #endSubscribing(): RequestId | undefined {
-    const request = this.#subscribing
-    this.#subscribing = undefined
-    if (request) this.request.connection.resume()
-    return request?.id
-  }
-
-  #unsubscribe(id: RequestId, data: Buffer): void {
-    const names = namesOf(channelFields.readBody(this.#read(data), this.#options), this.#options)
-    if (names.length === 0) refuse('channels must name at least one channel')
-    this.#stream.write(jsonFrame({ type: 'unsubscribed', id, ...membersFor(this.#stream.remove(names)) }))
   }
 
   #publish(id: RequestId, data: Buffer): void {

@@ -38,9 +38,10 @@ const keyOf = ({ database, credentials, address }: Question): string => {
 }
 
 /** Removes channels of other users without an error, and always adds the user's own, like trytond. */
-const identityOf = (user: number): Identity => {
+const identityOf = (database: string, user: number): Identity => {
   const own = `user:${user}`
-  return { reads: (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own] }
+  const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
+  return { reads, payer: `${database}\0${user}` }
 }
 
 /** After this time without a failure, a response about any database ends the outage. */
@@ -173,7 +174,7 @@ export class TrytondAuthenticator implements Authenticator {
 
   #identityFor(verdict: Verdict, { user }: Credentials, caller: AuthRequest): Identity {
     if (verdict === 'invalid') throw this.#unauthorized(caller)
-    return identityOf(user)
+    return identityOf(caller.database, user)
   }
 
   #unauthorized({ path, headers }: AuthRequest): BusError {

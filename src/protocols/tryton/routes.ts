@@ -1,5 +1,6 @@
 import type { Answer } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
+import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
 import { checkChannel, Fields, isNull, refuse, textOf, textOrNone, wholeOf, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
@@ -30,18 +31,12 @@ const trytonBody = ({ messages, gap }: Answer): Body => {
  * A poll without channels is refused: after an empty answer, these clients would poll again at once.
  */
 export const pollForTryton: Route['handle'] = (request, body) => {
-  const { context, database, identity } = request
+  const { context, identity } = request
   const { longPollTimeoutMs, firstPollWindowMs: recentMs } = context.options
   const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
-  request.poll({
-    database,
-    channels: request.authorizeChannels(channels),
-    from: cursor === undefined ? { recentMs } : { cursor },
-    limit: 1,
-    waitMs: waitWithin(longPollTimeoutMs, identity),
-    lenientMs: recentMs,
-    format: trytonBody,
-  })
+  const from = cursor === undefined ? { recentMs } : { cursor }
+  const terms = { limit: 1, waitMs: waitWithin(longPollTimeoutMs, identity), lenientMs: recentMs }
+  new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, trytonBody).begin()
 }
 
 /** Returns the string as it was sent, including quotes and escapes, as latin1. */

@@ -203,5 +203,7 @@ export const toPlain = (value: unknown): unknown => {
   if (value instanceof Piece) return value.toString()
   if (Array.isArray(value)) return value.map(toPlain)
   if (typeof value !== 'object' || value === null) return value
-  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, toPlain(part)]))
+  return Object.fromEntries(
+    Object.entries(value).flatMap(([key, part]) => (part === undefined ? [] : [[key, toPlain(part)]])),
+  )
 }

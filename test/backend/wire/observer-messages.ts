@@ -1,4 +1,5 @@
 import fc, { type Arbitrary } from 'fast-check'
+import { refusalLimits } from '../../../src/core/errors.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { OwnedMessage, Record } from '../../../src/core/log/record.js'
 import type { LogEnd, ObserverMessage, ObserverState } from '../../../src/core/peer-messages.js'
@@ -33,7 +34,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
     code: fc.constantFrom('not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'),
     reason: text,
     unknown: fc.boolean(),
-    limit: fc.constantFrom(undefined, 'channels', 'publish_queue', 'unacknowledged_bytes'),
+    limit: fc.constantFrom(...refusalLimits),
   })
   return fc.oneof(
     fc.record({ type: fc.constant('follow' as const), number: count, have: ends }),

@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
 import { agree, announce, protocols } from '../../../src/backend/wire/protocol.js'
-import { type Limit, overloaded } from '../../../src/core/errors.js'
+import { refusalCodes, refusalLimits } from '../../../src/core/errors.js'
 import type { Message } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 import { closeOf, handshakeOf, knock } from '../mesh/raw.js'
@@ -125,12 +125,12 @@ test('a node that reaches others and can not talk to them is not ready, so there
   t.end()
 })
 
-test('an observer can read a refusal by any limit', (t) => {
-  const refusal = (limit: Limit): Message => {
-    const outcome = { ok: false, ...overloaded(limit, 'full'), unknown: false } as const
-    return { type: 'forwarded', observer: idOf(2), number: 1, outcome }
-  }
-  t.same(decode(encode(refusal('memory'))), refusal('memory'))
-  t.match(decode(encode(refusal('streams'))), { outcome: { code: 'overloaded' } })
+test('an observer can read every refusal', (t) => {
+  for (const code of refusalCodes)
+    for (const limit of refusalLimits.filter(Boolean)) {
+      const outcome = { ok: false, code, reason: 'full', limit, unknown: false } as const
+      const message: Message = { type: 'forwarded', observer: idOf(2), number: 1, outcome }
+      t.same(decode(encode(message)), message)
+    }
   t.end()
 })

@@ -76,11 +76,6 @@ test('subscriptionsMax: each subscriber counts once for each of its channels', (
     const refused = lone.poll('now', ['a'], more).subscriber
     t.match(lone.effects.at(-1), { type: 'refuse', subscriber: refused, code: 'overloaded', limit: 'subscriptions' })
   }
-  lone.step({ type: 'resubscribe', database: 'main', subscriber: stream.subscriber, add: ['d'], remove: [] })
-  t.match(lone.effects.at(-1), { type: 'refuse', limit: 'subscriptions' })
-  lone.step({ type: 'resubscribe', database: 'main', subscriber: stream.subscriber, add: [], remove: ['a'] })
-  lone.step({ type: 'resubscribe', database: 'main', subscriber: stream.subscriber, add: ['c', 'd'], remove: [] })
-  t.match(lone.effects.at(-1), { type: 'resubscribed', added: ['d'] }, 'it had one of them')
   for (const { subscriber } of [poll, stream]) lone.step({ type: 'cancel', subscriber })
   t.equal(lone.gauge('subscriptions'), 0)
   t.end()
@@ -100,19 +95,6 @@ test('a subscriber that returns to an idle channel and opens new ones hears of a
     const pushed = lone.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.answer) : []))
     t.same(pushed, names)
   }
-  t.end()
-})
-
-test('a stream that is further than its node can have more channels, too', (t) => {
-  const lone = new SingleNode()
-  const cursor = formatCursor({ time: 5, origins: [nodeId(5)], seqs: [1], marks: [2] })
-  const { subscriber } = lone.poll({ cursor }, ['a'], { isStream: true })
-  const ahead = `~~${nodeId(5)}`
-  t.match(lone.effects.at(-1), { type: 'subscribed', cursor: ahead })
-  lone.step({ type: 'resubscribe', database: 'main', subscriber, add: ['a', 'b'], remove: [] })
-  t.match(lone.effects.at(-1), { type: 'resubscribed', cursor: ahead, added: ['b'] })
-  lone.publish(message('b', 1))
-  t.ok(lone.effects.some((effect) => effect.type === 'answer' && effect.answer.messages.length === 1))
   t.end()
 })
 
@@ -168,18 +150,18 @@ test('memoryBytes: channels and subscribers are refused by name, and all of it c
 })
 
 test('memoryBytes: one database, and one subject, leave memory to others', (t) => {
-  const lone = new SingleNode({ memoryBytes: 1_000_000, subjectShare: 50 })
+  const lone = new SingleNode({ memoryBytes: 2_000_000 })
   for (let i = 0; i < 2000; i++) lone.publish({ ...message(`c${i}`, i), database: 'greedy' })
   const publish = (database: string): string | undefined => limitOf(lone.publish({ ...message('new', 1), database }))
   t.same(['greedy', 'modest'].map(publish), ['memory', undefined])
   lone.pass(2_000_000)
   const poll = (subject: string): string | undefined => {
     const terms = { database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = lone.step({ type: 'poll', subscriber: { identity: { subject } }, ...terms })
+    const [effect] = lone.step({ type: 'poll', subscriber: { payer: subject }, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   while (poll('greedy') === undefined);
-  t.same(['greedy', 'modest'].map(poll), ['memory', undefined])
+  t.same(['greedy', 'modest'].map(poll), ['budget', undefined])
   t.end()
 })
 

@@ -57,7 +57,7 @@ export const stateIsReplaced: Scenario = () => {
 }
 
 export const searchStops: Scenario = () => {
-  const node = new SingleNode({ patternChannelsMax: 0, scannedMax: 2 })
+  const node = new SingleNode({ patternChannelsMax: 0, stepWorkMax: 6 })
   node.publish(message('a0', 0))
   const from = tipOf(node)
   node.publish([1, 2, 3].map((n) => message('other', n)).concat(message('a1', 4)))

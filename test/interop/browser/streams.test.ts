@@ -63,7 +63,7 @@ const pageScripts = {
     let cursor = 'now'
     const follow = () => {
       const socket = new WebSocket(location.href.replace('http', 'ws') + 'main/bus/socket', 'carillon.v1')
-      socket.onopen = () => socket.send(JSON.stringify({ type: 'subscribe', id: 1, channels: ['a'], from: cursor }))
+      socket.onopen = () => socket.send(JSON.stringify({ type: 'subscribe', subscription: 1, channels: ['a'], from: cursor }))
       socket.onmessage = ({ data }) => {
         const told = JSON.parse(data)
         cursor = told.cursor ?? told.message.message_id

@@ -120,10 +120,10 @@ const socket: Transport = {
       if (type === 'subscribed') items.put({ is: 'at', cursor: String(told['cursor']) })
       else if (type === 'message') items.put(itemOf(told as unknown as DeliveredMessage))
       else if (type === 'gap') items.put({ is: 'gap', reason: told['reason'], oldest: told['oldest'] })
-      else if (type === 'error' && told['id'] === 1)
+      else if (type === 'error' && told['subscription'] === 1)
         items.put({ is: 'refused', code: (told['error'] as { code: string }).code })
     })
-    reader.send({ type: 'subscribe', id: 1, channels, from }).catch(() => {})
+    reader.send({ type: 'subscribe', subscription: 1, channels, from }).catch(() => {})
     reader.closed.then(() => items.put({ is: 'end' }))
     return { items, close: () => reader.close() }
   },

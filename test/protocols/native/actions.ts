@@ -1,26 +1,31 @@
 import type { IncomingHttpHeaders } from 'node:http'
+import type { ResultHandler } from '../../../src/core/bus.js'
+import type { Answer, Poll } from '../../../src/core/protocol.js'
+import { BusRequest, type PublishCommand } from '../../../src/http/bus-request.js'
 import type { Connection } from '../../../src/http/connections/connection.js'
 import { httpDefaults as options } from '../../../src/http/limits.js'
-import {
-  BusRequest,
-  type HttpRequest,
-  type PollCommand,
-  type PublishCommand,
-  type RequestContext,
-  type Route,
-} from '../../../src/http/request.js'
+import type { HttpRequest, RequestContext, Route } from '../../../src/http/request.js'
+import type { PollFormat } from '../../../src/http/response.js'
 import { JsonReader } from '../../../src/json/reader.js'
+
+/** A poll as the core takes it, and the format of its response. */
+export type PollCommand = Poll & { readonly format: PollFormat }
 
 /** A request that keeps what its handler hands to the core. */
 class KeptRequest extends BusRequest {
   command: PollCommand | PublishCommand | undefined
+  readonly session = {}
+
+  override get client(): string {
+    return ''
+  }
 
   override publish(command: PublishCommand): void {
     this.command = command
   }
 
-  poll(command: PollCommand): void {
-    this.command = command
+  deliver(_: Answer, format: PollFormat): void {
+    this.command = { ...(this.command as Poll), format }
   }
 
   protected succeed(): void {}
@@ -34,7 +39,16 @@ export const commandOf = <Command extends PollCommand | PublishCommand>(
   body: string | Uint8Array,
   headers: IncomingHttpHeaders = {},
 ): Command => {
-  const request = new KeptRequest({ options } as RequestContext, {} as Connection, headers, 'main')
+  const step = (poll: Poll): void => {
+    request.command = poll as PollCommand
+    ;(poll.subscriber as ResultHandler).settle({
+      type: 'answer',
+      subscribers: [],
+      answer: { messages: [], cursor: '' },
+    })
+  }
+  const context = { options, bus: { step }, workQueue: {} } as unknown as RequestContext
+  const request = new KeptRequest(context, { proceed() {} } as Connection, headers, 'main')
   handle(request as unknown as HttpRequest, new JsonReader(Buffer.from(body as string), options))
   return request.command as Command
 }

@@ -55,6 +55,7 @@ const oddRequest = (prng: Prng): string => {
   const members = [
     `"type":"${type}"`,
     `"id":${prng.pick(ids)}`,
+    `"subscription":${prng.pick(ids)}`,
     `"channel":${prng.pick(channels)}`,
     `"channels":[${prng.pick(channels)},${prng.pick(channels)}]`,
     `"message":${prng.pick(['{}', '{"n":1}', '7', '{"message_id":7}', 'null'])}`,
@@ -176,13 +177,13 @@ interface Plan {
 /** Valid requests, which must all be answered, and a subscription to the published messages. */
 const planOf = (prng: Prng, name: string): Plan => {
   const published: number[] = []
-  const texts = [`{"type":"subscribe","id":0,"channels":["a ${name}"],"from":"now"}`]
+  const texts = [`{"type":"subscribe","subscription":0,"channels":["a ${name}"],"from":"now"}`]
   const all = [0]
   for (let id = 1; id <= prng.whole(1, 8); id++) {
     all.push(id)
     const kind = prng.below(4)
-    if (kind === 0) texts.push(`{"type":"subscribe","id":${id},"channels":["b","c"]}`)
-    else if (kind === 1) texts.push(`{"id":${id},"channels":["b"],"type":"unsubscribe"}`)
+    if (kind === 0) texts.push(`{"type":"subscribe","subscription":${id},"channels":["b","c"]}`)
+    else if (kind === 1) texts.push(`{"subscription":${id},"type":"unsubscribe"}`)
     else {
       texts.push(`{"type":"publish","id":${id},"channel":"a ${name}","message":{"n":${id}},"key":"${name} ${id}"}`)
       published.push(id)
@@ -205,7 +206,7 @@ const converse = async (stage: StreamingNode, prng: Prng, name: string): Promise
   await socket.closed
   checkFrames(socket.frames, bytes)
   must(!answers().some(({ type }) => type === 'error'), 'refused', answers())
-  const answered = answers().map(({ id }) => Number(id))
+  const answered = answers().map(({ id, subscription }) => Number(id ?? subscription))
   must(answered.sort((a, b) => a - b).join() === ids.join(), 'not each once', answered, ids)
   const read = messages().map(({ message }) => (message as { n: number }).n)
   must(read.join() === published.join(), 'not what was published', read, published)

@@ -2,7 +2,6 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
 import { signToken } from '../../../src/auth/sign-token.js'
-import { type Cursor, formatCursor, parseCursor } from '../../../src/core/log/cursor.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { until } from '../../support/until.js'
 
@@ -18,7 +17,7 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
     ['poll', { patterns: 'a*' }, /must be a list/],
     ['poll', { channels: ['\u0003*'] }, /control characters/],
     ['poll', { channels: ['a'], cursor: 'last:0' }, /last:N/],
-    ['poll', { channels: ['a'], member: 'ann' }, /begin with presence:/],
+    ['poll', { channels: ['a'], member: 'ann' }, /begins with presence:/],
     ['poll', { channels: numbered(33, 'presence:'), member: 'ann' }, /1 to 32 channels/],
     ['poll', { ...room, member: 'x'.repeat(129) }, /1 to 128 bytes/],
     ['poll', { ...room, member: 'ann', info: { a: 'x'.repeat(512) } }, /at most 512 bytes/],
@@ -81,18 +80,14 @@ test('a socket adds and removes patterns, and gets the list of a room that it ad
   const ann = stage.events(`channel=presence:a&member=ann&info=${encodeURIComponent('{"x":1}')}`)
   await ann.events.find(({ data }) => data.includes('"members":[{"id":"ann","info":{"x":1}}]'))
   const client = stage.socket('?channel=a')
-  await client.send({ type: 'subscribe', id: 1, patterns: ['b*'], channels: ['presence:a'] })
-  t.match(await client.frames.nth(1), { type: 'subscribed', channels: ['presence:a'], patterns: ['b*'] })
+  await client.send({ type: 'subscribe', subscription: 1, patterns: ['b*'], channels: ['presence:a'] })
+  t.match(await client.frames.nth(1), { type: 'subscribed', subscription: 1 })
   t.match(await client.frames.nth(2), { type: 'message', message: { count: 1 } })
   await stage.publish('b1', {})
   t.match(await client.frames.nth(3), { channel: 'b1' })
-  await client.send({ type: 'subscribe', id: 2, channels: ['presence:a'], member: 'bo' })
+  await client.send({ type: 'subscribe', subscription: 2, channels: ['presence:a'], member: 'bo' })
   await ann.events.find(({ data }) => data.includes('"joined":["bo"]'))
-  await client.send({ type: 'unsubscribe', id: 3, patterns: ['b*'], channels: ['presence:a'] })
-  t.match(await client.frames.find(({ type }) => type === 'unsubscribed'), {
-    channels: ['presence:a'],
-    patterns: ['b*'],
-  })
+  await client.send({ type: 'unsubscribe', subscription: 2 })
   await ann.events.find(({ data }) => data.includes('"left":["bo"]'))
 })
 
@@ -110,15 +105,11 @@ test('a member must show that it is there: its poll and its event stream end', a
   t.notOk(watcher.events.items.some(({ type }) => type === 'end'))
 })
 
-test('a socket keeps its position when it enters or leaves a room', async (t) => {
-  const stage = await StreamingNode.set(t)
-  // The client comes from a node that has one message more.
-  const { time, origins, marks } = parseCursor(await stage.publish('a', { n: 1 }), 1) as Cursor
-  const client = stage.socket(`?channel=a&from=${formatCursor({ time, origins, marks, seqs: [2] })}`)
-  await client.frames.nth(0)
-  await client.send({ type: 'subscribe', id: 1, channels: ['presence:a', 'presence:b'], member: 'ann' })
-  await client.send({ type: 'unsubscribe', id: 2, channels: ['presence:b'] })
-  await client.frames.find(({ type }) => type === 'unsubscribed')
-  await stage.post('publish', JSON.stringify({ messages: [2, 3].map((n) => ({ channel: 'a', message: { n } })) }))
-  t.match(await client.frames.find(({ channel }) => channel === 'a'), { message: { n: 3 } })
+test('joining a room counts towards the publish rate, and a renewal or a reconnect does not', async (t) => {
+  const stage = await StreamingNode.set(t, { publishRate: 1, publishBurst: 20 })
+  const join = async (from: number): Promise<number> => {
+    const channels = Array.from({ length: 20 }, (_, i) => `presence:${from + i}`)
+    return (await stage.post('poll', JSON.stringify({ channels, member: 'bo', timeout: 0 }))).status
+  }
+  t.same([await join(0), await join(0), await join(20), await join(0)], [200, 200, 429, 200])
 })

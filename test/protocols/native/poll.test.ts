@@ -1,9 +1,9 @@
 import { test } from 'tap'
 import { BusError } from '../../../src/core/errors.js'
-import type { PollCommand, Route } from '../../../src/http/request.js'
+import type { Route } from '../../../src/http/request.js'
 import { poll } from '../../../src/protocols/native/poll.js'
 import { pollForTryton } from '../../../src/protocols/tryton/routes.js'
-import { commandOf } from './actions.js'
+import { commandOf, type PollCommand } from './actions.js'
 
 const read = (action: Route['handle'], body: string, prefer?: string): PollCommand =>
   commandOf(action, body, prefer === undefined ? {} : { prefer })

@@ -7,50 +7,24 @@ import { StreamingNode } from '../../support/streaming-node.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 
-test('subscribe, publish, unsubscribe, each answered by its id', async (t) => {
+test('subscriptions are answered by their number, and publishes by their id', async (t) => {
   const stage = await StreamingNode.set(t)
   const client = stage.socket()
-  await client.send({ type: 'subscribe', id: 1, channels: ['a'] })
-  const subscribed = await client.frames.nth(0)
-  t.match(subscribed, { type: 'subscribed', id: 1, channels: ['a'], cursor: /^1\./ })
+  await client.send({ type: 'subscribe', subscription: 1, channels: ['a'] })
+  t.match(await client.frames.nth(0), { type: 'subscribed', subscription: 1, cursor: /^1\./ })
   await client.send({ type: 'publish', id: 'é', channel: 'a', message: { text: 'grüß' } })
   const both = await client.frames.first(3)
   const published = both.find(({ type }) => type === 'published')
-  const message = both.find(({ type }) => type === 'message')
   t.match(published, { id: 'é', copies: 1 })
-  t.same(message, { type: 'message', channel: 'a', message: { message_id: published?.['message_id'], text: 'grüß' } })
-  await client.send({ type: 'subscribe', id: 2, channels: ['b'] })
-  t.same((await client.frames.nth(3))['channels'], ['b'])
-  await client.send({ type: 'unsubscribe', id: 3, channels: ['a'] })
-  t.same(await client.frames.nth(4), { type: 'unsubscribed', id: 3, channels: ['a'] })
-  await client.send({
-    type: 'publish',
-    id: 4,
-    messages: [
-      { channel: 'a', message: {} },
-      { channel: 'b', message: {} },
-    ],
-  })
-  const last = await client.frames.first(7)
-  t.match(
-    last.find(({ id }) => id === 4),
-    { type: 'published', message_ids: [String, String] },
+  const message = { message_id: published?.['message_id'], text: 'grüß' }
+  t.same(
+    both.find(({ type }) => type === 'message'),
+    { type: 'message', subscription: 1, channel: 'a', message },
   )
-  t.equal(last.filter(({ type }) => type === 'message').at(-1)?.['channel'], 'b')
-})
-
-test('a socket has one position', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const first = await stage.publish('a', { n: 0 })
-  const client = stage.socket()
-  await client.send({ type: 'subscribe', id: 1, channels: ['a'], from: 'earliest' })
-  t.same(await client.frames.nth(0), { type: 'subscribed', id: 1, channels: ['a'], cursor: 'earliest' })
-  t.match(await client.frames.nth(1), { type: 'message', message: { message_id: first } })
-  t.same(await client.frames.nth(2), { type: 'caught_up', cursor: first })
-  await client.send({ type: 'subscribe', id: 2, channels: ['b'], from: 'now' })
-  t.match(await client.frames.nth(3), { type: 'error', id: 2, error: { code: 'bad_request' } })
-  await client.send({ type: 'subscribe', id: 3, channels: ['b'] })
-  t.match(await client.frames.nth(4), { type: 'subscribed', id: 3, channels: ['b'] })
+  await client.send({ type: 'unsubscribe', subscription: 1 })
+  t.same(await client.frames.nth(3), { type: 'unsubscribed', subscription: 1 })
+  await client.send({ type: 'publish', id: 4, messages: ['a', 'b'].map((channel) => ({ channel, message: {} })) })
+  t.match(await client.frames.nth(4), { type: 'published', id: 4, message_ids: [String, String] })
 })
 
 test('the channels may stand in the target', async (t) => {
@@ -68,17 +42,17 @@ test('a refused request changes nothing, and closes nothing', async (t) => {
     [{ type: 'subscribe', channels: ['a'], from: 'nonsense' }, 'bad_cursor'],
     [{ type: 'subscribe', channels: [] }, 'bad_request'],
     [{ type: 'subscribe', channels: [''] }, 'bad_channel'],
-    [{ type: 'unsubscribe', channels: 'a' }, 'bad_request'],
     [{ type: 'publish', channel: 'a', message: 1 }, 'bad_request'],
     [{ type: 'publish', channel: 'a', message: {}, key: '' }, 'bad_key'],
     [{ type: 'publish', channel: 'a', message: {}, min_copies: 2 }, 'too_few_copies'],
   ]
   for (const [index, [request, code]] of refused.entries()) {
-    await client.send({ id: index, ...request })
-    t.match(await client.frames.nth(index), { type: 'error', id: index, error: { code } }, code)
+    const name = 'channels' in request ? { subscription: index } : { id: index }
+    await client.send({ ...name, ...request })
+    t.match(await client.frames.nth(index), { type: 'error', ...name, error: { code } }, code)
   }
-  await client.send({ type: 'subscribe', id: 'after', channels: ['a'] })
-  t.match(await client.frames.nth(refused.length), { type: 'subscribed', id: 'after' })
+  await client.send({ type: 'subscribe', subscription: 9, channels: ['a'] })
+  t.match(await client.frames.nth(refused.length), { type: 'subscribed', subscription: 9 })
 })
 
 test('an invalid request closes the socket', async (t) => {
@@ -90,6 +64,7 @@ test('an invalid request closes the socket', async (t) => {
     '{"id":1}',
     '{"type":"x","id":1}',
     '{"type":"publish"}',
+    '{"type":"subscribe","id":1,"channels":["a"]}',
     '{"type":"publish","id":-1}',
   ]) {
     const client = stage.socket()
@@ -107,7 +82,7 @@ test('after a protocol error, the server sends nothing but the close', async (t)
   const stage = await StreamingNode.set(t)
   const client = new RawSocket(stage.port)
   t.teardown(() => client.close())
-  client.write(frame(1, '{"type":"subscribe","id":1,"channels":["a"]}'))
+  client.write(frame(1, '{"type":"subscribe","subscription":1,"channels":["a"]}'))
   await client.frame(0)
   await stage.publish('a', { n: 1 })
   t.match(String((await client.frame(1))?.data), /"n":1/)
@@ -191,10 +166,10 @@ test('limits of a socket', async (t) => {
   })
   const client = stage.socket('?channel=a')
   await client.frames.first(1)
-  await client.send({ type: 'subscribe', id: 1, channels: ['b', 'c'] })
-  t.match(await client.frames.nth(1), { type: 'error', id: 1, error: { code: 'bad_request' } })
-  await client.send({ type: 'subscribe', id: 2, channels: ['b', 'a'] })
-  t.match(await client.frames.nth(2), { type: 'subscribed', id: 2, channels: ['b'] })
+  await client.send({ type: 'subscribe', subscription: 1, channels: ['a', 'b', 'c'] })
+  t.match(await client.frames.nth(1), { type: 'error', subscription: 1, error: { code: 'bad_request' } })
+  await client.send({ type: 'subscribe', subscription: 2, channels: ['b', 'a'] })
+  t.match(await client.frames.nth(2), { type: 'subscribed', subscription: 2 })
   const large = stage.socket()
   await large.opened
   // The frame never completes, so its bytes count until they reach the limit.

@@ -6,7 +6,7 @@ import { httpDefaults } from '../../../src/http/limits.js'
 import { ClientPort } from '../../../src/node/client-port.js'
 import { pollFields } from '../../../src/protocols/native/poll.js'
 import { publishFields } from '../../../src/protocols/native/publish.js'
-import { channelFields, requestFields } from '../../../src/protocols/native/websocket.js'
+import { wantedFields } from '../../../src/protocols/native/subscriptions.js'
 import { itemFields } from '../../../src/protocols/publishing.js'
 import { notifyFields, trytonFields } from '../../../src/protocols/tryton/routes.js'
 import { FakeBus } from '../../support/fake-bus.js'
@@ -93,7 +93,7 @@ test('every field of a request is described, and nothing else', (t) => {
     [['Poll'], pollFields.names],
     [['TrytonPoll'], trytonFields.names],
     [['Notify'], notifyFields.names],
-    [['SubscribeFrame'], [...requestFields.names, ...channelFields.names]],
+    [['SubscribeFrame'], ['type', ...wantedFields.names]],
   ]
   for (const [schemas, fields] of cases) {
     const described = schemas.flatMap((name) => keysAt('components', 'schemas', name, 'properties'))
@@ -166,15 +166,12 @@ test('events and frames match the OpenAPI document', async (t) => {
   const first = await stage.publish('a', { n: 0 })
   for (let n = 0; n < 5; n++) await stage.publish('a', { n })
   const reader = stage.events(`channel=a&from=${first}`)
-  const client = stage.socket()
+  const client = stage.socket(`?channel=a&from=${first}`)
   const requests: readonly { readonly type: string; readonly [member: string]: unknown }[] = [
-    { type: 'subscribe', id: 1, channels: ['a'], from: first },
     { type: 'publish', id: 'p', channel: 'b', message: { n: 1 }, key: 'k' },
     { type: 'publish', id: 'again', channel: 'b', message: { n: 1 }, key: 'k' },
     { type: 'publish', id: 'many', messages: [{ channel: 'b', message: {} }], ack: 'local' },
     { type: 'publish', id: 'few', channel: 'b', message: {}, min_copies: 5 },
-    { type: 'subscribe', id: 2, channels: ['b'] },
-    { type: 'unsubscribe', id: 3, channels: ['b'] },
     { type: 'subscribe', subscription: 0, channels: ['a'], from: first },
     { type: 'unsubscribe', subscription: 0 },
   ]

@@ -104,7 +104,7 @@ public class Client {
             try {
                 client.newWebSocketBuilder().subprotocols("carillon.v1")
                     .buildAsync(URI.create(bus.replace("http", "ws") + "/socket"), listener).join()
-                    .sendText("{\"type\":\"subscribe\",\"id\":\"1\",\"channels\":[\"%s\"],\"from\":\"%s\"}".formatted(channel, from), true);
+                    .sendText("{\"type\":\"subscribe\",\"subscription\":1,\"channels\":[\"%s\"],\"from\":\"%s\"}".formatted(channel, from), true);
                 listener.end.await();
             } catch (CompletionException refused) {
                 // Tried again.

@@ -77,7 +77,7 @@ func socket() {
 		if err != nil {
 			continue
 		}
-		connection.WriteJSON(map[string]any{"type": "subscribe", "id": "1", "channels": []string{channel}, "from": from})
+		connection.WriteJSON(map[string]any{"type": "subscribe", "subscription": 1, "channels": []string{channel}, "from": from})
 		for {
 			_, text, err := connection.ReadMessage()
 			if err != nil {

@@ -37,7 +37,7 @@ export const http = (post) => (action === 'publish' ? publish(post) : poll(post)
 
 /** Frames: what to send when the socket opens, and what to do with each that comes. */
 let cursor = 'earliest'
-export const subscribe = () => JSON.stringify({ type: 'subscribe', id: '1', channels: [channel], from: cursor })
+export const subscribe = () => JSON.stringify({ type: 'subscribe', subscription: 1, channels: [channel], from: cursor })
 export const take = (text) => {
   const frame = JSON.parse(text)
   if (frame.type !== 'message') return

@@ -58,4 +58,4 @@ def frame(text, state):
 
 
 def subscription(state):
-    return json.dumps({'type': 'subscribe', 'id': '1', 'channels': [channel], 'from': state['from']})
+    return json.dumps({'type': 'subscribe', 'subscription': 1, 'channels': [channel], 'from': state['from']})

@@ -1,0 +1,233 @@
+// What a request may do, whether it came over HTTP or on a WebSocket: who sent it, their rights, and their budget.
+import type { IncomingHttpHeaders } from 'node:http'
+import type { InnerBus, ResultHandler } from '../core/bus.js'
+import { isPatternName, namesIn, plainName } from '../core/channels/names.js'
+import { BusError } from '../core/errors.js'
+import type { Effect, Membership, Outcome, Poll, Publish } from '../core/protocol.js'
+import { refuse } from '../json/fields.js'
+import type { WorkQueue } from '../runtime/work-queue.js'
+import type { WriteBatch } from '../runtime/write-batch.js'
+import type { AllowedHosts } from './access/allowed-hosts.js'
+import { type Authenticator, type AuthRequest, anonymous, type Identity, type Right } from './access/authenticator.js'
+import { customerOf, type TrustedProxies } from './access/client-address.js'
+import type { Cors } from './access/cors.js'
+import type { PublishRate } from './access/publish-rate.js'
+import type { Inbound } from './connections/body.js'
+import type { Connection, Connections } from './connections/connection.js'
+import type { Counters } from './counters.js'
+import { type ErrorResponse, ErrorWithHeaders, errorResponseFor, errorResponseOf } from './errors.js'
+import type { HttpOptions } from './limits.js'
+import type { Responses } from './response.js'
+
+/** What all requests of a port share. It has no getters, because they would slow down access to every member. */
+export interface BusContext {
+  readonly bus: InnerBus
+  readonly options: HttpOptions
+  /** Undefined if everyone may publish and subscribe. */
+  readonly authenticator: Authenticator | undefined
+  readonly allowedHosts: AllowedHosts
+  readonly cors: Cors
+  readonly trustedProxies: TrustedProxies
+  readonly publishRate: PublishRate
+  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged'>
+  readonly inbound: Inbound
+  readonly responses: Responses
+  readonly writeBatch: WriteBatch
+  readonly workQueue: WorkQueue
+  readonly counters: Counters
+}
+
+/** Returns the body of the response to a publish. Its characters are bytes. */
+export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
+
+/** A publish as the core takes it, and the format of the response. */
+export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'payer'> {
+  readonly format: PublishFormat
+}
+
+/** What a subscriber needs rights for. */
+export type Authorized = Pick<Poll, 'channels' | 'memberships'>
+
+/** True if a client may be present under any name. Otherwise it is present as the subject of its token. */
+export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
+
+/** Returns the channels that a client gets when it asks for these. Throws BusError if it lacks a right. */
+export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
+  if (!identity.readsPatterns && channels.some(isPatternName))
+    throw new BusError(
+      'forbidden',
+      'patterns need a token with the claim "patterns": true, or an API key with patterns',
+    )
+  for (const { channel, id } of memberships ?? []) {
+    if (!isUnnamed(identity) && id !== identity.subject)
+      throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
+    identity.checkPublish?.(channel)
+  }
+  return identity.reads(channels)
+}
+
+/** A message counts once for each of its channels. */
+export const countOf = (messages: Publish['messages']): number =>
+  messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)
+
+/**
+ * A request over HTTP or on a WebSocket: who sent it, what that client may do, and the way of a publish. With access
+ * control, each decision is reported as the event `access`.
+ */
+export abstract class BusRequest implements ResultHandler {
+  identity: Identity = anonymous
+  #format: PublishFormat | undefined
+
+  constructor(
+    readonly context: BusContext,
+    readonly connection: Connection,
+    readonly headers: IncomingHttpHeaders,
+    public database = '',
+  ) {}
+
+  /** Sends the body of a successful response. */
+  protected abstract succeed(body: string): void
+  abstract refuse(response: ErrorResponse): void
+
+  get clientAddress(): string {
+    return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
+  }
+
+  /** Who is charged for the work of this request: the user that its token names, or else its address. */
+  get client(): string {
+    return this.identity.payer ?? customerOf(this.clientAddress)
+  }
+
+  /** Who is charged for the memory, too. API keys are trusted, and without access control all users may share an address. */
+  get payer(): string | undefined {
+    return isUnnamed(this.identity) ? undefined : this.client
+  }
+
+  /** Runs the work, unless this client must wait for its turn. Further input of the connection is charged to it, too. */
+  tryNow(work: () => void): boolean {
+    const { client } = this
+    this.connection.client = client
+    return this.context.workQueue.tryNow(client, work)
+  }
+
+  /** Sets `identity`. Throws or rejects with a BusError if the client lacks this right. */
+  authenticate(right: Right, more?: Pick<AuthRequest, 'path' | 'query' | 'known'>): Promise<void> | undefined {
+    const { authenticator } = this.context
+    if (!authenticator) return undefined
+    const { database, headers, clientAddress } = this
+    const { address } = this.connection
+    const { path, query, known } = more ?? {}
+    try {
+      const identity = authenticator.admit({ right, database, headers, address, clientAddress, path, query, known })
+      if (identity instanceof Promise)
+        return identity.then(
+          (admitted) => void Object.assign(this, { identity: admitted }),
+          (error) => this.deny(right, error),
+        )
+      this.identity = identity
+      return undefined
+    } catch (error) {
+      return this.deny(right, error)
+    }
+  }
+
+  /**
+   * Continues with another token of the same subject, if it permits these channels. Otherwise it rejects with a
+   * BusError, and nothing changes.
+   */
+  async replaceToken(right: Right, token: string, wanted: Authorized): Promise<void> {
+    const { authenticator } = this.context
+    if (!authenticator) return
+    const { database, clientAddress, connection } = this
+    const headers = { authorization: `Bearer ${token}` }
+    try {
+      const identity = await authenticator.admit({
+        right,
+        database,
+        headers,
+        address: connection.address,
+        clientAddress,
+      })
+      if (identity.subject !== this.identity.subject)
+        throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
+      checkAccess(identity, wanted)
+      this.identity = identity
+      Object.assign(this.headers, headers)
+      this.reportAccess(right)
+    } catch (error) {
+      this.deny(right, error)
+    }
+  }
+
+  /** Returns the channels that the client gets when it asks for these. Throws BusError if it may not have them. */
+  authorizeChannels(wanted: readonly string[], memberships?: readonly Membership[]): readonly string[] {
+    let channels = wanted
+    try {
+      channels = checkAccess(this.identity, { channels, memberships })
+    } catch (error) {
+      this.deny('subscribe', error, wanted)
+    }
+    if (channels.length === 0) refuse('channels must name at least one channel')
+    const { options, bus, publishRate } = this.context
+    const joins = memberships && options.publishRate > 0 ? bus.countJoins(this.database, memberships) : 0
+    if (joins > 0) publishRate.charge(joins, this)
+    if (this.context.authenticator) this.reportAccess('subscribe', channels)
+    return channels
+  }
+
+  /** Hands messages to the core. Throws BusError if the client may not publish them, or publishes too fast. */
+  publish({ messages, ack, minCopies, format }: PublishCommand): void {
+    const { authenticator, publishRate, bus, options } = this.context
+    if (authenticator) this.#authorizePublish([...new Set(messages.flatMap(({ channel }) => namesIn(channel)))])
+    if (options.publishRate > 0) publishRate.charge(countOf(messages), this)
+    this.#format = format
+    bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
+  }
+
+  #authorizePublish(channels: readonly string[]): void {
+    try {
+      for (const channel of channels) this.identity.checkPublish?.(channel)
+    } catch (error) {
+      this.deny('publish', error, channels)
+    }
+    this.reportAccess('publish', channels)
+  }
+
+  /** Reports a refusal, and throws its error. */
+  deny(action: Right, error: unknown, channels?: readonly string[]): never {
+    this.reportAccess(action, channels, error)
+    throw error
+  }
+
+  /** Logs one decision. `connected` is the action of a client that loses its rights while it is connected. */
+  reportAccess(action: Right | 'connected', channels?: readonly string[], error?: unknown): void {
+    const identity = (error instanceof ErrorWithHeaders && error.identity) || this.identity
+    const detail = {
+      allowed: error === undefined,
+      action,
+      subject: identity.subject ?? (identity.isServer ? 'api-key' : undefined),
+      address: this.clientAddress,
+      database: this.database || undefined,
+      channels: channels?.map(plainName),
+      reason: error instanceof Error ? error.message : undefined,
+    }
+    this.context.bus.report({ event: 'access', detail })
+  }
+
+  settle(effect: Effect): void {
+    if (effect.type !== 'published' || !this.#format) return
+    const { outcome } = effect
+    if (outcome.ok) this.succeed(this.#format(outcome))
+    else this.refuse(errorResponseOf(outcome.code, outcome.reason, outcome))
+  }
+
+  /** Returns the response for an error. Anything but a BusError is a bug, which is logged. */
+  refusalOf(error: unknown): ErrorResponse {
+    if (!(error instanceof BusError)) this.context.counters.internalError(error)
+    return errorResponseFor(error)
+  }
+
+  fail(error: unknown): void {
+    this.refuse(this.refusalOf(error))
+  }
+}

@@ -1,0 +1,184 @@
+// What one payer can cost: the work of a single step, and the memory that its requests leave behind.
+import { test } from 'tap'
+import { standingLimits } from '../../../src/core/channels/channels.js'
+import { joinNames, patternName } from '../../../src/core/channels/names.js'
+import { coreDefaults } from '../../../src/core/options.js'
+import type { Answer, From, Poll, Subscriber } from '../../../src/core/protocol.js'
+import { message, SingleNode, textsOf } from '../../support/single-node.js'
+
+const { stepWorkMax, lastChannelsMax } = coreDefaults
+
+const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
+
+const answersOf = (node: SingleNode, subscriber: Subscriber): readonly Answer[] =>
+  node.effects.flatMap((effect) =>
+    (effect.type === 'answer' || effect.type === 'push') && effect.subscribers.includes(subscriber)
+      ? effect.answer
+      : [],
+  )
+
+/** Reads page after page up to the present. */
+const readAll = (node: SingleNode, start: From, channels: readonly string[]): unknown[] => {
+  const texts: unknown[] = []
+  for (let from = start; ; ) {
+    const { answer } = node.poll(from, channels, { waitMs: 0 })
+    node.effects = []
+    texts.push(...(answer ? textsOf(answer) : ['refused']))
+    if (!answer?.more) return texts
+    from = { cursor: answer.cursor }
+  }
+}
+
+const join = (node: SingleNode, payer: string | undefined, rooms: readonly string[], more: Partial<Poll> = {}) => {
+  const channels = rooms.map((room) => `presence:${room}`)
+  const memberships = channels.map((channel) => ({ channel, id: payer ?? 'backend', entry: `{"id":"${payer}"}` }))
+  return node.poll('now', channels, { subscriber: { payer }, memberships, waitMs: 0, ...more })
+}
+
+test('expired signals are passed in slices, and the message behind them arrives', (t) => {
+  const node = new SingleNode()
+  const channels = range(100).map((i) => `c${i}`)
+  for (const channel of channels) node.publish(range(600).map((n) => message(channel, n, { ttlMs: 10 })))
+  node.publish(message('c99', 'last'))
+  node.ms += 20
+  t.same(readAll(node, 'earliest', channels), ['last'])
+  t.ok(node.mostWork < 2.1 * stepWorkMax, `${node.mostWork} in one step`)
+  t.same(readAll(node, { last: 1 }, channels), ['last'])
+  t.ok(node.mostWork < 6.1 * lastChannelsMax, `${node.mostWork} in one step with last`)
+  t.end()
+})
+
+test('a new pattern finds its channels in slices, and misses none that appears meanwhile', (t) => {
+  const node = new SingleNode()
+  for (const batch of range(40)) node.publish(range(1000).map((i) => message(`c${batch}.${i}`, `${batch}.${i}`)))
+  const subscriber = {}
+  const channels = [patternName('c*9.999')]
+  const poll = {
+    type: 'poll',
+    subscriber,
+    database: 'main',
+    channels,
+    from: 'earliest',
+    limit: 100,
+    waitMs: 0,
+  } as const
+  t.match(node.step(poll), [{ type: 'deferred' }])
+  node.publish(message('c!9.999', 'new'))
+  node.resume()
+  t.same(answersOf(node, subscriber).flatMap(textsOf), ['9.999', '19.999', '29.999', '39.999', 'new'])
+  t.ok(node.mostWork < 1.1 * stepWorkMax, `${node.mostWork} in one step`)
+  t.end()
+})
+
+test('a wide pattern passes the messages of others in slices', (t) => {
+  const node = new SingleNode()
+  node.publish(range(300).map((i) => message(`own${i}`, i)))
+  const { cursor } = node.poll('now', [patternName('own*')], { waitMs: 0 })
+  for (const _ of range(40)) node.publish(range(1000).map((i) => message(`other${i}`, i)))
+  node.publish(message('own7', 'mine'))
+  t.same(readAll(node, { cursor }, [patternName('own*')]), ['mine'])
+  t.ok(node.mostWork < 1.1 * stepWorkMax, `${node.mostWork} in one step`)
+  t.end()
+})
+
+for (const isStream of [false, true]) {
+  const kind = isStream ? 'streams' : 'polls'
+  const more = { limit: 1000, waitMs: 1000, ...(isStream && { isStream }) }
+
+  test(`${kind} that each need an answer of their own are deferred, and lose nothing`, (t) => {
+    const node = new SingleNode()
+    const names = range(300).map((i) => `c${i}`)
+    const subscribers = range(40).map((i) => node.poll('now', names.toSpliced(i, 1), more).subscriber)
+    node.publish(names.map((channel, i) => message(channel, i)))
+    t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
+    const deferred = subscribers.filter((each) => answersOf(node, each).length === 0)
+    // Neither a timeout nor a heartbeat may move a deferred subscriber past its messages.
+    node.ms += 2000
+    node.step({ type: 'tick' })
+    node.step({ type: 'refreshCursors', subscribers })
+    t.same([deferred.length > 0, deferred.flatMap((each) => answersOf(node, each))], [true, []])
+    node.resume()
+    for (const [i, each] of subscribers.entries())
+      t.same(answersOf(node, each).flatMap(textsOf), range(300).toSpliced(i, 1))
+    t.end()
+  })
+
+  test(`the ${kind} of one payer get a slice of a fan-out, and those of others are not deferred`, (t) => {
+    const node = new SingleNode()
+    const open = (payer: string): Subscriber => node.poll('now', ['a'], { ...more, subscriber: { payer } }).subscriber
+    const [many, others] = [range(1000).map(() => open('eve')), range(1000).map((i) => open(`user ${i}`))]
+    const countServed = (all: readonly Subscriber[]): number => all.filter((each) => answersOf(node, each)[0]).length
+    node.publish(message('a', 1))
+    t.same([countServed(many) <= 100, countServed(others)], [true, 1000])
+    node.resume()
+    t.equal(countServed(many), 1000)
+    t.end()
+  })
+}
+
+test('a message on many long names is matched with patterns only once', (t) => {
+  const node = new SingleNode()
+  const names = range(1000).map((i) => `${i}`.padStart(250, 'x'))
+  const patterns = range(31).map((i) => patternName(`x*y${i}`))
+  node.publish(message(joinNames(names), 1))
+  t.same(readAll(node, 'earliest', [...patterns, names[7] as string]), [1])
+  t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
+  t.end()
+})
+
+test('the patterns of one payer are limited, and keep out nobody else', (t) => {
+  const node = new SingleNode()
+  const ask = (payer: string | undefined, pattern: string): string | undefined =>
+    node.poll('now', [patternName(pattern)], { subscriber: { payer }, waitMs: 0 }).refusal
+  const countTaken = (patterns: readonly string[]): number => patterns.filter((each) => !ask('eve', each)).length
+  t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), standingLimits.overlappingPatterns)
+  t.same(
+    [ask('eve', 'team:7:*'), ask('bo', 'team:7:*'), ask(undefined, '*:x')],
+    ['too_many_requests', undefined, undefined],
+  )
+  node.pass(61_000)
+  t.equal(countTaken(range(1100).map((i) => `eve:${i}:*`)), standingLimits.count)
+  t.end()
+})
+
+test('the rooms of one payer are limited until their leases end, and a refusal concerns nobody else', (t) => {
+  const node = new SingleNode({ bootstrapMs: 0 })
+  const rooms = range(standingLimits.count).map(String)
+  t.equal(join(node, 'eve', rooms).refusal, undefined)
+  t.equal(join(node, 'eve', ['more']).refusal, 'too_many_requests')
+  t.equal(join(node, 'eve', ['7']).refusal, undefined, 'a renewal is free')
+  t.equal(join(node, 'bo', ['more']).refusal, undefined)
+  node.pass(2000)
+  t.match(node.poll({ last: 1 }, ['presence:more']).answer?.messages, [{ tail: /"count":1,.*"bo"/ }])
+  node.pass(62_000)
+  t.equal(join(node, 'eve', ['more']).refusal, undefined)
+  t.end()
+})
+
+const takers: { readonly [what: string]: (node: SingleNode, payer: string, name: string) => boolean } = {
+  channels: (node, payer, name) => node.publish(message(name, 1), { payer })?.ok === true,
+  rooms: (node, payer, name) => !join(node, payer, [name]).refusal,
+  patterns: (node, payer, name) => !node.poll('now', [patternName(`${name}:*`)], { subscriber: { payer } }).refusal,
+  polls: (node, payer, name) => !node.poll('now', [name], { subscriber: { payer } }).refusal,
+}
+
+for (const [what, take] of Object.entries(takers))
+  test(`${what} of one payer leave memory for the others, also under many names, and all of it comes back`, (t) => {
+    const node = new SingleNode({ memoryBytes: 2 ** 21, retentionMs: 1000 })
+    // Each further node or worker knows the same subject as a payer of its own.
+    for (const process of range(10))
+      for (let i = 0; take(node, `eve ${process}`, `${process}.${i}`); i++) node.effects = []
+    for (const [other, takeOther] of Object.entries(takers)) t.ok(takeOther(node, `user of ${other}`, other), other)
+    node.pass(200_000)
+    t.equal(node.gauge('memory_bytes'), 0)
+    t.end()
+  })
+
+test('one payer leaves channels for the others', (t) => {
+  const node = new SingleNode({ channelsMax: 6000 })
+  let count = 0
+  for (; node.publish(message(`c${count}`, 1), { payer: 'eve' })?.ok; count++) node.effects = []
+  t.match(node.effects.at(-1), { outcome: { code: 'too_many_requests', limit: 'budget' } })
+  t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
+  t.end()
+})

@@ -1,0 +1,36 @@
+// The part of the client port that tests of the core need: it sends a poll again after the core has deferred it.
+import type { Effect, Input, Poll, Subscriber } from '../../src/core/protocol.js'
+
+export class Deferrals {
+  /** The poll with which each subscriber would continue. */
+  readonly #polls = new WeakMap<Subscriber, Poll>()
+
+  /** Watches a step, and returns the polls that must be sent again. */
+  take(input: Input, effects: readonly Effect[]): Poll[] {
+    if (input.type === 'poll') this.#polls.set(input.subscriber, input)
+    if (input.type === 'cancel') this.#polls.delete(input.subscriber)
+    for (const effect of effects) {
+      if (effect.type === 'subscribed') this.#advance(effect.subscriber, effect.cursor)
+      if (effect.type === 'push') for (const each of effect.subscribers) this.#advance(each, effect.answer.cursor)
+    }
+    return effects.flatMap((effect) =>
+      effect.type !== 'deferred'
+        ? []
+        : effect.subscribers.flatMap((each) => {
+            // A stream continues from the last cursor that it has written.
+            if (!this.#polls.get(each)?.isStream) this.#advance(each, effect.cursor)
+            return this.#polls.get(each) ?? []
+          }),
+    )
+  }
+
+  /** False if its subscriber has left, or has polled again by itself. */
+  isDue(poll: Poll): boolean {
+    return this.#polls.get(poll.subscriber) === poll
+  }
+
+  #advance(subscriber: Subscriber, cursor: string | undefined): void {
+    const poll = this.#polls.get(subscriber)
+    if (poll && cursor !== undefined) this.#polls.set(subscriber, { ...poll, from: { cursor } })
+  }
+}
