@@ -502,7 +502,7 @@ components:
     UnsubscribedFrame:
       type: object
       additionalProperties: false
-      required: [type]
+      required: [type, subscription]
       properties:
         type: { const: unsubscribed }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }

@@ -11,7 +11,7 @@ interface TokenFlags {
   readonly keyId?: string
   readonly publish: readonly string[]
   readonly subscribe: readonly string[]
-  readonly databases: readonly string[]
+  readonly databases?: readonly string[]
   readonly admin: boolean
   readonly patterns?: true
   readonly info?: object
@@ -59,7 +59,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
   const claims = {
     publish,
     subscribe,
-    ...(databases.length > 0 ? { databases } : {}),
+    databases: databases?.flatMap((list) => list.split(',')),
     ...(admin ? { admin } : {}),
     ...(subject === undefined ? {} : { sub: subject }),
     ...(patterns && { patterns }),
@@ -86,7 +86,7 @@ export const command = (): Command =>
     .option('--publish <pattern...>', 'channels that the token may publish to', [])
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
     .option('--patterns', 'the token may subscribe to patterns that --subscribe covers')
-    .option('--databases <pattern...>', 'databases of the token; default: main', [])
+    .option('--databases <pattern...>', 'databases of the token; default: main')
     .option('--admin', 'the token may see the state of the nodes', false)
     .option('--subject <text>', 'user of the token (sub)')
     .option('--info <json>', 'what others see of the subject in a room', objectFrom)

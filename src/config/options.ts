@@ -191,7 +191,7 @@ const publishing = {
   publishRate: { kind: 'count', default: http.publishRate, min: 0, max: 1_000_000_000,
     help: 'Messages and joins of rooms per second for one client, after its --publish-burst; 0 sets no limit. A client is the subject of its token, else its address.' },
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
-    advanced: true, help: 'Messages that one client may publish at once under --publish-rate.' },
+    advanced: true, help: 'Messages that one client may publish at once under --publish-rate. A larger batch is taken after a pause, and the client then waits for the rest.' },
   trytonListen: { kind: 'databases', default: [], masked: true,
     help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes; repeatable.' },
 } as const satisfies Specs

@@ -29,7 +29,7 @@ export interface BusContext {
   readonly cors: Cors
   readonly trustedProxies: TrustedProxies
   readonly publishRate: PublishRate
-  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged'>
+  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'unsent'>
   readonly inbound: Inbound
   readonly responses: Responses
   readonly writeBatch: WriteBatch

@@ -1,8 +1,8 @@
-// A long poll: one request that waits until one of its subscriptions has a result. The others are then read without
-// waiting, which gives each a fresh cursor. A front end provides only the format of the response.
+// A long poll: one request that waits until one of its subscriptions has a result. Its other subscriptions are then read
+// without waiting, which gives each a fresh cursor. A front end provides only the format of the response.
 //
-// The subscriptions go to the core in slices, between which other clients are served. One that the core has deferred is
-// sent again in the same way, and its client does not notice.
+// The subscriptions go to the core in slices, between which other clients are served. If the core defers a
+// subscription, it is sent again in the same way, and the client does not notice.
 import { performance } from 'node:perf_hooks'
 import type { ResultHandler } from '../core/bus.js'
 import { parseCursor } from '../core/log/cursor.js'
@@ -24,7 +24,9 @@ interface Asked {
 
 /** One subscription of a poll, as a subscriber of the core. */
 class Part<Wanted extends Asked> implements ResultHandler {
-  subscription?: object | undefined
+  #subscription: object | undefined
+  /** True if the core has let it wait since it was last sent, and has not deferred it. */
+  hasWaited = false
   isSettled = false
   from: From
   /** Undefined until its rights are checked. */
@@ -42,6 +44,20 @@ class Part<Wanted extends Asked> implements ResultHandler {
     this.payer = poll.request.payer
   }
 
+  get subscription(): object | undefined {
+    return this.#subscription
+  }
+
+  set subscription(subscription: object | undefined) {
+    this.#subscription = subscription
+    this.hasWaited ||= subscription !== undefined
+  }
+
+  /** False if it has its result, or will get it in a moment: the answers of a large fan-out are handed over in slices. */
+  get isOpen(): boolean {
+    return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)
+  }
+
   settle(effect: Effect): void {
     if (!this.isSettled) this.poll.settle(this, effect)
   }
@@ -54,7 +70,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   /** The parts that must go to the core, the next one last. */
   #due: Part<Wanted>[]
   #unsettled: number
-  /** When the poll is answered at the latest. 0 once it waits no longer. */
+  /** The deadline of the poll, in the time of `performance.now()`. `stopWaiting` sets it to 0. */
   #untilMs: number
   #isScheduled = false
 
@@ -83,7 +99,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     request.session.hasPolled = true
     if (workQueue.isBusy && connections.isBacklogged(request.client)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
-    // Its client may have left already.
+    // If the client has already closed its side of the connection, this ends the poll.
     request.connection.proceed()
   }
 
@@ -98,7 +114,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   #send(waitMs: number): void {
     const sliceEndMs = this.#due.length > 1 ? performance.now() + this.request.context.options.turnMs : 0
     for (let part = this.#due.pop(); part; part = this.#due.pop()) {
-      if (!part.isSettled) this.#poll(part, this.#untilMs === 0 ? 0 : waitMs)
+      if (part.isOpen) this.#poll(part, this.#untilMs === 0 ? 0 : waitMs)
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
     if (this.#due.length > 0) this.#schedule()
@@ -113,7 +129,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     }, this.request.client)
   }
 
-  /** The input is written out, because a spread would take a large part of the time of a poll. */
+  /** The fields are listed one by one, because an object spread would take a large part of the time of a poll. */
   #poll(part: Part<Wanted>, waitMs: number): void {
     const { request, terms } = this
     try {
@@ -122,6 +138,7 @@ export abstract class LongPoll<Wanted extends Asked> {
       this.#finish(part, request.refusalOf(error))
       return
     }
+    part.hasWaited = false
     request.context.bus.step({
       type: 'poll',
       subscriber: part,
@@ -141,6 +158,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     else if (effect.type === 'refuse') this.#finish(part, errorResponseOf(effect.code, effect.reason, effect))
     else if (effect.type === 'deferred') {
       if (effect.cursor !== undefined) part.from = { cursor: effect.cursor }
+      part.hasWaited = false
       this.#due.push(part)
       this.#schedule()
     }
@@ -175,7 +193,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 }
 
-/** A poll for one subscription, whose rights are checked already. Equal answers share one response. */
+/** A poll for one subscription, whose rights are checked already. Polls that get the same answer share its bytes. */
 export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorized }> {
   constructor(
     request: HttpRequest,

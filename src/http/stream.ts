@@ -175,6 +175,7 @@ export class Stream implements ResultHandler {
         this.channels = effect.channels
         break
       case 'deferred':
+        if (this.isCurrent) this.#cursor = effect.cursor ?? this.#cursor
         this.#isSubscribed = false
         this.#streams.resumeSoon(this)
         break
@@ -190,7 +191,10 @@ export class Stream implements ResultHandler {
         break
       case 'push':
         if (this.socket.writableNeedDrain) this.#skip(effect.answer)
-        else if (!this.#isBehind) this.#deliver(effect.answer)
+        else if (this.#streams.isBacklogged(this)) {
+          this.#skip(effect.answer)
+          this.#streams.resumeSoon(this)
+        } else if (!this.#isBehind) this.#deliver(effect.answer)
         break
       case 'refuse':
         this.owner.end(errorResponseOf(effect.code, effect.reason, effect))
@@ -369,16 +373,21 @@ export class Streams {
     owner.counts.open += count
   }
 
+  /** True if the client of this stream leaves too much unread, on all its connections together. */
+  isBacklogged({ request }: Stream): boolean {
+    const { connections } = this.context
+    return connections.unsent.used > 0 && connections.isBacklogged(request.client)
+  }
+
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
   resumeSoon(stream: Stream): void {
     if (stream.isDue) return
-    const { client } = stream.request
     stream.isDue = true
     this.context.workQueue.later(() => {
       stream.isDue = false
-      if (!this.context.connections.isBacklogged(client)) stream.resume()
+      if (!this.isBacklogged(stream)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
-    }, client)
+    }, stream.request.client)
   }
 
   check(ms: number): void {

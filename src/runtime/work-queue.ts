@@ -1,7 +1,8 @@
 // Shares the time of the event loop among clients, so that the costly requests of one never hold up the others.
 //
-// While there is time, a request is handled at once. Otherwise it waits here, as does the rest of any work that is done
-// in slices. The clients that wait are served by deficit round robin (Shreedhar and Varghese, 1995): each is charged the
+// A request is handled at once, unless such requests have used up `immediateMs`. Then it waits here, as does the rest of
+// any work that is done in slices.
+// The clients that wait are served by deficit round robin (Shreedhar and Varghese, 1995): each is charged the
 // time that its work took, and one that has had more than the others is skipped until they have caught up. A client that
 // waits alone gets all the time. The work of one client runs in the order in which it was added.
 import { performance } from 'node:perf_hooks'
@@ -20,20 +21,23 @@ interface Account {
 /** The time that each client gets in one round. */
 const quantumMs = 0.25
 
-/** Requests that are handled at once may take this long in one turn of the event loop. */
+/** Requests that are handled at once may take at most this long in one turn of the event loop. */
 export const immediateMs = 1
 
-/** If other events take longer than `turnMs`, waiting work gets as much time as they, up to this many times `turnMs`. */
+/**
+ * Waiting work gets the option `turnMs` in each turn of the event loop. If sockets and timers have taken longer in that
+ * turn, it gets as much as they did, so that it cannot starve, but at most this many times `turnMs`.
+ */
 const stretchMax = 20
 
-/** Work that no single client has caused, such as expired time limits. New connections are apart: there may be a flood. */
+/** Work that no single client has caused, such as expired time limits. New connections have an account of their own, since they may come in floods. */
 const ownWork = { node: '\0node', connections: '\0connections' }
 
 export class WorkQueue {
   readonly #options: { readonly turnMs: number }
   readonly #now: () => number
   readonly #accounts = new Map<string, Account>()
-  /** All accounts in the order of their turns, except for the one whose turn it is. */
+  /** All accounts in the order in which they are served, except for `#current`. */
   readonly #round = new Queue<Account>()
   #current: Account | undefined
   /** The client whose waiting work is running. */
@@ -85,7 +89,7 @@ export class WorkQueue {
       const startMs = this.#now()
       work()
       this.#spentMs += this.#now() - startMs
-      // Small requests may need many turns to spend the time. That saves a callback in each of them.
+      // The counter is reset only when it is full, which spares a quiet node one callback in every turn of the loop.
       if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
     }
     return true
@@ -112,7 +116,7 @@ export class WorkQueue {
     this.later(work, ownWork.connections)
   }
 
-  /** Returns the account whose turn it is. */
+  /** Returns the account that is served next. */
   #next(): Account | undefined {
     let account = this.#current ?? this.#round.take()
     if (account && this.#round.length === 0) account.debtMs = 0

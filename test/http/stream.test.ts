@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import type { InnerBus } from '../../src/core/bus.js'
+import { SharedLimit } from '../../src/core/channels/usage.js'
 import type { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import type { Stream } from '../../src/http/stream.js'
@@ -13,7 +14,7 @@ const readOn = async (count: number, eachMs: number, turns: number): Promise<num
     bus: {} as InnerBus,
     counters: {} as Counters,
     options: httpDefaults,
-    connections: { isClosing: false, isBacklogged: () => false },
+    connections: { isClosing: false, isBacklogged: () => false, unsent: new SharedLimit(1, 1) },
     workQueue: new WorkQueue({ turnMs: 10 }, () => nowMs),
     authenticator: undefined,
   })

@@ -21,12 +21,21 @@ const sweepCount = 4000
 const patternIdleMs = 60_000
 
 /**
- * What one payer may have at a node: leases and patterns together, and patterns that begin alike. The node renews each
- * lease again and again, and tests each new channel against all patterns that begin like its name.
+ * What one payer may have at a node: leases and patterns together, and patterns that overlap. The node renews each
+ * lease again and again, and tests each new channel against all patterns whose text before the star begins its name.
  */
 export const standingLimits = { count: 1000, overlappingPatterns: 64 }
 
-const overlaps = ({ prefix: a }: Glob, { prefix: b }: Glob): boolean => a.startsWith(b) || b.startsWith(a)
+/** Returns the most of these prefixes with which one name can begin. */
+const countOverlap = (prefixes: readonly string[]): number => {
+  const chain: string[] = []
+  let most = 0
+  for (const prefix of prefixes.toSorted()) {
+    while (!prefix.startsWith(chain.at(-1) ?? '')) chain.pop()
+    most = Math.max(most, chain.push(prefix))
+  }
+  return most
+}
 
 const heapOf = ({ attributes, channelRef }: Entry): number => {
   const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
@@ -85,7 +94,7 @@ export class Channels extends ChannelMap {
     const isStanding = isLeaseDatabase(database) || [...names].some(isPatternName)
     const refusal =
       (isStanding && payer !== undefined ? this.#checkStanding(payer, [...names]) : undefined) ??
-      usage.checkMemory(database, payer, names.size * costs.channel)
+      usage.checkMemory(database, payer, names.size * costs.channel, names.size)
     if (refusal) return refusal
     if (!usage.channels.hasRoom(database, names.size)) return overQuota('channels', 'there are too many channels')
     for (const name of names) {
@@ -113,9 +122,8 @@ export class Channels extends ChannelMap {
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
     if (added.length === 0) return undefined
     const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
-    if (added.every((glob) => all.filter((other) => overlaps(glob, other)).length <= overlappingPatterns))
-      return undefined
-    return overBudget(`at most ${overlappingPatterns} patterns of a subject begin alike: put more text before the star`)
+    if (countOverlap(all.map(({ prefix }) => prefix)) <= overlappingPatterns) return undefined
+    return overBudget(`at most ${overlappingPatterns} patterns of a subject may overlap: put more text before the star`)
   }
 
   protected addHeap(channel: Channel, bytes: number): void {

@@ -89,10 +89,15 @@ export class Subscribers {
   /** Returns true if all patterns of the poll know their channels. Otherwise the poll is refused or deferred. */
   openPatterns(poll: Poll): boolean {
     const { subscriber, database } = poll
-    const { channels, options, results } = this.context
+    const { channels, options, results, usage } = this.context
     if (!poll.channels.some(isPatternName)) return true
     const wanted = poll.channels.filter(isPatternName).map((channel) => ({ channel }))
-    const refusal = channels.reserve(database, wanted, subscriber.payer, results.nowMs)
+    // Each channel that a search finds takes memory, so each slice of it is checked.
+    const isSearching = ({ channel }: { channel: string }): boolean =>
+      (channels.find(database, channel) as Pattern).searchFrom !== undefined
+    const refusal =
+      channels.reserve(database, wanted, subscriber.payer, results.nowMs) ??
+      (wanted.some(isSearching) ? usage.checkMemory(database, subscriber.payer, 1) : undefined)
     if (refusal) {
       this.#reject(poll, refusal)
       return false

@@ -36,11 +36,15 @@ const claimShares = { keys: 0.25, producers: 0.1 }
  * The last third of a limit is kept for those who need little of it: at most 0.5 %. Unlike a share for each subject, this
  * also holds if a subject fills the memory of all members through many nodes and workers.
  */
-export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21 }
+export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21, smallChannelsMin: 16 }
+
+/** Channels of all subscribers of one payer. A publish visits each of those that it concerns, within one step. */
+export const subscriptionsPerPayer = 250_000
 
 /** What one payer makes the node keep. */
 interface Account {
   bytes: number
+  subscriptions: number
   /** Its leases and patterns. They cause work for as long as they exist, so their number is limited, too. */
   standing?: Set<ChannelRef>
 }
@@ -86,10 +90,11 @@ export class SharedLimit {
     return Math.ceil(left * this.share) - own
   }
 
-  /** True if less than the reserve would be left for this tenant after it has taken this much more. */
+  /** True if less than the reserve would be left, in all or for this tenant, after it has taken this much more. */
   isScarce(tenant: string, count: number): boolean {
     const room = this.roomFor(tenant)
-    return room - count < (room + this.usedBy(tenant)) * reserve.share
+    const isScarceForAll = this.max - this.used - count < this.max * reserve.share
+    return isScarceForAll || room - count < (room + this.usedBy(tenant)) * reserve.share
   }
 
   usedBy(tenant: string): number {
@@ -165,14 +170,15 @@ export class Usage {
     this.subscriptions = this.#subscriptions.byDatabase
   }
 
-  /** Returns why this payer may not make the node keep this many more bytes, if there is a reason. */
-  checkMemory(database: string, payer: string | undefined, bytes: number): Refusal | undefined {
+  /** Returns why this payer may not make the node keep this many more bytes, with this many new channels among them. */
+  checkMemory(database: string, payer: string | undefined, bytes: number, newChannels = 0): Refusal | undefined {
     const { memory, channels } = this
-    if (payer !== undefined && (memory.isScarce(database, bytes) || channels.isScarce(database, 0))) {
-      const small = Math.min(memory.max * reserve.smallShare, reserve.smallBytesMax)
-      if (bytes + (this.#accounts.get(payer)?.bytes ?? 0) > small)
-        return overBudget('memory is scarce, and this subject holds more than others: use fewer channels, or wait')
-    }
+    const own = payer === undefined ? 0 : bytes + (this.#accounts.get(payer)?.bytes ?? 0)
+    if (own > Math.min(memory.max * reserve.smallShare, reserve.smallBytesMax) && memory.isScarce(database, bytes))
+      return overBudget('memory is scarce, and this subject holds much of it: use fewer channels, or wait')
+    const fewChannels = Math.max(channels.max * reserve.smallShare, reserve.smallChannelsMin)
+    if (newChannels > 0 && own > fewChannels * costs.channel && channels.isScarce(database, newChannels))
+      return overBudget('channels are scarce, and this subject holds many of them: use fewer channels, or wait')
     return memory.hasRoom(database, bytes) ? undefined : overQuota('memory', '')
   }
 
@@ -182,6 +188,8 @@ export class Usage {
     const reason = 'too many polls and streams wait'
     if (this.#subscribers.roomFor(database, subject) < 1) return overQuota('subscribers', reason)
     if (this.#subscriptions.roomFor(database, subject) < channels) return overQuota('subscriptions', reason)
+    if (payer !== undefined && (this.#accounts.get(payer)?.subscriptions ?? 0) + channels > subscriptionsPerPayer)
+      return overBudget(`a subject follows at most ${subscriptionsPerPayer} channels at a node: give each user a sub`)
     return this.checkMemory(database, payer, costs.subscriber + channels * costs.subscription)
   }
 
@@ -194,13 +202,14 @@ export class Usage {
     this.#subscriptions.add(database, subscriber.identity?.subject, count * channels.length)
     this.memory.add(database, count * bytes)
     // Its channels may exist only because it waits for them.
-    this.charge(payer, count * (bytes + channels.length * costs.channel))
+    this.charge(payer, count * (bytes + channels.length * costs.channel), count * channels.length)
   }
 
   /** `bytes` is negative for what is given back. */
-  charge(payer: string | undefined, bytes: number): void {
+  charge(payer: string | undefined, bytes: number, subscriptions = 0): void {
     if (payer === undefined) return
-    const account = this.#accounts.get(payer) ?? { bytes: 0 }
+    const account = this.#accounts.get(payer) ?? { bytes: 0, subscriptions: 0 }
+    account.subscriptions += subscriptions
     account.bytes += bytes
     if (account.bytes > 0) this.#accounts.set(payer, account)
     else this.#accounts.delete(payer)

@@ -83,16 +83,21 @@ export class Database {
   poll(poll: Poll): void {
     const { results } = this.context
     const { subscribers } = this.order.store
-    this.cancel(poll.subscriber)
+    this.publishing.queue.remove(poll.subscriber)
+    this.history.cancel(poll.subscriber)
     const { isLoaded, state, reason, checkedMs, stream } = this.follow
     if (!isLoaded) {
+      subscribers.cancel(poll.subscriber)
       if (state === 'lost') results.refuse(poll, unreadable(reason))
       else this.publishing.queue.addPoll(poll, results.nowMs)
       return
     }
     if (!subscribers.openPatterns(poll)) return
     const start = this.order.before(poll, stream?.first ?? 1)
-    if (this.order.takeNewer() && results.nowMs - checkedMs > freshMs) {
+    const isNewer = this.order.takeNewer() && results.nowMs - checkedMs > freshMs
+    // A stream that reads from the rings keeps its subscription, so that no quota can refuse it a second time.
+    if (isNewer || start) subscribers.cancel(poll.subscriber)
+    if (isNewer) {
       this.follow.open()
       results.refuse(poll, { code: 'not_ready', reason: 'the cursor names a newer stream; this node looks for it now' })
     } else if (!start) subscribers.poll(poll)

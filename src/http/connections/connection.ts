@@ -246,6 +246,9 @@ export class Connection {
 /** One address or client may use this part of what the others leave, of the request memory and of unread responses. */
 const addressShare = 0.8
 
+/** A client with no more than this unread is not the cause of a backlog. */
+const smallUnsentBytes = 2 ** 14
+
 const ignore = (): void => {}
 
 /** All client connections, with the limits that they share. */
@@ -296,7 +299,7 @@ export class Connections {
 
   /** True if this client has left more responses unread than the node keeps for it. */
   isBacklogged(client: string): boolean {
-    return this.unsent.roomFor(client) < 0
+    return this.unsent.usedBy(client) > smallUnsentBytes && this.unsent.roomFor(client) < 0
   }
 
   [Symbol.iterator](): Iterator<Connection> {

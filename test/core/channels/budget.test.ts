@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { standingLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
+import { subscriptionsPerPayer } from '../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import type { Answer, From, Poll, Subscriber } from '../../../src/core/protocol.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
@@ -175,10 +176,42 @@ for (const [what, take] of Object.entries(takers))
   })
 
 test('one payer leaves channels for the others', (t) => {
-  const node = new SingleNode({ channelsMax: 6000 })
+  const node = new SingleNode({ channelsMax: 100 })
   let count = 0
   for (; node.publish(message(`c${count}`, 1), { payer: 'eve' })?.ok; count++) node.effects = []
   t.match(node.effects.at(-1), { outcome: { code: 'too_many_requests', limit: 'budget' } })
   t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
+  t.end()
+})
+
+test('a payer gains no memory by further databases, or by patterns that match many channels', (t) => {
+  const node = new SingleNode({ memoryBytes: 2 ** 24 })
+  for (const database of ['main', 'a', 'b', 'c'])
+    for (let i = 0; node.publish(message(`c${i}`, 1, { database }), { payer: 'eve' })?.ok; i++) node.effects = []
+  for (const i of range(64)) node.poll('now', [patternName(`*${'*'.repeat(i)}`)], { subscriber: { payer: 'eve 2' } })
+  t.equal(node.poll('now', ['mine'], { subscriber: { payer: 'bo' } }).refusal, undefined)
+  t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
+  t.end()
+})
+
+test('a wide pattern fits beside any number of narrow ones', (t) => {
+  const node = new SingleNode()
+  const patterns = [...range(100).map((i) => `doc:${i}:*`), 'doc:*:title', '*']
+  const refusals = patterns.map(
+    (each) => node.poll('now', [patternName(each)], { subscriber: { payer: 'bo' } }).refusal,
+  )
+  t.same(refusals.filter(Boolean), [])
+  t.end()
+})
+
+test('the subscriptions of one payer are limited', (t) => {
+  const node = new SingleNode()
+  const channels = range(1000).map(String)
+  const ask = (payer: string): string | undefined => node.poll('now', channels, { subscriber: { payer } }).refusal
+  t.same(
+    range(subscriptionsPerPayer / 1000).filter(() => ask('eve')),
+    [],
+  )
+  t.same([ask('eve'), ask('bo')], ['too_many_requests', undefined])
   t.end()
 })

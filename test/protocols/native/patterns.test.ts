@@ -113,3 +113,19 @@ test('joining a room counts towards the publish rate, and a renewal or a reconne
   }
   t.same([await join(0), await join(0), await join(20), await join(0)], [200, 200, 429, 200])
 })
+
+test('a poll of many subscriptions keeps a message whose large fan-out is still under way', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const subscriptions = [...new Array(600).fill('news'), 'mine'].map((name, i) => ({
+    subscription: i,
+    channels: [name],
+  }))
+  const reply = stage.post('poll', JSON.stringify({ subscriptions }))
+  await until('all wait', () => stage.node.status().gauges['subscriptions'] === subscriptions.length)
+  await stage.post(
+    'publish',
+    JSON.stringify({ messages: ['mine', 'news'].map((channel) => ({ channel, message: {} })) }),
+  )
+  const { frames } = JSON.parse(await (await reply).text())
+  t.equal(frames.filter(({ type }: { type: string }) => type === 'message').length, subscriptions.length)
+})
