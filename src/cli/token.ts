@@ -59,7 +59,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
   const claims = {
     publish,
     subscribe,
-    databases: databases?.flatMap((list) => list.split(',')),
+    ...(databases && { databases: databases.flatMap((list) => list.split(',')) }),
     ...(admin ? { admin } : {}),
     ...(subject === undefined ? {} : { sub: subject }),
     ...(patterns && { patterns }),

@@ -23,7 +23,7 @@ const readOn = async (count: number, eachMs: number, turns: number): Promise<num
     done++
     nowMs += eachMs
   }
-  for (let i = 0; i < count; i++) streams.resumeSoon({ resume } as Stream)
+  for (let i = 0; i < count; i++) streams.resumeSoon({ resume, request: {} } as Stream)
   const seen: number[] = []
   for (let i = 0; i < turns; i++) {
     await new Promise(setImmediate)

@@ -215,3 +215,20 @@ test('the subscriptions of one payer are limited', (t) => {
   t.same([ask('eve'), ask('bo')], ['too_many_requests', undefined])
   t.end()
 })
+
+test('ordinary users are refused only when the memory is full, as if there were no budgets', (t) => {
+  const node = new SingleNode({ memoryBytes: 2 ** 25 })
+  let refusal: string | undefined
+  for (let user = 0; !refusal; user++, node.effects = []) {
+    const payer = `user ${user}`
+    for (const i of range(20))
+      refusal ??= node.poll('now', [`${user}:${i}`], { subscriber: { payer }, isStream: true }).refusal
+    refusal ??= join(
+      node,
+      payer,
+      range(5).map((i) => `${user}:${i}`),
+    ).refusal
+  }
+  t.equal(refusal, 'overloaded')
+  t.end()
+})

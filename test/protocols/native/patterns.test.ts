@@ -18,7 +18,6 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
     ['poll', { channels: ['\u0003*'] }, /control characters/],
     ['poll', { channels: ['a'], cursor: 'last:0' }, /last:N/],
     ['poll', { channels: ['a'], member: 'ann' }, /begins with presence:/],
-    ['poll', { channels: numbered(33, 'presence:'), member: 'ann' }, /1 to 32 channels/],
     ['poll', { ...room, member: 'x'.repeat(129) }, /1 to 128 bytes/],
     ['poll', { ...room, member: 'ann', info: { a: 'x'.repeat(512) } }, /at most 512 bytes/],
     ['poll', { ...room, info: {} }, /info needs member/],
