@@ -107,7 +107,7 @@ test('an unsent answer keeps nothing else in memory', (t) => {
 })
 
 test('readers of one step share one copy of a long message', (t) => {
-  const lone = new SingleNode()
+  const lone = new SingleNode({ stepWorkMax: Number.POSITIVE_INFINITY })
   for (let n = 0; n < count; n++) lone.poll('now', ['all'], { waitMs: 1000, limit: n + 1 })
   const before = heapUsed()
   lone.publish(message('all', space))

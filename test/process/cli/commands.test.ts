@@ -170,7 +170,13 @@ test('publish sends the message as it was written, and prints its id', async (t)
   const [asked] = server.asked
   t.match(asked, { method: 'POST', path: '/x%20y/bus/publish', headers: { 'content-type': 'application/json' } })
   t.match(asked?.body, json)
-  t.match(JSON.parse(asked?.body ?? ''), { messages: [{ channel: 'a:b,c', key: String }], ack: 'local', min_copies: 2 })
+  t.match(JSON.parse(asked?.body ?? ''), {
+    messages: [{ channel: 'a:b,c' }],
+    producer: String,
+    sequence: 0,
+    ack: 'local',
+    min_copies: 2,
+  })
 })
 
 test('publish retries with the same key until it knows the outcome', async (t) => {
@@ -266,8 +272,8 @@ test('publish sends lines of standard input in batches and prints the ids in ord
   t.same(stdout.trim().split('\n'), ids)
   const bodies = server.asked.filter(({ path }) => path === '/main/bus/publish').map(({ body }) => JSON.parse(body))
   t.ok(bodies.length <= 5, `${bodies.length} requests`)
-  const keys = bodies.flatMap(({ messages }) => messages.map((each: { key: string }) => each.key))
-  t.equal(new Set(keys).size, lines.length)
+  const numbers = bodies.flatMap(({ messages, sequence }) => messages.map((_: unknown, i: number) => sequence + i))
+  t.equal(new Set(numbers).size, lines.length)
 
   const bad = await run(args, '{"n":0}\n{"n":1}\n"n"\n{"n":3}')
   t.match(bad, { code: 1, stdout: 'id-0\nid-1\n', stderr: /line 3/ })
