@@ -115,7 +115,7 @@ const bundleForBrowsers = async () => {
   const { code } = await minify(outputFiles[0].text, { module: true, compress: { passes: 2 } })
   replace('dist/client/carillon.js', code)
   const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
-  const entryPoints = names.map((name) => join(pages, name))
+  const entryPoints = [...names, 'report.css'].map((name) => join(pages, name))
   await emit({ ...options, entryPoints, loader: { '.html': 'copy' }, outdir: 'dist/page' })
 }
 

@@ -1,232 +1,302 @@
+// `carillon bench`: turns the flags into settings, starts the nodes, measures every run and prints the report.
+
 import { randomBytes } from 'node:crypto'
-import { access, constants, writeFile } from 'node:fs/promises'
+import { access, constants, stat, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
-import { outcomeOf, tokenOfUser } from '../src/cli/client.js'
-import {
-  bytesFrom,
-  commandOf,
-  databaseOption,
-  numberFrom,
-  numbersFrom,
-  parseServers,
-  secondsFrom,
-} from '../src/cli/flags.js'
+import { outcomeOf } from '../src/cli/client.js'
+import { bytesFrom, commandOf, numberFrom, numbersFrom, parseServers, secondsFrom } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
 import { Failure, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
+import { optionNames } from '../src/config/options.js'
+import { variableOf } from '../src/config/sources.js'
 import { askAnyNode } from '../src/node/ask-node.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
-import { pageOf } from './html.js'
-import { type BenchOptions, planFor, transports, type Workload, workloads } from './plan.js'
-import { about, costBySecond, doubts, machine, progress, table, titleOf } from './report.js'
-import { type Moment, type Result, run, type Target } from './run.js'
-import { tokenFor } from './subscriber.js'
+import { compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
+import { renderPage } from './html.js'
+import { type Settings, transports, type Workload, workloads } from './plan.js'
+import { alignStep, describeTitle, formatResult, formatSteps, type Judged, stepTitles, summarize } from './report.js'
+import { findBest, type Report, type Result, readMachine, reportFormat, selectRows } from './result.js'
+import { isFaulty, type Run, run, type Step } from './run.js'
+import { searchLimits } from './search.js'
 
-interface BenchFlags extends Omit<BenchOptions, 'workload'> {
+type Defaulted = 'observers' | 'workers' | 'database' | 'keys' | 'size' | 'maxP99' | 'warmup' | 'kill'
+
+interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, Defaulted | 'nodes'>> {
   /** Cluster sizes to measure, one after the other. */
   readonly nodes: readonly number[]
-  /** Observers to start beside the members. */
-  readonly observers: number
-  /** Running servers to measure instead of new nodes. */
-  readonly server?: readonly string[]
-  readonly database: string
-  readonly tokens: boolean
-  /** Workers of each new node, as for `carillon start`. */
-  readonly workers: number
-  readonly generators?: number
-  readonly repeat: number
+  readonly allowOverload: boolean
+  readonly repeat?: number
+  readonly save?: string
+  readonly baseline?: string
+  /** In percent. */
+  readonly threshold: number
   readonly json: boolean
   readonly html?: string
 }
 
 /** More generators would take CPU time from the measured nodes. */
 const generatorsMax = 4
+/** Default seconds of a step. */
+const stepSeconds = { search: 3, given: 10 }
+/** Default number of runs with `--save` or `--baseline`. */
+const comparedRuns = 3
 
-const wanted = (given: readonly string[]): readonly Workload[] => {
-  if (given.length === 0) return ['fan-out']
-  if (given.includes('all')) return workloads
-  return given.map((name) => {
-    const known = workloads.find((workload) => workload === name)
-    if (known) return known
-    throw new Failure(2, `there is no workload "${name}"; there are ${workloads.join(', ')}, and all`)
-  })
+const workloadNames = Object.keys(workloads) as readonly Workload[]
+
+const refuse = (message: string): never => {
+  throw new Failure(2, message)
 }
 
-/** Returns the secret that signs the tokens of subscribers. */
-const secretOf = ({ tokens }: BenchFlags): string | undefined => {
-  const secret = process.env['CARILLON_JWT_SECRET']?.trim()
-  if (tokens && !secret)
-    throw new Failure(2, '--tokens signs tokens for --server: put its secret into CARILLON_JWT_SECRET')
-  return tokens ? secret : undefined
+const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
+  if (given.includes('all')) return workloadNames
+  return (given.length > 0 ? given : ['app']).map(
+    (name) =>
+      workloadNames.find((workload) => workload === name) ??
+      refuse(`there is no workload "${name}"; there are ${workloadNames.join(', ')}, and all`),
+  )
 }
 
-/** Creates a secret and an API key. New nodes and the load inherit them with the environment. */
-const createCredentials = (): void => {
-  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN']) process.env[name] = randomBytes(32).toString('hex')
+/** Returns the running nodes to measure. A flag for new nodes overrides CARILLON_SERVER, as flags do elsewhere. */
+const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly string[] => {
+  const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
+  const own = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
+  if (own && isGiven('server')) refuse(`--${own} is for nodes that this command starts: leave out it or --server`)
+  return own ? [] : server
 }
 
-/** Stops everything on SIGINT and SIGTERM. */
-const aborting = (nodes: () => LocalCluster | undefined): AbortController => {
-  const abort = new AbortController()
-  for (const signal of ['SIGINT', 'SIGTERM'] as const)
-    process.once(signal, () => {
-      abort.abort()
-      nodes()?.kill()
-      process.exit(signal === 'SIGINT' ? 130 : 1)
-    })
-  return abort
-}
-
-const runAll = async (
-  names: readonly Workload[],
-  flags: BenchFlags,
-  target: Target,
-  signal: AbortSignal,
-): Promise<Result[]> => {
-  const { duration, database, repeat, observers } = flags
-  const { urls } = target
-  const generators = flags.generators ?? Math.min(generatorsMax, Math.max(1, availableParallelism() - 1))
-  const bar = new ProgressLine()
-  const results: Result[] = []
-  for (let i = 0; i < names.length * repeat; i++) {
-    const workload = names[i % names.length] ?? 'fan-out'
-    const plan = planFor(
-      { ...flags, workload, secret: secretOf(flags) },
-      { urls, observers, generators, database, prefix: `bench-${process.pid}-${i}-` },
+/** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
+const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
+  const { observers, workers, database, keys, size, maxP99, warmup, kill, rate = 'search' } = flags
+  const usual = workloads[workload]
+  const isVisiting = usual.operation === 'visit'
+  const subscribers = flags.subscribers ?? usual.subscribers
+  const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
+  if (flags.tokens && !hasSecret) refuse('--tokens signs tokens for --server: put its secret into CARILLON_JWT_SECRET')
+  if (server.length > 0 && rate === 'search' && !flags.allowOverload)
+    refuse(
+      `a search overloads ${server.join(', ')} and may evict the messages of real users. Give a --rate, accept that ` +
+        'with --allow-overload, or measure new nodes with --nodes 3.',
     )
-    const title = titleOf(workload, urls.length)
-    bar.show(`${title}: getting ready`)
-    const onMoment = (moment: Moment): void => bar.show(progress(title, moment.seconds / duration, moment))
-    const result = await run(plan, target, onMoment, signal)
-    bar.end(progress(title, 1, { ...result, times: result.delivery ?? result.publish }))
-    results.push(result)
+  if (kill && nodes < 2) refuse('--kill needs a node that survives: use --nodes 2 or more')
+  if (isVisiting && subscribers === 0) refuse(`${workload} needs --subscribers 1 or more`)
+  if (workload === 'app' && flags.transport === 'bus')
+    refuse('the client library has no transport "bus": use it with another workload, such as channels')
+  return {
+    workload,
+    server,
+    nodes,
+    observers,
+    workers,
+    database,
+    transport: workload === 'catch-up' ? 'poll' : (flags.transport ?? 'ws'),
+    tokens: flags.tokens ?? hasSecret,
+    keys,
+    subscribers,
+    channels: flags.channels ?? usual.channels ?? Math.max(1, subscribers),
+    publishers: isVisiting ? usual.publishers : (flags.publishers ?? usual.publishers),
+    through: Math.min(nodes, flags.through ?? nodes),
+    size,
+    rate,
+    maxP99,
+    duration: flags.duration ?? stepSeconds[rate === 'search' ? 'search' : 'given'],
+    warmup,
+    generators: flags.generators ?? Math.min(generatorsMax, Math.ceil(availableParallelism() / 2)),
+    kill,
   }
+}
+
+/** Fails before the benchmark if its results could not be written afterwards. */
+const checkWritable = async (flag: string, file: string | undefined): Promise<void> => {
+  if (file === undefined) return
+  const existing = await stat(file).catch(() => undefined)
+  const error = await access(existing ? file : dirname(file), constants.W_OK).catch((reason) => reason)
+  if (error || existing?.isDirectory()) refuse(`${flag} needs a file in a folder that exists and is writable: ${file}`)
+}
+
+/** Starts new nodes. They and the generators inherit a new secret and a new API key with the environment. */
+const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Promise<LocalCluster> => {
+  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN'])
+    process.env[name] = tokens ? randomBytes(32).toString('hex') : ''
+  // The survivors of --kill would warn about the dead node in the middle of the table.
+  return startCluster(
+    { nodes, observers },
+    { workers, auth: tokens ? 'jwt' : 'none', logLevel: kill ? 'error' : 'warn' },
+  )
+}
+
+/** Measures all runs, each on new nodes unless servers are given. Ends early if a run fails the check. */
+const measureAll = async (plans: readonly Settings[], repeat: number): Promise<readonly Result[]> => {
+  const results = plans.map((settings) => ({ settings, runs: [] as Run[] }))
+  const line = new ProgressLine()
+  let cluster: LocalCluster | undefined
+  // The generators, and nodes that are still starting, end when their channel to this process closes.
+  const interrupt = (signal: NodeJS.Signals): void => {
+    cluster?.kill()
+    line.end('carillon: interrupted; the benchmark has stopped, and nothing was saved')
+    process.exit(signal === 'SIGINT' ? 130 : 1)
+  }
+  process.once('SIGINT', interrupt).once('SIGTERM', interrupt)
+  // The workloads take turns, so that a busy minute of the machine does not spoil all runs of one.
+  for (let round = 1; round <= repeat; round++)
+    for (const { settings, runs } of results) {
+      const { server, rate, maxP99 } = settings
+      const goal = rate === 'search' ? `: searching for the highest rate with p99 below ${maxP99} ms` : ''
+      say(wrapped(`${describeTitle(settings)}${repeat > 1 ? `, run ${round} of ${repeat}` : ''}${goal}`))
+      say(alignStep(stepTitles))
+      try {
+        line.show('starting the nodes')
+        cluster = server.length > 0 ? undefined : await startNodes(settings)
+        const onStep = (step: Step): void => line.end(alignStep(formatSteps([step])))
+        const knownRate = runs[0] && findBest(runs[0])?.rate
+        runs.push(await run(settings, { cluster, knownRate, onPhase: (text) => line.show(text), onStep }))
+      } finally {
+        line.end()
+        say('')
+        await cluster?.stop()
+      }
+      if (runs.some(({ faults }) => isFaulty(faults))) return results.filter((result) => result.runs.length > 0)
+    }
   return results
 }
 
-const show = async (results: readonly Result[], flags: BenchFlags): Promise<void> => {
-  const on = machine()
-  if (flags.json) await print(JSON.stringify({ machine: on, results }))
-  else {
-    const local = `nodes on this machine; observers: ${flags.observers}; workers of each node: ${flags.workers}`
-    const head = [about(on), flags.server ? `servers: ${flags.server.join(', ')}` : local]
-    const costs = flags.warmup === 0 ? ['', ...results.map(costBySecond)] : []
-    await print([...head, '', ...table(results), ...costs].map(wrapped).join('\n'))
-  }
-  for (const doubt of doubts(results)) say(wrapped(`carillon: ${doubt}`))
-  if (flags.html === undefined) return
-  await writeFile(flags.html, pageOf(results, on))
-  say(`carillon: the report is in ${flags.html}`)
+/** Returns why a result is not valid, if it is not. */
+const findDefect = (result: Result): string | undefined => {
+  const { settings, runs } = result
+  if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, repeated or out of order'
+  if (selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted')))
+    return 'messages were evicted before they were read. Lower the rate, or raise --retention-count of the nodes.'
+  if (settings.rate === 'search' && !runs.every(findBest))
+    return 'the nodes kept up with none of the rates. Raise --max-p99, or lower the load.'
+  return undefined
 }
 
-/** The load repeats every failed request, so a refusal must show before it begins. */
-const checkAccess = async (servers: readonly string[], database: string, secret?: string): Promise<void> => {
-  const path = `/${encodeURIComponent(database)}/bus`
-  const channel = `bench-${process.pid}-check`
-  const requests = { publish: { channel, message: {} }, poll: { channels: [channel], timeout: 0 } }
-  for (const [action, body] of Object.entries(requests)) {
-    const token = secret && action === 'poll' ? tokenFor([channel], secret) : tokenOfUser()
-    const question = { path: `${path}/${action}`, body: JSON.stringify(body), token, timeoutMs: 5000 }
-    await outcomeOf(askAnyNode(servers, question))
-  }
+const bench = async (given: readonly string[], flags: BenchFlags, command: Command): Promise<void> => {
+  const server = chooseServers(flags, command)
+  const plans = (server.length > 0 ? [server.length] : flags.nodes).flatMap((nodes) =>
+    parseWorkloads(given).map((workload) => resolveSettings(workload, nodes, server, flags)),
+  )
+  const isCompared = (flags.save ?? flags.baseline) !== undefined
+  const repeat = flags.repeat ?? (isCompared ? comparedRuns : 1)
+  if (isCompared && repeat < runsMin)
+    refuse(`a comparison needs the spread of several runs: use --repeat ${runsMin} or more`)
+  await checkWritable('--html', flags.html)
+  await checkWritable('--save', flags.save)
+  const saved = flags.baseline === undefined ? undefined : await readBaseline(flags.baseline)
+  const baselines = plans.map((settings) => saved && findBaseline(saved, settings))
+  const machine = readMachine()
+  if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
+    say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
+  if (server.length > 0) await outcomeOf(askAnyNode(server, { path: '/readyz', timeoutMs: 5000 }))
+  const variables = ['NODE_OPTIONS', ...optionNames.map(variableOf)].filter((name) => !server[0] && process.env[name])
+
+  const report: Report = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
+  const results = report.results.map((result, i): Judged => {
+    const baseline = baselines[i]
+    return { ...result, baseline, comparisons: baseline ? compareResults(result, baseline) : [] }
+  })
+  const described = results.map((result) => ({ ...result, summary: summarize(result), baseline: undefined }))
+  const json = JSON.stringify({ ...report, results: described })
+  const defect = results.map(findDefect).find(Boolean)
+  if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
+  if (flags.save !== undefined && !defect) await writeFile(flags.save, `${json}\n`)
+  await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
+  if (defect) throw new Failure(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
+  const regression = results
+    .flatMap(({ comparisons }) => comparisons)
+    .find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > flags.threshold)
+  if (regression)
+    throw new Failure(
+      1,
+      `${regression.figure} is worse than the baseline by more than ${flags.threshold}% (--threshold)`,
+    )
 }
 
-/**
- * Measures throughput and latency with load from other processes. Fails if messages were lost, duplicated or
- * reordered.
- */
-const bench = async (given: readonly string[], flags: BenchFlags): Promise<void> => {
-  const names = wanted(given)
-  if (flags.html !== undefined)
-    await access(dirname(flags.html), constants.W_OK).catch(() => {
-      throw new Failure(2, `--html needs a folder that exists and can be written: ${flags.html}`)
-    })
-  let nodes: LocalCluster | undefined
-  const { signal } = aborting(() => nodes)
-  const results: Result[] = []
-  if (flags.tokens && !flags.server) createCredentials()
-  if (flags.server) {
-    await checkAccess(flags.server, flags.database, secretOf(flags))
-    results.push(...(await runAll(names, flags, { urls: flags.server, pids: [] }, signal)))
-  } else
-    for (const count of flags.nodes) {
-      const { observers, workers, tokens } = flags
-      nodes = await startCluster({ nodes: count, observers }, { workers, ...(tokens && { auth: 'jwt' }) })
-      try {
-        results.push(...(await runAll(names, flags, nodes, signal)))
-      } finally {
-        await nodes.stop()
-      }
-    }
-  await show(results, flags)
-  if (results.some(({ faults }) => faults.lost + faults.doubled + faults.disordered > 0))
-    throw new Failure(1, 'messages were lost, repeated or out of order')
-  say('carillon: no message was lost, repeated or out of order')
-}
+const workloadHelp = `
+Workloads (subscribers, channels and publishers by default):
+  app       users of the client library, each on its own channel (1000, 1000, 3)
+  fan-out   every message goes to every subscriber (1000, 1, 1)
+  channels  like app, with minimal clients and more publishers (1000, 1000, 32)
+  publish   acknowledged messages that nobody reads (0, 100, 32)
+  mixed     small groups, and one channel that all share (500, 100, 16)
+  catch-up  subscribers connect and read 1,000 kept messages (8 at a time, 10)
+  connect   subscribers connect and leave (100 at a time, 100)
+  all       each of these in turn`
 
 export const command = (): Command =>
   commandOf('bench', [
     'carillon bench',
-    'carillon bench all --nodes 3 --html report.html',
-    'carillon bench channels connect --tokens --keys --transport ws',
-    'carillon bench publish --nodes 1,3,5,7 --through 1 --rate 5000',
-    'carillon bench publish --rate 5000 --size 200 --duration 30 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
+    'carillon bench --save before.json',
+    'carillon bench --baseline before.json --html report.html',
+    'carillon bench --rate 5000 --kill',
+    'carillon bench fan-out --transport poll --rate 5,10,20',
+    'carillon bench --rate 1000 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
   ])
-    .description(
-      `Measure throughput and latency of a new cluster or of given servers. Workloads: ${workloads.join(', ')}; all.`,
-    )
-    .addOption(databaseOption)
-    .argument('[workload...]', 'default: fan-out')
-    .addOption(
-      new Option('--nodes <number,…>', 'nodes to start; several numbers measure one cluster after the other')
-        .default([1], '1')
-        .argParser(numbersFrom(1, 15)),
-    )
-    .addOption(
-      new Option('--observers <number>', 'observers to start; subscribers read from them')
-        .default(0)
-        .argParser(numberFrom(0, 15, true))
-        .conflicts('server'),
-    )
-    .addOption(
-      new Option('--workers <number>', 'processes that serve the clients of each node')
-        .default(0)
-        .argParser(numberFrom(0, 64, true))
-        .conflicts('server'),
-    )
+    .description('Find the highest rate that a cluster keeps up with, or measure given rates.')
+    .argument('[workload...]', 'see below (default: app)')
+    .addHelpText('after', workloadHelp)
+    .optionsGroup('Rate:')
     .option(
-      '--server <url,…>',
-      'URLs of running nodes to measure instead; CARILLON_TOKEN holds their token',
-      parseServers,
+      '--rate <number,…>',
+      'messages, or for catch-up and connect subscribers, per second (default: search)',
+      (text) => text.split(',').map(numberFrom(1, searchLimits.rateMax, false)),
     )
-    .option('--tokens', 'give each subscriber a token; with --server, CARILLON_JWT_SECRET holds the secret', false)
-    .option('--keys', 'give each message an idempotency key', false)
+    .option('--max-p99 <ms>', 'highest p99 latency that is acceptable', numberFrom(0.01, 60_000, false), 50)
+    .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
+    .option('--warmup <seconds>', 'unmeasured load before the first step', secondsFrom(0, 3600), 5)
+    .optionsGroup('Load:')
     .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
     .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
-    .option('--publishers <number>', 'number of publishers', numberFrom(0, 10_000, true))
+    .option('--publishers <number>', 'number of publishers', numberFrom(1, 10_000, true))
     .option('--through <number>', 'publish through only this many nodes', numberFrom(1, 1000, true))
-    .option(
-      '--rate <number>',
-      'target messages per second; 0 publishes as fast as messages are acknowledged',
-      numberFrom(0, 1e6, false),
-      0,
-    )
     .option('--size <bytes>', 'size of a message', bytesFrom(80, 1e6), 200)
-    .option('--duration <seconds>', 'length of each run', secondsFrom(0.5, 86_400), 10)
+    .addOption(new Option('--transport <name>', 'how subscribers read').choices(transports).default('ws'))
+    .option('--tokens', 'give each subscriber a token (default, but with --server only if CARILLON_JWT_SECRET is set)')
+    .option('--no-tokens', 'measure without tokens')
+    .option('--keys', 'give each message an idempotency key', false)
     .option(
-      '--warmup <seconds>',
-      'load before each run that is not measured; 0 shows how new nodes begin',
-      secondsFrom(0, 3600),
-      2,
+      '--generators <number>',
+      'processes that generate the load (default: half the cores, at most 4)',
+      numberFrom(1, 64, true),
     )
-    .option('--repeat <number>', 'runs of each workload; the report shows the median', numberFrom(1, 100, true), 1)
+    .optionsGroup('New nodes:')
     .addOption(
-      new Option('--transport <name>', 'long polls, event streams or WebSocket')
-        .choices([...transports])
-        .default('poll'),
+      new Option('--nodes <number,…>', 'nodes to start; a list measures one cluster after the other')
+        .default([3], '3')
+        .argParser(numbersFrom(1, 15)),
     )
-    .option('--generators <number>', 'processes that generate the load', numberFrom(1, 64, true))
+    .option('--observers <number>', 'observers to start; subscribers read from them', numberFrom(0, 15, true), 0)
+    .option('--workers <number>', 'processes that serve the clients of each node', numberFrom(0, 64, true), 0)
+    .option('--kill', 'kill a node halfway through the last step', false)
+    .optionsGroup('Running nodes:')
+    .addOption(
+      new Option('--server <url,…>', 'URLs of the nodes to measure; CARILLON_TOKEN holds their API key')
+        .env('CARILLON_SERVER')
+        .argParser(parseServers),
+    )
+    .option('--database <name>', 'database for the channels of the benchmark', 'bench')
+    .option('--allow-overload', "allow a search, which may evict real users' messages", false)
+    .optionsGroup('Results:')
+    .option(
+      '--repeat <number>',
+      'runs of each workload (default: 3 with --save or --baseline, else 1)',
+      numberFrom(1, 100, true),
+    )
+    .option('--save <file>', 'keep the results as a baseline')
+    .option('--baseline <file>', 'compare with saved results')
+    .option(
+      '--threshold <percent>',
+      'exit with status 1 if slower than the baseline by more',
+      numberFrom(0, 1000, false),
+      10,
+    )
     .option('--json', 'print all results as JSON', false)
     .option('--html <file>', 'write a page with charts')
-    .action(bench)
+    .action((given, flags, self) =>
+      bench(given, flags, self).catch((error) => {
+        // These messages carry advice, and are often longer than a line.
+        if (error instanceof Failure) error.message = wrapped(`carillon: ${error.message}`).replace('carillon: ', '')
+        throw error
+      }),
+    )

@@ -1,176 +1,248 @@
-// A process that generates load. `Generators` starts and controls it.
+// The program of a process that generates load. `Generators` starts it and makes its calls.
 
-import { type Instruction, type Reply, reportMs } from './generators.js'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Client } from '../src/client/client.js'
+import { messageOf } from '../src/client/core/failure.js'
+import { optionNames } from '../src/config/options.js'
+import { kebab, variableOf } from '../src/config/sources.js'
+import { type Calls, type Counts, type Offer, type Reply, slices } from './generators.js'
 import { histogram, pack, record } from './histogram.js'
-import { HttpClient } from './http-client.js'
-import { addFaults, clock, type Mark, noFaults, write } from './message.js'
-import type { Job, Subscription } from './plan.js'
-import { Publisher } from './publisher.js'
-import { createSubscriber, type Subscriber } from './subscriber.js'
+import { clock, createMessage, type Mark, noFaults, SequenceCheck } from './message.js'
+import { createNetwork, type Trouble } from './network.js'
+import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
+import { MinimalSubscriber, type Subscriber, subscribeWith, tokenFor } from './subscriber.js'
 
-const batch = 100
-
-/** Publishes this many messages to each channel, so that they are kept before a measurement. */
-const fill = async (
-  { database, prefix, size }: Pick<Job, 'database' | 'prefix' | 'size'>,
-  url: string,
-  channels: readonly number[],
-  count: number,
-): Promise<void> => {
-  const client = new HttpClient(url)
-  for (const channel of channels)
-    for (let n = 1; n <= count; n += batch) {
-      const messages = Array.from({ length: Math.min(batch, count - n + 1) }, (_, i) => {
-        const message = write({ publisher: 0, channel, n: n + i, at: clock() }, size)
-        return `{"channel":"${prefix}${channel}","message":${message}}`
-      })
-      const status = await new Promise((resolve) => {
-        client.post(`/${database}/bus/publish`, `{"messages":[${messages.join(',')}]}`, resolve)
-      })
-      if (status !== 200) throw new Error(`a message before the measurement was refused with status ${status}`)
-    }
-  client.close()
+const limits = {
+  /** Subscribers that connect concurrently. An overflowing accept queue would delay each of them by a second. */
+  openingMax: 100,
+  /** Unacknowledged messages, and their bytes. Beyond these, later messages wait, but their latency counts. */
+  pendingMax: 20_000,
+  pendingBytesMax: 2 ** 24,
+  /** How long after the end of a step its delayed operations may still start. */
+  graceMs: 1000,
+  /** After this long without any progress, minimal subscribers that lack messages leave their node. */
+  stallMs: 5000,
+  /** After this long without any progress, a generator stops waiting. The library leaves a frozen node within 18 s. */
+  patienceMs: 20_000,
 }
 
-/** Connections opened at the same time. An overflowing backlog would delay each by a second. */
-const openingMax = 100
-const finishMs = 10_000
-const checkMs = 50
+const checkMs = 10
+/** Time for the history of `catch-up` to reach observers and workers, which acknowledgements do not wait for. */
+const spreadMs = 500
 
-const send = (reply: Reply): void => {
-  process.send?.(reply)
-}
+const send = (reply: Reply): void => void process.send?.(reply)
+const fail = (error: unknown): void => send({ error: messageOf(error) })
 
-const noCounts = () => ({ published: 0, delivered: 0, delivery: histogram(), publish: histogram() })
+const createTally = (offer: Offer) => ({
+  offer,
+  counts: { published: 0, delivered: 0, skipped: 0, endedAt: 0, course: upTo(slices).fill(0) },
+  latency: histogram(),
+  acknowledgement: histogram(),
+  cpu: process.cpuUsage(),
+})
 
-/** Publishes and subscribes. */
-class LoadGenerator {
-  readonly #subscribers: Subscriber[]
-  readonly #publishers: readonly Publisher[]
-  readonly #byId: ReadonlyMap<number, Publisher>
-  readonly #listeners = new Map<number, number>()
+/** Returns the list beginning at the element with this number, so that clients spread evenly over nodes. */
+const rotate = (urls: readonly string[], by: number): readonly string[] =>
+  urls.map((_, i) => urls[(i + by) % urls.length] ?? '')
+
+/**
+ * Generates an open-loop load: every operation has a planned time that does not depend on the responses, and its latency
+ * counts from that time. A stalled cluster therefore cannot hide by slowing the load down (coordinated omission).
+ */
+class LoadGenerator implements Calls {
+  #job!: Job
+  #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
   readonly #faults = noFaults()
-  #counts = noCounts()
-  #isStopped = false
-  #usage = performance.eventLoopUtilization()
+  readonly #open = createNetwork((trouble) => this.#noteTrouble(trouble)).open
+  readonly #subscribers: Subscriber[] = []
+  readonly #publishers: Client[] = []
+  /** The lanes that this generator publishes to, and the number of messages in every lane. */
+  #lanes: readonly number[] = []
+  #published: number[] = []
+  #operations = 0
+  #pending = 0
+  #lastTrouble = 'no error was reported'
 
-  constructor(readonly job: Job) {
-    const isTimed = job.retained === 0
-    const message = (mark: Mark): void => {
-      this.#counts.delivered++
-      if (isTimed) record(this.#counts.delivery, clock() - mark.at)
-      this.#byId.get(mark.publisher)?.heard(mark.channel, mark.n)
+  async prepare(job: Job): Promise<void> {
+    this.#job = job
+    const { urls, observers, through, publishers, generators, index } = job
+    const isMine = (client: number): boolean => client % generators === index
+    const members = urls.slice(0, urls.length - observers)
+    for (const id of upTo(publishers).filter(isMine))
+      this.#publishers[id] = this.#createClient(rotate(members.slice(0, through), id), process.env['CARILLON_TOKEN'])
+    this.#published = upTo(countLanes(job)).fill(0)
+    this.#lanes = upTo(countLanes(job)).filter((lane) => isMine(lane % publishers))
+    if (job.workload === 'catch-up') await this.#publishHistory()
+    if (this.#isVisiting) return
+    for (const id of upTo(job.subscribers).filter(isMine)) {
+      const subscriber = this.#subscribe(id, (mark) => this.#countDelivery(mark[2]))
+      this.#subscribers.push(subscriber)
+      this.#track(subscriber.ready)
+      if (this.#pending >= limits.openingMax) await this.#finishPending()
     }
-    const page = (ms: number): void => record(this.#counts.delivery, ms)
-    this.#subscribers = job.subscriptions.map((each) => createSubscriber(job, each, message, page))
-    for (const { channels } of this.#subscribers)
-      for (const channel of channels) this.#listeners.set(channel, (this.#listeners.get(channel) ?? 0) + 1)
-    this.#publishers = job.publications.map((publication) => this.#publisher(publication))
-    this.#byId = new Map(this.#publishers.map((publisher) => [publisher.id, publisher]))
+    await this.#finishPending()
   }
 
-  async prepare(): Promise<void> {
-    const { subscriptions, retained } = this.job
-    const [first] = subscriptions
-    // For `catch-up`, each generator reads its own channels.
-    if (first && retained > 0) await fill(this.job, first.url, first.channels, retained)
-    for (let i = 0; i < this.#subscribers.length; i += openingMax)
-      await Promise.all(this.#subscribers.slice(i, i + openingMax).map((each) => each.place()))
-  }
-
-  run(): void {
-    if (this.job.reconnects) for (const [i, each] of this.job.subscriptions.entries()) void this.#reconnect(i, each)
-    else for (const subscriber of this.#subscribers) subscriber.run()
-    for (const publisher of this.#publishers) publisher.run()
-    setInterval(() => this.#report(), reportMs)
-  }
-
-  /** Replaces a subscriber again and again. Each new subscription counts as a delivery. */
-  async #reconnect(i: number, subscription: Subscription): Promise<void> {
-    while (!this.#isStopped) {
-      const old = this.#subscribers[i] as Subscriber
-      old.close()
-      addFaults(this.#faults, old.check.faults)
-      const next = createSubscriber(this.job, subscription, () => {})
-      this.#subscribers[i] = next
-      const start = clock()
-      await next.place()
-      this.#counts.delivered++
-      record(this.#counts.delivery, clock() - start)
+  async offer(offer: Offer): Promise<readonly number[]> {
+    const { generators, subscribers, size, index } = this.#job
+    const { startAt, seconds } = offer
+    const rate = offer.rate * (this.#isVisiting ? 1 / generators : this.#lanes.length / this.#published.length)
+    const pendingMax = this.#isVisiting
+      ? subscribers / generators
+      : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
+    // Generators take turns, so that their operations do not coincide at low rates.
+    const phase = index / generators
+    const total = Math.ceil(rate * seconds - phase)
+    // Timers have whole milliseconds. An operation planned between two would always be late and distort the latency.
+    const planTime = (i: number): number => Math.ceil(startAt + ((i + phase) * 1000) / rate)
+    this.#tally = createTally(offer)
+    let started = 0
+    while (started < total && clock() < startAt + seconds * 1000 + limits.graceMs) {
+      await sleep(Math.max(1, Math.ceil(planTime(started) - clock())))
+      for (const now = clock(); started < total && planTime(started) <= now && this.#pending < pendingMax; started++)
+        this.#track(this.#isVisiting ? this.#visit(planTime(started)) : this.#publish(planTime(started)))
     }
+    this.#tally.counts.skipped = Math.max(0, total - started)
+    await sleep(Math.max(0, startAt + seconds * 1000 - clock()))
+    await this.#finishPending()
+    return this.#published
   }
 
-  async stop(): Promise<readonly (readonly [string, number])[]> {
-    this.#isStopped = true
-    await Promise.all(this.#publishers.map((publisher) => publisher.stop()))
-    return this.#publishers.flatMap(({ counts }) => counts)
-  }
-
-  /** Waits until all messages have arrived, or until the time limit. */
-  async finish(last: readonly (readonly [string, number])[]): Promise<void> {
-    const until = clock() + finishMs
-    const isTimed = this.job.retained === 0
-    let missing = this.#missing(last)
-    while (isTimed && missing > 0 && clock() < until) {
-      await new Promise((resolve) => setTimeout(resolve, checkMs))
-      missing = this.#missing(last)
+  async drain(published: readonly number[]): Promise<Counts> {
+    let behind = this.#subscribers
+    const isDrained = (): boolean => {
+      behind = behind.filter(({ check }) => !check.isComplete(published))
+      return behind.length === 0
     }
-    if (isTimed) this.#faults.lost += missing
-    for (const { check } of this.#subscribers) addFaults(this.#faults, check.faults)
-    send({ type: 'finished', faults: this.#faults })
-    for (const each of [...this.#subscribers, ...this.#publishers]) each.close()
+    if (!(await this.#waitUntil(isDrained, limits.stallMs))) for (const subscriber of behind) subscriber.failOver?.()
+    await this.#waitUntil(isDrained, limits.patienceMs - limits.stallMs)
+    for (const { check } of this.#subscribers) check.settle(published)
+    const { counts, latency, acknowledgement, cpu } = this.#tally
+    const { user, system } = process.cpuUsage(cpu)
+    const times = { latency: pack(latency), acknowledgement: pack(acknowledgement) }
+    return { ...counts, ...times, cpuMs: (user + system) / 1000, faults: this.#faults }
   }
 
-  #publisher(publication: Job['publications'][number]): Publisher {
-    return new Publisher({
-      job: this.job,
-      publication,
-      listeners: (channel) => this.#listeners.get(channel) ?? 0,
-      onPublished: (ms) => {
-        this.#counts.published++
-        record(this.#counts.publish, ms)
-      },
-      onError: () => {
-        this.#faults.errors++
-      },
-    })
+  get #isVisiting(): boolean {
+    return workloads[this.#job.workload].operation === 'visit'
   }
 
-  #missing(last: readonly (readonly [string, number])[]): number {
-    const byChannel = new Map<number, (readonly [string, number])[]>()
-    for (const each of last) {
-      const channel = Number(each[0].split(':')[1])
-      byChannel.set(channel, [...(byChannel.get(channel) ?? []), each])
+  /**
+   * The library picks one of its servers at random, which would make runs differ. So a client of the benchmark's own
+   * cluster is given one node, and discovers the others. Running nodes may hide their addresses, so it gets them all.
+   */
+  #createClient(urls: readonly string[], token: string | undefined): Client {
+    const { server, database, transport } = this.#job
+    const servers = server.length > 0 ? urls : urls.slice(0, 1)
+    const options = { servers, database, token: token || undefined, onError: fail }
+    return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open)
+  }
+
+  #subscribe(id: number, onMessage: (mark: Mark) => void): Subscriber {
+    const job = this.#job
+    const { workload, urls, observers, database, transport, prefix } = job
+    const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
+    const numbers = listChannels(job, id)
+    const channels = numbers.map((channel) => prefix + channel)
+    const lanes = numbers.flatMap((channel) => listLanes(job, channel))
+    const subscription = { channels, check: new SequenceCheck(lanes, this.#faults), onMessage }
+    const token = job.tokens ? tokenFor(channels, secret.trim()) : key
+    const servers = rotate(observers > 0 ? urls.slice(-observers) : urls, id)
+    if (workload === 'app') return subscribeWith(this.#createClient(servers, token), subscription)
+    const from = workload === 'catch-up' ? 'earliest' : 'now'
+    return new MinimalSubscriber({ open: this.#open, servers, database, transport, token, from }, subscription)
+  }
+
+  /** Publishes the next message of the next lane. */
+  async #publish(plannedAt: number): Promise<void> {
+    const { prefix, channels, publishers, subscribers, size, keys } = this.#job
+    const lane = this.#lanes[this.#operations++ % this.#lanes.length] ?? 0
+    const n = (this.#published[lane] ?? 0) + 1
+    this.#published[lane] = n
+    const message = createMessage([lane, n, plannedAt], size)
+    const options = keys ? { key: `${prefix}${lane}-${n}` } : {}
+    await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
+    this.#tally.counts.published++
+    record(this.#tally.acknowledgement, clock() - plannedAt)
+    if (subscribers === 0) this.#countLatency(plannedAt)
+  }
+
+  async #publishHistory(): Promise<void> {
+    for (const _ of upTo(historyLength)) await Promise.all(this.#lanes.map(() => this.#publish(0)))
+    this.#published.fill(historyLength)
+    await sleep(spreadMs)
+  }
+
+  /** Connects a new subscriber, which reads up to the present and leaves. In `connect`, that counts as one delivery. */
+  async #visit(plannedAt: number): Promise<void> {
+    const { counts } = this.#tally
+    const subscriber = this.#subscribe(this.#operations++, () => counts.delivered++)
+    await subscriber.ready
+    subscriber.close()
+    subscriber.check.settle(this.#published)
+    if (this.#job.workload === 'connect') counts.delivered++
+    this.#countLatency(plannedAt)
+  }
+
+  #countDelivery(plannedAt: number): void {
+    this.#tally.counts.delivered++
+    this.#countLatency(plannedAt)
+  }
+
+  #countLatency(plannedAt: number): void {
+    const { offer, counts, latency } = this.#tally
+    counts.endedAt = clock()
+    const ms = counts.endedAt - plannedAt
+    const slice = Math.min(slices - 1, Math.floor(((plannedAt - offer.startAt) / 1000 / offer.seconds) * slices))
+    record(latency, ms)
+    if (ms > (counts.course[slice] ?? ms)) counts.course[slice] = ms
+  }
+
+  #track(operation: Promise<void>): void {
+    this.#pending++
+    operation.then(() => this.#pending--, fail)
+  }
+
+  async #finishPending(): Promise<void> {
+    if (await this.#waitUntil(() => this.#pending === 0, limits.patienceMs)) return
+    throw new Error(`the nodes have not responded for ${limits.patienceMs / 1000} s: ${this.#lastTrouble}`)
+  }
+
+  /** Resolves with false if nothing at all has completed for `quietMs`. A long backlog may take as long as it needs. */
+  async #waitUntil(isDone: () => boolean, quietMs: number): Promise<boolean> {
+    let [progress, progressAt] = [0, clock()]
+    while (!isDone()) {
+      const now = this.#tally.counts.delivered - this.#pending
+      if (now !== progress) [progress, progressAt] = [now, clock()]
+      if (clock() > progressAt + quietMs) return false
+      await sleep(checkMs)
     }
-    let missing = 0
-    for (const { channels, check } of this.#subscribers)
-      for (const channel of channels)
-        for (const [key, n] of byChannel.get(channel) ?? []) missing += check.missing(n, key)
-    return missing
+    return true
   }
 
-  #report(): void {
-    const usage = performance.eventLoopUtilization()
-    const busy = performance.eventLoopUtilization(usage, this.#usage).utilization
-    this.#usage = usage
-    const { delivery, publish, ...counts } = this.#counts
-    this.#counts = noCounts()
-    send({ type: 'counts', counts: { ...counts, delivery: pack(delivery), publish: pack(publish), busy } })
+  /** Ends the benchmark at a refusal. Clients would retry it or change their transport, and so falsify the result. */
+  #noteTrouble({ url, why, limit, isRefusal, status }: Trouble): void {
+    const { host, pathname } = new URL(url)
+    this.#lastTrouble = `${host}: ${why}`
+    // The library also asks for /cluster, which a proxy may hide.
+    if (!/\/bus(\/\w+)?$/.test(pathname)) return
+    if (limit) fail(`${host} refused the load at its limit "${limit}": ${why}. ${adviseOnLimit(limit)}`)
+    else if (isRefusal) fail(`${host} refused the load: ${why}.${status === 401 || status === 403 ? accessAdvice : ''}`)
   }
 }
 
-let generator: LoadGenerator | undefined
+const accessAdvice =
+  ' Put an API key into CARILLON_TOKEN and the secret of the nodes into CARILLON_JWT_SECRET, and check --database.'
 
-const carryOut = async (instruction: Instruction): Promise<void> => {
-  if (instruction.type === 'prepare') {
-    generator = new LoadGenerator(instruction.job)
-    await generator.prepare()
-    send({ type: 'prepared' })
-  } else if (instruction.type === 'run') generator?.run()
-  else if (instruction.type === 'stop') send({ type: 'stopped', last: (await generator?.stop()) ?? [] })
-  else await generator?.finish(instruction.last)
+const adviseOnLimit = (limit: string): string => {
+  const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
+  if (!option) return 'Lower the load.'
+  return `Lower the load, or raise --${kebab(option)}. Nodes that this command starts read ${variableOf(option)}.`
 }
 
-process.on('message', (instruction: Instruction) => void carryOut(instruction))
+const generator = new LoadGenerator()
+process.on('message', ({ name, argument }: { name: keyof Calls; argument: never }) => {
+  generator[name](argument).then((result) => send({ result }), fail)
+})
 process.once('disconnect', () => process.exit())
 process.send?.('ready')

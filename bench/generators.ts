@@ -1,114 +1,100 @@
+// Starts the processes that generate load, and defines the messages between them and the command.
+
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
+import { Failure } from '../src/cli/terminal.js'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
-import { addFaults, type Faults, noFaults } from './message.js'
+import type { Faults } from './message.js'
 import type { Job } from './plan.js'
 
-/** Messages from the command to a generator. */
-export type Instruction =
-  | { readonly type: 'prepare'; readonly job: Job }
-  | { readonly type: 'run' }
-  /** Stop publishing. */
-  | { readonly type: 'stop' }
-  /** Wait for the last messages, given by publisher and channel, then report the errors. */
-  | { readonly type: 'finish'; readonly last: readonly (readonly [key: string, last: number])[] }
-
-/** Counts since the last report. */
-export interface Counts {
-  readonly published: number
-  readonly delivered: number
-  /** Encoded histograms of the time from planned sending to delivery and to the acknowledgement. */
-  readonly delivery: string
-  readonly publish: string
-  /** Load of the generator's event loop, from 0 to 1. */
-  readonly busy: number
+/** One step of load: operations per second over all generators, from `startAt` on by the shared clock. */
+export interface Offer {
+  readonly rate: number
+  readonly seconds: number
+  readonly startAt: number
 }
 
-/** Messages from a generator to the command. */
-export type Reply =
-  | { readonly type: 'prepared' }
-  | { readonly type: 'counts'; readonly counts: Counts }
-  | { readonly type: 'stopped'; readonly last: readonly (readonly [key: string, last: number])[] }
-  | { readonly type: 'finished'; readonly faults: Faults }
+/** What a generator has counted in one step, including the time that it took to drain. */
+export interface Counts {
+  published: number
+  delivered: number
+  /** Operations that were planned but never started, because too many earlier ones were unfinished. */
+  skipped: number
+  /** When the last operation or delivery ended, by the shared clock. */
+  endedAt: number
+  /** The highest latency in each of `slices` equal parts of the step, by planned time. */
+  readonly course: number[]
+  /** Packed histograms of the time from the planned start to the delivery, and to the acknowledgement. */
+  readonly latency: string
+  readonly acknowledgement: string
+  readonly cpuMs: number
+  /** Since the generator started. */
+  readonly faults: Faults
+}
 
-/** Interval between the reports of a generator. */
-export const reportMs = 250
+export const slices = 50
+
+/** What the command asks of each generator. */
+export interface Calls {
+  /** Connects the subscribers. */
+  prepare(job: Job): Promise<void>
+  /** Generates the load of one step. Resolves with the number of messages by lane that it has published so far. */
+  offer(offer: Offer): Promise<readonly number[]>
+  /** Waits for the messages that all generators have published. */
+  drain(published: readonly number[]): Promise<Counts>
+}
+
+/** A generator answers each call with its result. It may send an error at any time, which ends the benchmark. */
+export type Reply = { readonly result: unknown } | { readonly error: string }
+
+type ResultOf<Name extends keyof Calls> = Awaited<ReturnType<Calls[Name]>>
 
 /** The program of a generator. It is found from the root of the package, because this module is also bundled. */
 const program = join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/bench/generator.js')
 
-/** Controls the generator processes. Each step begins when all have finished the previous one. */
+/** Controls the generator processes. They end with this process. */
 export class Generators {
   readonly #processes: readonly SupervisedProcess[]
-  readonly #onCounts: (counts: Counts) => void
-  #waiting: ((reply: Reply) => void) | undefined
-  #fail: (error: Error) => void = () => {}
-  /** Rejects if a generator ends by itself. */
+  readonly #waiting: ((result: unknown) => void)[] = []
+  #fail: (failure: Failure) => void = () => {}
   readonly #failed = new Promise<never>((_, reject) => {
     this.#fail = reject
   })
 
-  constructor(jobs: readonly Job[], onCounts: (counts: Counts) => void) {
-    this.#onCounts = onCounts
+  constructor(count: number) {
     this.#failed.catch(() => {})
-    const plan = {
-      name: 'generator',
-      command: process.execPath,
-      args: [...process.execArgv, program],
-      env: process.env,
-    }
-    this.#processes = jobs.map(
-      () =>
-        new SupervisedProcess(plan, {
-          onMessage: (reply) => this.#received(reply as Reply),
-          onCrash: (how) => this.#fail(new Error(`a process that generates load ended ${how}`)),
-        }),
-    )
-  }
-
-  async prepare(jobs: readonly Job[]): Promise<void> {
-    await Promise.all(this.#processes.map((generator) => generator.start()))
-    await this.#all('prepared', (i) => ({ type: 'prepare', job: jobs[i] as Job }))
-  }
-
-  run(): void {
-    for (const generator of this.#processes) generator.send({ type: 'run' } satisfies Instruction)
-  }
-
-  /** Stops the load and returns the errors of all generators. */
-  async finish(): Promise<Faults> {
-    const stopped = await this.#all('stopped', () => ({ type: 'stop' }))
-    const last = stopped.flatMap((reply) => reply.last)
-    const finished = await this.#all('finished', () => ({ type: 'finish', last }))
-    const faults = noFaults()
-    for (const reply of finished) addFaults(faults, reply.faults)
-    return faults
-  }
-
-  end(): void {
-    for (const generator of this.#processes) void generator.kill()
-  }
-
-  #received(reply: Reply): void {
-    if (reply.type === 'counts') this.#onCounts(reply.counts)
-    else this.#waiting?.(reply)
-  }
-
-  /** Sends a command to each generator and collects the responses. */
-  #all<Type extends Reply['type']>(
-    type: Type,
-    instruction: (generator: number) => Instruction,
-  ): Promise<readonly Extract<Reply, { type: Type }>[]> {
-    type Answer = Extract<Reply, { type: Type }>
-    const isAnswer = (reply: Reply): reply is Answer => reply.type === type
-    const all = new Promise<readonly Answer[]>((resolve) => {
-      const answers: Answer[] = []
-      this.#waiting = (reply) => {
-        if (isAnswer(reply)) answers.push(reply)
-        if (answers.length === this.#processes.length) resolve(answers)
+    const args = [...process.execArgv, program]
+    const plan = { name: 'generator', command: process.execPath, args, env: process.env }
+    this.#processes = Array.from({ length: count }, (_, i) => {
+      const onMessage = (message: unknown): void => {
+        const reply = message as Reply
+        if ('error' in reply) this.#fail(new Failure(1, reply.error))
+        else this.#waiting[i]?.(reply.result)
       }
-      for (const [i, generator] of this.#processes.entries()) generator.send(instruction(i))
+      const onCrash = (how: string): void => this.#fail(new Failure(1, `a load generator ended ${how}`))
+      return new SupervisedProcess(plan, { onMessage, onCrash })
     })
-    return Promise.race([all, this.#failed])
+  }
+
+  async start(): Promise<void> {
+    await Promise.all(this.#processes.map((generator) => generator.start()))
+  }
+
+  /** Makes a call in every generator, and resolves with all results. */
+  call<Name extends keyof Calls>(
+    name: Name,
+    argumentFor: (index: number) => Parameters<Calls[Name]>[0],
+  ): Promise<readonly ResultOf<Name>[]> {
+    const results = this.#processes.map((generator, i) => {
+      generator.send({ name, argument: argumentFor(i) })
+      return new Promise((resolve) => {
+        this.#waiting[i] = resolve
+      })
+    })
+    return Promise.race([this.#failed, Promise.all(results) as Promise<ResultOf<Name>[]>])
+  }
+
+  async end(): Promise<void> {
+    await Promise.all(this.#processes.map((generator) => generator.kill()))
   }
 }

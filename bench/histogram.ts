@@ -1,8 +1,10 @@
-import { build, type Histogram } from 'hdr-histogram-js'
+// Latencies of a benchmark, kept in HDR histograms so that generators can merge theirs without losing the tail.
 
-export { decodeFromCompressedBase64 as unpack, encodeIntoCompressedBase64 as pack } from 'hdr-histogram-js'
+import { build, type Histogram, decodeFromCompressedBase64 as unpack } from 'hdr-histogram-js'
 
-const longestUs = 120_000_000
+export { encodeIntoCompressedBase64 as pack } from 'hdr-histogram-js'
+
+const longestUs = 3_600_000_000
 
 /** Creates a histogram of microseconds with three significant digits. */
 export const histogram = (): Histogram =>
@@ -11,19 +13,27 @@ export const histogram = (): Histogram =>
 export const record = (into: Histogram, ms: number): void =>
   into.recordValue(Math.min(longestUs, Math.max(1, Math.round(ms * 1000))))
 
-/** Percentiles in milliseconds. */
-export interface Times {
-  readonly p50: number
-  readonly p90: number
-  readonly p99: number
-  readonly p999: number
-  readonly max: number
+const percentiles = {
+  p50: 50,
+  p75: 75,
+  p90: 90,
+  p95: 95,
+  p99: 99,
+  'p99.5': 99.5,
+  'p99.9': 99.9,
+  'p99.99': 99.99,
+  max: 100,
 }
 
-export const timesOf = (of: Histogram): Times | undefined => {
-  if (of.totalCount === 0) return undefined
-  const at = (percentile: number): number => of.getValueAtPercentile(percentile) / 1000
-  return { p50: at(50), p90: at(90), p99: at(99), p999: at(99.9), max: of.maxValue / 1000 }
+/** Percentiles in milliseconds, in rising order. */
+export type Times = { readonly [name in keyof typeof percentiles]: number }
+
+/** Merges packed histograms and returns their percentiles, or undefined if they are empty. */
+export const mergeTimes = (packed: readonly string[]): Times | undefined => {
+  const all = histogram()
+  for (const each of packed) all.add(unpack(each))
+  const entries = Object.entries(percentiles).map(([name, at]) => [name, all.getValueAtPercentile(at) / 1000])
+  return all.totalCount === 0 ? undefined : Object.fromEntries(entries)
 }
 
 export const median = (values: readonly number[]): number => {
@@ -32,3 +42,7 @@ export const median = (values: readonly number[]): number => {
   const upper = sorted[half] ?? 0
   return sorted.length % 2 === 1 ? upper : ((sorted[half - 1] ?? 0) + upper) / 2
 }
+
+/** Returns half the range of repeated measurements, as a share of their median: the 0.04 in "± 4 %". */
+export const measureSpread = (values: readonly number[]): number =>
+  (Math.max(...values) - Math.min(...values)) / 2 / median(values) || 0

@@ -1,86 +1,183 @@
+// The report of a benchmark as one HTML page without external files, in the style of the status page.
+
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { chartOf, type Make } from '../src/admin/page/chart.js'
-import { countOf, duration, short, whole } from '../src/admin/page/format.js'
-import { about, columns, doubts, isClean, latencyOf, type Machine, runsByTitle, titleOf } from './report.js'
-import type { Moment, Result } from './run.js'
+import { type Dot, type Make, pathsOf } from '../src/admin/page/chart.js'
+import { duration, short } from '../src/admin/page/format.js'
+import { upTo } from './plan.js'
+import {
+  describeSetup,
+  describeTitle,
+  type Judged,
+  judge,
+  listNotes,
+  summarize,
+  type Table,
+  tabulateComparisons,
+  tabulateNodes,
+  tabulateResult,
+} from './report.js'
+import { findHeadline, findTypical, type Report, type Result } from './result.js'
+import { isFaulty } from './run.js'
+
+/** Returns the page for all results. */
+export const renderPage = (results: readonly Judged[], report: Report): string => {
+  const [logo] = /<h1>.*<\/h1>/.exec(readPageFile('page.html')) ?? []
+  return `<!doctype html>
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
+<title>Carillon benchmark</title>
+<style>${readPageFile('report.css')}</style>
+<header>${logo}<p class="hint">Benchmark</p></header>
+${el('main', {}, ...results.map((result) => renderResult(result, report)), el('p', { class: 'hint' }, legend)).html}
+</html>
+`
+}
+
+const legend =
+  'Latency counts from the time at which a message was planned to be sent. “CPU µs” is the time that all nodes spend ' +
+  'on one message, “MiB” is their memory, and “gen. %” is the load generator’s share of the CPU time. Tables show the ' +
+  'median of repeated runs with half their range, and charts show the median run.'
 
 /** Markup, as opposed to text that must be escaped. */
 interface Html {
   readonly html: string
 }
 
-const escaped = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
+const escapeText = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
 
 const el: Make<Html> = (name, attributes, ...children) => {
-  const list = Object.entries(attributes).map(([key, value]) => ` ${key}="${escaped(String(value))}"`)
-  const content = children.map((child) => (typeof child === 'string' ? escaped(child) : child.html))
+  const list = Object.entries(attributes).map(([key, value]) => ` ${key}="${escapeText(String(value))}"`)
+  const content = children.map((child) => (typeof child === 'string' ? escapeText(child) : child.html))
   return { html: `<${name}${list.join('')}>${content.join('')}</${name}>` }
 }
 
-/** Reads a file of the status page. It is found from the root of the package, because this module is also bundled. */
-const pageFile = (name: string): string =>
+/** Reads a built file. It is found from the root of the package, because this module is also bundled. */
+const readPageFile = (name: string): string =>
   readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
 
-const microseconds = (value: number | undefined): string => (value === undefined ? '–' : `${short(value)} µs`)
-
-const charts = [
-  { title: 'Published per second', format: short, of: ({ published }: Moment) => published },
-  { title: 'Delivered per second', format: short, of: ({ delivered }: Moment) => delivered },
-  { title: 'Latency, p99', format: duration, of: ({ times }: Moment) => times?.p99 },
-  { title: 'CPU per message', format: microseconds, of: ({ cpuPerMessage }: Moment) => cpuPerMessage },
-]
-
-const section = (result: Result): Html => {
-  const { workload, nodes, subscribers, channels, publishers, size, rate, seconds, moments } = result
-  const pace = rate > 0 ? `, ${whole(rate)} per second` : ', sent back to back'
-  const who = [countOf(subscribers, 'subscriber'), countOf(channels, 'channel'), countOf(publishers, 'publisher')]
-  const load = `${who.join(', ')}; messages of ${size} bytes${publishers > 0 ? pace : ''}`
-  const times = ['0', duration(seconds * 500), duration(seconds * 1000)]
-  const cards = charts.map(({ of, ...chart }) => {
-    const dots = moments.map((moment) => ({ x: moment.seconds / seconds, value: of(moment) }))
-    return chartOf(el, { ...chart, value: of({ ...result, times: latencyOf(result) }), dots, times })
-  })
-  const head = el('div', { class: 'row' }, el('h2', {}, titleOf(workload, nodes)), el('p', { class: 'hint' }, load))
-  return el('section', { class: 'run' }, head, el('div', { class: 'charts' }, ...cards))
-}
-
-const explanation =
-  'Latency is the time from the planned sending of a message to its delivery: half of the messages are faster than ' +
-  'p50, and 99 % than p99. CPU is the time that all nodes spend on one delivery, and MiB is their memory. Without ' +
-  'subscribers, latency and CPU are those of a publish. Repeated runs show their median.'
-
-const summary = (results: readonly Result[], on: Machine): Html => {
-  const rows = [...runsByTitle(results)].map(([title, runs]) => {
-    const cells = Object.entries(columns).map(([name, textOf]) => el('td', { 'data-title': name }, textOf(runs)))
-    return el('tr', {}, el('th', {}, title), ...cells)
-  })
-  const titles = el('tr', {}, ...['workload', ...Object.keys(columns)].map((title) => el('th', {}, title)))
+const renderResult = (result: Judged, report: Report): Html => {
+  const isBad = result.runs.some(({ faults }) => isFaulty(faults)) || judge(result) === 'slower'
+  const setup = describeSetup(result.settings, report).flatMap(([name = '', text = '']) => [
+    el('dt', {}, name),
+    el('dd', {}, text),
+  ])
   return el(
     'section',
-    { class: 'card run' },
-    el('div', { class: 'row' }, el('h2', {}, 'Benchmark'), el('p', { class: 'hint' }, about(on))),
-    el('table', { class: 'stacked' }, el('thead', {}, titles), el('tbody', {}, ...rows)),
-    ...doubts(results).map((text) => el('p', { class: 'warn' }, text)),
-    el('p', { class: 'hint' }, explanation),
+    {},
+    el('p', { class: 'hint' }, describeTitle(result.settings)),
+    el('h2', { class: isBad ? 'bad' : '' }, summarize(result)),
+    el('p', {}, listNotes(result).join(' ')),
+    el('div', { class: 'charts' }, ...listCharts(result).flatMap(renderChart)),
+    ...renderTable('Beside the baseline', tabulateComparisons(result)),
+    ...renderTable('Result', tabulateResult(result)),
+    ...renderTable('Load of each node', tabulateNodes(result)),
+    el('dl', { class: 'card' }, ...setup),
   )
 }
 
-/** Returns the report of a benchmark: one HTML page without external files, in the style of the status page. */
-export const pageOf = (results: readonly Result[], on: Machine): string => {
-  const [logo] = /<h1>.*<\/h1>/.exec(pageFile('page.html')) ?? []
-  const failed = results.filter((result) => !isClean(result)).length
-  const verdict =
-    failed > 0
-      ? el('p', { id: 'sentence', class: 'bad' }, `${failed} of ${countOf(results.length, 'run')} failed the check.`)
-      : el('p', { id: 'sentence', class: 'good' }, 'No message was lost, repeated or out of order.')
-  return `<!doctype html>
-<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>Carillon benchmark</title>
-<style>${pageFile('page.css')}</style>
-<header>${logo}${verdict.html}</header>
-${el('main', {}, summary(results, on), ...results.map(section)).html}
-</html>
-`
+const renderTable = (title: string, [titles, ...rows]: Table): readonly Html[] => {
+  if (!titles) return []
+  const head = el('tr', {}, ...titles.map((text) => el('th', {}, text)))
+  const body = rows.map((row) => el('tr', {}, ...row.map((text, i) => el('td', { 'data-title': titles[i] }, text))))
+  const table = el('table', { class: 'stacked' }, el('thead', {}, head), el('tbody', {}, ...body))
+  return [el('div', { class: 'card' }, el('h3', {}, title), table)]
+}
+
+/** A chart of latencies, on a logarithmic scale. */
+interface Chart {
+  readonly title: string
+  /** Evenly spaced labels of the horizontal axis. */
+  readonly labels: readonly string[]
+  readonly lines: readonly Line[]
+}
+
+interface Line {
+  readonly name: string
+  /** A class of report.css. */
+  readonly style: string
+  readonly dots: readonly Dot[]
+}
+
+const spaceEvenly = (values: readonly (number | undefined)[]): readonly Dot[] =>
+  values.map((value, i) => ({ x: i / (values.length - 1), value: value || undefined }))
+
+const listCharts = (result: Judged): readonly Chart[] => {
+  const { baseline, settings } = result
+  const listSteps = (of: Result | undefined) =>
+    // Of a rate that a search has repeated, the second attempt counts.
+    [...new Map(of && findTypical(of).steps.flatMap((step) => (step.hasKill ? [] : [[step.rate, step]]))).values()]
+  const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)
+  const rateMax = Math.max(...rates)
+  const overRate = (of: Result | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
+    listSteps(of)
+      .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
+      .toSorted((a, b) => a.x - b.x)
+  const [now, before] = [result, baseline].map((of) => of && findHeadline(of))
+  const shown = findTypical(result).steps.find(({ hasKill }) => hasKill) ?? now
+  const rateChart = {
+    title: 'Latency over rate',
+    labels: [0, 0.25, 0.5, 0.75, 1].map((share) => `${short(rateMax * share)}/s`),
+    lines: [
+      { name: 'p50', style: 'light dotted', dots: overRate(result, 'p50') },
+      { name: 'p99', style: 'dotted', dots: overRate(result, 'p99') },
+      { name: 'baseline p99', style: 'baseline', dots: overRate(baseline, 'p99') },
+      { name: 'limit', style: 'limit', dots: spaceEvenly([settings.maxP99, settings.maxP99]) },
+    ],
+  }
+  const distribution = {
+    title: `Distribution of latency at ${short(now?.rate)}/s`,
+    labels: Object.keys(now?.latency ?? {}).filter((_, i) => i % 2 === 0),
+    lines: [
+      { name: 'now', style: 'dotted', dots: spaceEvenly(Object.values(now?.latency ?? {})) },
+      {
+        name: `baseline at ${short(before?.rate)}/s`,
+        style: 'baseline',
+        dots: spaceEvenly(Object.values(before?.latency ?? {})),
+      },
+    ],
+  }
+  const course = {
+    title: `Highest latency over time at ${short(shown?.rate)}/s${shown?.hasKill ? ', with a node killed' : ''}`,
+    labels: [0, 500, 1000].map((ms) => duration(settings.duration * ms)),
+    lines: [{ name: '', style: '', dots: spaceEvenly(shown?.course ?? []) }],
+  }
+  return [...(new Set(rates).size > 1 ? [rateChart] : []), distribution, course]
+}
+
+/** Returns nothing for a chart without data. */
+const renderChart = ({ title, labels, lines: all }: Chart): readonly Html[] => {
+  const lines = all.filter(({ dots }) => dots.some(({ value }) => value))
+  const powers = lines.flatMap(({ dots }) => dots.flatMap(({ value }) => (value ? Math.log10(value) : [])))
+  if (powers.length === 0) return []
+  const bottom = Math.floor(Math.min(...powers))
+  const decades = Math.floor(Math.max(...powers)) + 1 - bottom
+  const paths = lines.flatMap(({ style, dots }) => {
+    const scaled = dots.flatMap(({ x, value }) => (value ? { x, value: Math.log10(value) - bottom } : []))
+    const marks = style.includes('dotted') ? scaled.map((dot) => pathsOf([dot], decades).line).join('') : ''
+    return [
+      el('path', { class: `line ${style}`, d: pathsOf(scaled, decades).line }),
+      el('path', { class: `line dots ${style}`, d: marks }),
+    ]
+  })
+  const levels = upTo(decades + 1)
+  const grid = el('path', { class: 'grid', d: levels.map((i) => `M0 ${(100 * i) / decades}H100`).join('') })
+  const axis = (name: string, texts: readonly string[]): Html =>
+    el('div', { class: name }, ...texts.map((text) => el('span', {}, text)))
+  const keys = lines.flatMap(({ name, style }) => (lines.length > 1 ? el('span', { class: `key ${style}` }, name) : []))
+  const parts = [
+    el('figcaption', { class: 'row' }, el('h3', {}, title), ...keys),
+    axis(
+      'scale',
+      levels.map((i) => duration(10 ** (bottom + decades - i))),
+    ),
+    el(
+      'svg',
+      { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title },
+      grid,
+      ...paths,
+    ),
+    axis('times', labels),
+  ]
+  return [el('figure', { class: 'card chart' }, ...parts)]
 }

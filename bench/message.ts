@@ -1,72 +1,86 @@
-/** Data in each message of a measurement. */
-export interface Mark {
-  readonly publisher: number
-  readonly channel: number
-  /** Number of the message within its publisher and channel, from 1. */
-  readonly n: number
-  /** Planned time of sending, by `clock`. */
-  readonly at: number
-}
+// The messages of a benchmark, and the check that each of them arrives once and in order.
 
-/** Returns milliseconds of a clock that all processes of the machine share. */
+/**
+ * What each message carries: its lane (see `countLanes`), its number within the lane from 1, and the time at which it
+ * was planned to be sent, by `clock`.
+ */
+export type Mark = readonly [lane: number, n: number, plannedAt: number]
+
+/** Returns milliseconds of a monotonic clock that all processes of the machine share. */
 export const clock = (): number => {
   const [seconds, nanoseconds] = process.hrtime()
   return seconds * 1000 + nanoseconds / 1e6
 }
 
-/** Creates a message of about `size` bytes. */
-export const write = ({ publisher, channel, n, at }: Mark, size: number): string => {
-  const head = `{"p":${publisher},"c":${channel},"n":${n},"t":${at.toFixed(3)},"x":"`
-  return `${head}${'x'.repeat(Math.max(0, size - head.length - 2))}"}`
+/** Creates a message whose JSON has `size` bytes. */
+export const createMessage = (mark: Mark, size: number): object => ({
+  mark,
+  fill: 'x'.repeat(Math.max(0, size - `{"mark":[${mark}],"fill":""}`.length)),
+})
+
+const markPattern = /"mark":\[(\d+),(\d+),(\d+)\]/g
+
+/** Finds the marks in a response or a frame. This is several times cheaper than parsing the JSON around them. */
+export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
+  for (let found = markPattern.exec(text); found; found = markPattern.exec(text))
+    onMark([Number(found[1]), Number(found[2]), Number(found[3])])
 }
 
-/** Reads a message that `write` created. Missing members count as 0. */
-export const read = (message: object): Mark => {
-  const { p = 0, c = 0, n = 0, t = 0 } = message as { readonly [name: string]: number }
-  return { publisher: p, channel: c, n, at: t }
-}
-
-/** Numbers of lost, repeated and reordered messages, gaps and errors. */
+/** Deliveries that went wrong. */
 export interface Faults {
+  /** Missing, although the subscriber received no gap. */
   lost: number
-  doubled: number
-  disordered: number
-  gaps: number
-  errors: number
+  repeated: number
+  reordered: number
+  /** Missing after a gap: the nodes had evicted these messages, and told the subscriber so. */
+  evicted: number
 }
 
-export const noFaults = (): Faults => ({ lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 })
+export const noFaults = (): Faults => ({ lost: 0, repeated: 0, reordered: 0, evicted: 0 })
 
-export const addFaults = (into: Faults, more: Faults): void => {
-  for (const name of Object.keys(into) as (keyof Faults)[]) into[name] += more[name]
+export const sumFaults = (all: readonly Faults[]): Faults => {
+  const total = noFaults()
+  for (const faults of all) for (const name of Object.keys(total) as (keyof Faults)[]) total[name] += faults[name]
+  return total
 }
 
-export const keyOf = ({ publisher, channel }: Pick<Mark, 'publisher' | 'channel'>): string => `${publisher}:${channel}`
-
-/** Checks that the messages of each publisher and channel arrive once and in order. */
+/** Checks what one subscriber receives, and counts what is wrong in `faults`. */
 export class SequenceCheck {
-  readonly faults = noFaults()
-  readonly #seen = new Map<string, number>()
+  /** Set when the subscriber receives a gap. Until `settle`, missing messages then count as evicted. */
+  hasGap = false
+  /** The highest number received, by lane. */
+  readonly #seen: Map<number, number>
 
-  take(mark: Mark): void {
-    const key = keyOf(mark)
-    const last = this.#seen.get(key) ?? 0
-    if (mark.n === last + 1) this.#seen.set(key, mark.n)
-    else if (mark.n === last) this.faults.doubled++
-    else if (mark.n < last) this.faults.disordered++
-    else {
-      this.faults.lost += mark.n - last - 1
-      this.#seen.set(key, mark.n)
+  constructor(
+    lanes: readonly number[],
+    private readonly faults: Faults,
+  ) {
+    this.#seen = new Map(lanes.map((lane) => [lane, 0]))
+  }
+
+  take([lane, n]: Mark): void {
+    const last = this.#seen.get(lane) ?? 0
+    if (n === last) this.faults.repeated++
+    else if (n < last) this.faults.reordered++
+    else this.#advance(lane, n, n - last - 1)
+  }
+
+  /** True if the last message of every lane has arrived. `published` holds the number of messages by lane. */
+  isComplete(published: ArrayLike<number>): boolean {
+    return [...this.#seen].every(([lane, last]) => last >= (published[lane] ?? 0))
+  }
+
+  /** Gives up on the messages that have not arrived yet, and counts them. */
+  settle(published: ArrayLike<number>): void {
+    for (const [lane, last] of this.#seen) {
+      const n = published[lane] ?? 0
+      if (n > last) this.#advance(lane, n, n - last)
     }
+    this.hasGap = false
   }
 
-  /** Returns the number of missing messages, given the number of the last one. */
-  missing(last: number, key: string): number {
-    return Math.max(0, last - (this.#seen.get(key) ?? 0))
-  }
-
-  /** Starts again from the first message. */
-  reset(): void {
-    this.#seen.clear()
+  #advance(lane: number, n: number, missing: number): void {
+    this.#seen.set(lane, n)
+    if (missing > 0) this.faults[this.hasGap ? 'evicted' : 'lost'] += missing
   }
 }

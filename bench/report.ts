@@ -1,141 +1,197 @@
-import { execFileSync } from 'node:child_process'
-import { cpus, totalmem } from 'node:os'
-import { bar, tableOf, whole } from '../src/cli/terminal.js'
-import { reportMs } from './generators.js'
-import { median, type Times } from './histogram.js'
-import { type Moment, type Result, sum } from './run.js'
+// Puts the results of a benchmark into words and tables. The terminal and the HTML page show the same ones.
 
-/** The machine and software of a measurement. */
-export interface Machine {
-  readonly cpu: string
-  readonly cores: number
-  readonly memoryGiB: number
-  readonly node: string
-  readonly commit: string
-  readonly date: string
+import { countOf } from '../src/admin/page/format.js'
+import { bold, whole, wrapped } from '../src/cli/terminal.js'
+import { kebab } from '../src/config/sources.js'
+import type { Comparison } from './baseline.js'
+import { measureSpread, median } from './histogram.js'
+import { sumFaults } from './message.js'
+import { type Settings, sum } from './plan.js'
+import {
+  collect,
+  type Figure,
+  figures,
+  findBest,
+  findHeadline,
+  findTypical,
+  type Machine,
+  type Report,
+  type Result,
+  selectRows,
+} from './result.js'
+import { isFaulty, type Step } from './run.js'
+
+/** A result with its counterpart in the baseline, if one was given. */
+export interface Judged extends Result {
+  readonly baseline: Result | undefined
+  readonly comparisons: readonly Comparison[]
 }
 
-const commitHere = (): string => {
-  try {
-    const output = execFileSync('git', ['describe', '--always', '--dirty'], {
-      cwd: import.meta.dirname,
-      stdio: ['ignore', 'pipe', 'ignore'],
-    })
-    return output.toString().trim()
-  } catch {
-    return 'unknown'
-  }
+/** The first row holds the titles. */
+export type Table = readonly (readonly string[])[]
+
+/** Formats a number with three significant digits, or more if it is large. */
+export const formatFigure = (value: number | undefined): string => {
+  if (value === undefined || !Number.isFinite(value)) return '-'
+  return value >= 100 || Number.isInteger(value) ? whole(value) : value.toFixed(value < 10 ? 2 : 1)
 }
 
-export const machine = (): Machine => ({
-  cpu: cpus()[0]?.model.trim() ?? 'unknown',
-  cores: cpus().length,
-  memoryGiB: Math.round(totalmem() / 2 ** 30),
-  node: process.version,
-  commit: commitHere(),
-  date: new Date().toISOString().slice(0, 16),
-})
+const formatPercent = (share: number): string => `${Math.round(share * 100)}%`
 
-export const about = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
-  `${cores} × ${cpu}, ${memoryGiB} GiB, Node ${node}, commit ${commit}, ${date}`
-
-/** Latency of deliveries, or of publishes without subscribers. */
-export const latencyOf = ({ delivery, publish }: Result): Times | undefined => delivery ?? publish
-
-/** Above this load, the generator itself limits the result. */
-const busyMax = 0.9
-/** Below this share, the requested rate was not reached. */
-const rateShare = 0.98
-
-export const isClean = ({ faults }: Result): boolean => Object.values(faults).every((count) => count === 0)
-
-const faultsOf = ({ faults }: Result): string =>
-  Object.entries(faults)
-    .filter(([, count]) => count > 0)
-    .map(([name, count]) => `${count} ${name}`)
-    .join(', ')
-
-/** Returns the workload with the number of nodes, if there are several. */
-export const titleOf = (workload: string, nodes: number): string =>
-  nodes > 1 ? `${workload}, ${nodes} nodes` : workload
-
-/** Groups the repetitions of each measurement. */
-export const runsByTitle = (results: readonly Result[]): ReadonlyMap<string, readonly Result[]> => {
-  const runs = new Map<string, Result[]>()
-  for (const result of results) {
-    const title = titleOf(result.workload, result.nodes)
-    runs.set(title, [...(runs.get(title) ?? []), result])
-  }
-  return runs
+const formatMedian = (steps: readonly Step[], figure: Figure): string => {
+  const values = collect(steps, figure)
+  return formatFigure(values.length > 0 ? median(values) : undefined)
 }
 
-/** Large values get no decimal places, so that the table stays narrow. */
-const figure = (value: number): string =>
-  value >= 100 || value === 0 ? whole(value) : value.toFixed(value < 10 ? 2 : 1)
+export const describeMachine = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
+  `${cores} × ${cpu}, ${memoryGiB} GiB, Node.js ${node}, commit ${commit}, ${date}`
 
-const medianOf =
-  (figureOf: (result: Result) => number | undefined) =>
-  (runs: readonly Result[]): string => {
-    const known = runs.flatMap((run) => figureOf(run) ?? [])
-    return known.length === 0 ? '-' : figure(median(known))
-  }
+export const describeTitle = ({ workload, nodes }: Settings): string => `${workload} on ${countOf(nodes, 'node')}`
 
-/** These fit a terminal of 80 columns. `--json` has all figures. */
-export const columns: { readonly [title: string]: (runs: readonly Result[]) => string } = {
-  'published/s': medianOf(({ published }) => published),
-  'delivered/s': medianOf(({ delivered }) => delivered),
-  'p50 ms': medianOf((result) => latencyOf(result)?.p50),
-  'p99 ms': medianOf((result) => latencyOf(result)?.p99),
-  'CPU µs': medianOf(({ cpuPerMessage }) => cpuPerMessage),
-  MiB: medianOf(({ memoryMiB }) => memoryMiB),
+/** Says whose nodes were measured, and names every setting as its flag does. */
+export const describeSetup = (settings: Settings, { machine, variables }: Report): Table => {
+  const { server, nodes, observers, workers, ...load } = settings
+  const environment = variables.length > 0 ? `, with ${variables.join(', ')} from the environment` : ''
+  const own = `${nodes} started for this benchmark, observers=${observers} workers=${workers}${environment}`
+  const format = (value: unknown): unknown => (typeof value === 'boolean' ? (value ? 'yes' : 'no') : value)
+  const terms = Object.entries(load).map(([name, value]) => `${kebab(name)}=${format(value)}`)
+  return [
+    ['Machine', describeMachine(machine)],
+    ['Nodes', server.length > 0 ? `already running at ${server.join(', ')}` : own],
+    ['Settings', terms.join(' ')],
+  ]
 }
 
-/** Says how much repeated runs differ. */
-const spreadOf = ([title, runs]: readonly [string, readonly Result[]]): readonly string[] => {
-  const costs = runs.flatMap(({ cpuPerMessage }) => cpuPerMessage ?? [])
-  const range = costs.length > 0 ? `; CPU µs from ${figure(Math.min(...costs))} to ${figure(Math.max(...costs))}` : ''
-  return runs.length > 1 ? [`${title}: median of ${runs.length} runs${range}`] : []
+const figureNames = Object.keys(figures) as readonly Figure[]
+export const stepTitles = [...figureNames, 'result']
+
+/** Returns the cells for one step, or the medians for the same step of several runs. */
+export const formatSteps = (steps: readonly Step[]): readonly string[] => {
+  const overload = steps.find((step) => step.overload)?.overload
+  const outcome = overload ?? (steps[0]?.hasKill ? 'node killed' : 'ok')
+  return [...figureNames.map((figure) => formatMedian(steps, figure)), outcome]
 }
 
-export const table = (results: readonly Result[]): readonly string[] => {
-  const groups = [...runsByTitle(results)]
-  const rows = groups.map(([title, runs]) => [title, ...Object.values(columns).map((textOf) => textOf(runs))])
-  return [...tableOf(['workload', ...Object.keys(columns)], rows), ...groups.flatMap(spreadOf)]
-}
-
-/** Timers fire slightly late, so the middle of the interval counts. */
-const secondOf = ({ seconds }: Moment): number => Math.floor(seconds - reportMs / 2000)
-
-/** Returns the CPU time for a message in each second. V8 compiles the code of a new node during the first ones. */
-export const costBySecond = ({ workload, nodes, moments }: Result): string => {
-  const seconds = [...new Set(moments.map(secondOf))].map((second) => {
-    const within = moments.filter((moment) => secondOf(moment) === second && moment.cpuPerMessage)
-    const messages = within.map(({ delivered, published }) => delivered || published)
-    const costs = within.map(({ cpuPerMessage = 0 }, i) => cpuPerMessage * (messages[i] ?? 0))
-    return sum(messages) === 0 ? '-' : (sum(costs) / sum(messages)).toFixed(0)
+/** Returns the rows of a result. Below the medians of repeated runs is their spread. */
+export const tabulateResult = (result: Result): Table => {
+  const rows = selectRows(result).flatMap((steps) => {
+    const spreads = figureNames.map((figure) => collect(steps, figure))
+    const cells = spreads.map((values) => (values.length > 1 ? `±${formatPercent(measureSpread(values))}` : ''))
+    return steps.length > 1 ? [formatSteps(steps), [...cells, `over ${steps.length} runs`]] : [formatSteps(steps)]
   })
-  return `${titleOf(workload, nodes)}, CPU µs by second: ${seconds.join(' ')}`
+  return rows.length > 0 ? [stepTitles, ...rows] : []
 }
 
-/** True if the rate was not reached. Counts of one interval may be missing at both ends. */
-const isShort = ({ published, rate, seconds }: Result): boolean =>
-  published < rate * (rateShare - reportMs / 1000 / seconds)
-
-const doubtsOf = (result: Result): readonly string[] => {
-  const { generatorBusy, rate, published } = result
-  const found: string[] = []
-  if (!isClean(result)) found.push(`${faultsOf(result)}: these figures are not valid`)
-  if (generatorBusy >= busyMax) found.push('the load generator was the limit, not Carillon: use more --generators')
-  if (isShort(result))
-    found.push(`of ${whole(rate)} messages a second only ${whole(published)} were published: use more --publishers`)
-  return found.map((text) => `${titleOf(result.workload, result.nodes)}: ${text}`)
+/** Shows how the load spread over the nodes. Empty if no node has shown its metrics. */
+export const tabulateNodes = (result: Result): Table => {
+  const nodes = findHeadline(result)?.nodes ?? []
+  const rows = nodes.map(({ url, subscribers, published, delivered, cores, memoryMiB }) => [
+    new URL(url).host,
+    ...[subscribers, published, delivered, cores * 100, memoryMiB].map((value) => formatFigure(Math.round(value))),
+  ])
+  const titles = ['node', 'subscribers', 'published/s', 'delivered/s', 'CPU %', 'MiB']
+  return nodes.some(({ memoryMiB }) => memoryMiB > 0) ? [titles, ...rows] : []
 }
 
-/** Returns all reasons to doubt the results. */
-export const doubts = (results: readonly Result[]): readonly string[] => [...new Set(results.flatMap(doubtsOf))]
+export const tabulateComparisons = ({ comparisons }: Judged): Table => {
+  const rows = comparisons.map(({ rate, figure, before, now, change, noise, verdict }) => [
+    rate === undefined ? figure : `${figure} at ${formatFigure(rate)}/s`,
+    ...[before, now].map(formatFigure),
+    `${change >= 0 ? '+' : ''}${formatPercent(change)}`,
+    `±${formatPercent(noise)}`,
+    verdict,
+  ])
+  return rows.length > 0 ? [['figure', 'baseline', 'now', 'change', 'noise', 'result'], ...rows] : []
+}
 
-/** Formats the progress line. */
-export const progress = (name: string, share: number, { published, delivered, times }: Moment): string => {
-  const rate = delivered > 0 ? `${whole(delivered)} delivered/s` : `${whole(published)} published/s`
-  return `${name} [${bar(share)}] ${rate}${times ? `, p99 ${figure(times.p99)} ms` : ''}`
+/** Returns the verdict over all figures: one that is slower outweighs those that are faster. */
+export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
+  (['slower', 'faster'] as const).find((each) => comparisons.some(({ verdict }) => verdict === each)) ??
+  'within the noise'
+
+/** Says what the subscribers have found. It makes no claim about messages that none of them was to receive. */
+export const describeCheck = ({ runs }: Result): string => {
+  const faults = sumFaults(runs.map((run) => run.faults))
+  const [checked, unchecked] = [sum(runs.map((run) => run.checked)), sum(runs.map((run) => run.unchecked))]
+  const { lost, repeated, reordered, evicted } = faults
+  if (checked + lost + evicted === 0) return 'No message was read back, so nothing is known about losses.'
+  const found = isFaulty(faults)
+    ? `${whole(lost)} lost, ${whole(repeated)} repeated, ${whole(reordered)} out of order`
+    : `none ${evicted > 0 ? 'lost silently' : 'lost'}, repeated or out of order`
+  const gaps = evicted > 0 ? ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.` : ''
+  const rest = unchecked > 0 ? ` ${countOf(unchecked, 'message')} had no subscriber and went unchecked.` : ''
+  return `Read back ${countOf(checked, 'message')}: ${found}.${gaps}${rest}`
+}
+
+/** Returns the sentences that accompany the tables of a result. */
+export const listNotes = (result: Judged): readonly string[] => {
+  const rows = selectRows(result)
+  const last = rows.at(-1) ?? []
+  const pause = `${formatFigure(Math.max(...collect(rows.flat(), 'max ms')))} ms`
+  const kill = last[0]?.hasKill ? 'A node was killed halfway through the last step. ' : ''
+  const verdict = judge(result)
+  return [
+    rows.length > 0 && tabulateNodes(result).length === 0
+      ? 'The nodes did not show /metrics. For CPU, memory and the load of each, put an admin key into CARILLON_TOKEN.'
+      : '',
+    rows.length > 0 ? `${kill}The longest pause that a client saw was ${pause}.` : '',
+    describeCheck(result),
+    result.comparisons.length > 0 ? `This is ${verdict} ${verdict.endsWith('er') ? 'than' : 'of'} the baseline.` : '',
+  ].filter((note) => note !== '')
+}
+
+/** Returns the result in one sentence: how much, how fast, and what the limit was. */
+export const summarize = (result: Result): string => {
+  const { workload, nodes, subscribers, maxP99, rate } = result.settings
+  if (result.runs.some(({ faults }) => isFaulty(faults))) return 'The nodes failed the check, so there is no result.'
+  const run = findTypical(result)
+  const best = findBest(run)
+  const headline = findHeadline(result) as Step
+  const steps = selectRows(result).find((row) => row.includes(headline)) ?? [headline]
+  const [amount, p50, p99] = (['messages/s', 'p50 ms', 'p99 ms'] as const).map((each) => formatMedian(steps, each))
+  const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
+  const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
+  const sentence = `${countOf(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms`
+  const failed = run.steps
+    .filter((step) => step.overload && step.rate > (best?.rate ?? 0))
+    .toSorted((a, b) => a.rate - b.rate)
+  if (!failed[0]) return `${sentence}.`
+  const symptoms = { 'p99 too high': `a p99 of ${maxP99} ms`, backlog: 'a growing backlog', evicted: 'retention' }
+  const limit =
+    failed.slice(0, 2).find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
+  const missed =
+    best && rate === 'search' ? '' : `, but not the rate of ${formatFigure(failed[0].rate)} within ${maxP99} ms`
+  return `${sentence}${missed}; the limit was ${limit}.`
+}
+
+/** Widths of the columns of steps. They are fixed, because each row is printed as soon as it is measured. */
+const stepWidths = [9, 11, 7, 7, 7, 7, 6, 7]
+
+/** Aligns figures to the right, and the names in the first column and the outcome in the last to the left. */
+const alignRow = (cells: readonly string[], widths: readonly number[], hasNames: boolean): string =>
+  cells
+    .map((cell, i) => (i === 0 && hasNames ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[i] ?? 0)))
+    .map((cell, i) => (i === widths.length ? ` ${cell}` : cell))
+    .join(' ')
+    .trimEnd()
+
+export const alignStep = (cells: readonly string[]): string => alignRow(cells, stepWidths, false)
+
+const alignTable = (table: Table): readonly string[] => {
+  const titles = (table[0] ?? []).filter((title) => title !== 'result')
+  const widths = titles.map((_, i) => 1 + Math.max(...table.map((row) => row[i]?.length ?? 0)))
+  return table.map((row) => alignRow(row, widths, true))
+}
+
+/** Returns the text for the terminal. It ends with the sentence that sums the result up. */
+export const formatResult = (result: Judged, report: Report): string => {
+  const blocks = [
+    describeSetup(result.settings, report).map(([name, text]) => wrapped(`${name}: ${text}`)),
+    tabulateResult(result).map(alignStep),
+    alignTable(tabulateNodes(result)),
+    alignTable(tabulateComparisons(result)),
+    listNotes(result).map(wrapped),
+    [bold(wrapped(summarize(result)))],
+  ]
+  return blocks.flatMap((lines) => (lines.length > 0 ? lines.join('\n') : [])).join('\n\n')
 }

@@ -1,224 +1,241 @@
-import { existsSync, readFileSync } from 'node:fs'
+// Measures one run: a series of steps, each at a fixed rate, against the same nodes and with the same clients.
+
+import { randomBytes } from 'node:crypto'
+import { availableParallelism, cpus } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Status } from '../src/core/protocol.js'
-import { type Counts, Generators, reportMs } from './generators.js'
-import { histogram, type Times, timesOf, unpack } from './histogram.js'
-import { credentialsOf } from './http-client.js'
-import type { Faults } from './message.js'
-import type { Amounts, Plan } from './plan.js'
+import { countOf } from '../src/admin/page/format.js'
+import type { LocalCluster } from '../src/node/local-cluster.js'
+import { type Counts, Generators, slices } from './generators.js'
+import { mergeTimes, type Times } from './histogram.js'
+import { clock, type Faults, noFaults, sumFaults } from './message.js'
+import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
+import { hasGrowingBacklog, type Overload, searchRate } from './search.js'
+import { readUsage, type Usage } from './usage.js'
 
-export const sum = (values: readonly number[]): number => values.reduce((all, each) => all + each, 0)
-
-/** The measured servers. */
-export interface Target {
-  readonly urls: readonly string[]
-  /** Process ids of the nodes, if this command started them. */
-  readonly pids: readonly number[]
-}
-
-/** Resources that the nodes have used so far. */
-interface Usage {
-  /** By node, with its workers. Undefined if the usage of one is unknown, as for nodes on other machines. */
-  readonly processes: readonly ProcessUsage[] | undefined
-  /** Bytes sent between the nodes. Undefined if the cluster has other nodes or one does not report them. */
-  readonly peerBytes: number | undefined
-  /** Open connections of each node. Undefined if one does not report them. */
-  readonly clients: readonly number[] | undefined
-}
-
-interface ProcessUsage {
-  readonly cpuMs: number
-  readonly memoryMiB: number
-}
-
-/** Unit of the times in /proc/PID/stat on Linux. */
-const ticksPerSecond = 100
-
-/** Includes the children of the process, such as workers. Throws on systems other than Linux. */
-const usageOfProcess = (pid: number): ProcessUsage => {
-  // Skip the process name, which may contain spaces and brackets.
-  const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
-    .replace(/^.*\)\s/s, '')
-    .split(' ')
-  const resident = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]
-  const ticks = Number(fields[11]) + Number(fields[12])
-  // Some kernels lack this list.
-  const list = `/proc/${pid}/task/${pid}/children`
-  const children = (existsSync(list) && readFileSync(list, 'utf8').match(/\d+/g)) || []
-  const others = children.map(Number).map(usageOfProcess)
-  return {
-    cpuMs: (ticks / ticksPerSecond) * 1000 + sum(others.map(({ cpuMs }) => cpuMs)),
-    memoryMiB: Number(resident) / 1024 + sum(others.map(({ memoryMiB }) => memoryMiB)),
-  }
-}
-
-const statusOf = async (url: string): Promise<Status> =>
-  (await (await fetch(`${url}/cluster`, { headers: credentialsOf() })).json()) as Status
-
-const trafficOf = async (urls: readonly string[]): Promise<Omit<Usage, 'processes'>> => {
-  try {
-    const statuses = await Promise.all(urls.map(statusOf))
-    const counted = (name: string): number[] => statuses.map(({ counters }) => counters[name] ?? Number.NaN)
-    const members = statuses.filter(({ observer }) => !observer).length
-    const isWhole = statuses.every(({ view }) => view.members.length === members)
-    // The request for the status has a connection, too.
-    const clients = counted('http_connections').map((count) => count - 1)
-    return { clients, peerBytes: isWhole ? sum(counted('peer_bytes_sent')) : undefined }
-  } catch {
-    return { clients: undefined, peerBytes: undefined }
-  }
-}
-
-const processesOf = (pids: readonly number[]): Usage['processes'] => {
-  try {
-    return pids.length > 0 ? pids.map(usageOfProcess) : undefined
-  } catch {
-    return undefined
-  }
-}
-
-/** Returns the CPU time of these processes and their children, or undefined if it is unknown. */
-export const cpuMsOf = (pids: readonly number[]): number | undefined =>
-  processesOf(pids)?.reduce((all, { cpuMs }) => all + cpuMs, 0)
-
-const usageOf = async ({ urls, pids }: Target): Promise<Usage> => ({
-  ...(await trafficOf(urls)),
-  processes: processesOf(pids),
-})
-
-/** Results of one interval. */
-export interface Moment {
-  readonly seconds: number
-  /** Messages per second. */
-  readonly published: number
-  readonly delivered: number
-  readonly times: Times | undefined
-  /** CPU time of all nodes in microseconds per delivery, or per publish without subscribers. */
-  readonly cpuPerMessage: number | undefined
-}
-
-export interface Result extends Amounts, Omit<Moment, 'times'> {
-  readonly nodes: number
-  /** Time from the planned sending until delivery. For `catch-up` and `connect`, the duration of one request. */
-  readonly delivery: Times | undefined
-  /** Time from the planned sending until the acknowledgement. */
-  readonly publish: Times | undefined
-  /** Like `cpuPerMessage`, for each node. */
-  readonly cpuByNode: readonly number[] | undefined
-  /** Bytes sent between nodes per message and receiving node. */
-  readonly wireBytes: number | undefined
-  readonly memoryMiB: number | undefined
-  /** Open connections of each node at the end. */
-  readonly clients: readonly number[] | undefined
+export interface Run {
+  /** All measured steps, in their order. */
+  readonly steps: readonly Step[]
+  /** Deliveries that were checked, including those of the warm-up, and what was wrong with them. */
+  readonly checked: number
   readonly faults: Faults
-  /** Load of the busiest generator, from 0 to 1. Near 1, the generator limits the result. */
-  readonly generatorBusy: number
-  readonly moments: readonly Moment[]
+  /** Messages that were published to channels without a subscriber. Nothing is known about their fate. */
+  readonly unchecked: number
 }
 
-/** Adds up the counts of the generators. */
-class Tally {
-  published = 0
-  delivered = 0
-  busy = 0
-  readonly delivery = histogram()
-  readonly publish = histogram()
-
-  add(counts: Counts): void {
-    this.published += counts.published
-    this.delivered += counts.delivered
-    this.busy = Math.max(this.busy, counts.busy)
-    this.delivery.add(unpack(counts.delivery))
-    this.publish.add(unpack(counts.publish))
-  }
+/** The result of one step. Figures that could not be measured are NaN, which is null in JSON. */
+export interface Step {
+  /** Planned operations per second. */
+  readonly rate: number
+  /** Messages per second. `throughput` counts deliveries, or acknowledgements if there are no subscribers. */
+  readonly published: number
+  readonly throughput: number
+  /** From the planned time to the delivery, to the end of a visit, or without subscribers to the acknowledgement. */
+  readonly latency: Times | undefined
+  readonly acknowledgement: Times | undefined
+  /** The highest latency in equal parts of the step, or 0 for a part without messages. */
+  readonly course: readonly number[]
+  /** CPU time of all nodes in microseconds for each message that `throughput` counts. */
+  readonly cpuPerMessage: number
+  readonly memoryMiB: number
+  /** The generators' share of the CPU time that they and the nodes have used together. */
+  readonly generatorShare: number
+  readonly nodes: readonly NodeLoad[]
+  /** Undefined if the cluster kept up. */
+  readonly overload: Overload | undefined
+  /** The resource that was exhausted, if any. */
+  readonly bottleneck: string | undefined
+  /** True if a node was killed halfway through this step. */
+  readonly hasKill: boolean
 }
 
-/** Timers fire slightly late, so the last interval is shorter. */
-const intervalShare = 0.8
+/** What one node did during a step: messages per second, and CPU time in cores. */
+export interface NodeLoad extends Pick<Usage, 'published' | 'delivered' | 'subscribers' | 'memoryMiB'> {
+  readonly url: string
+  readonly cores: number
+}
 
-/** Runs one workload. */
-export const run = async (
-  plan: Plan,
-  target: Target,
-  onMoment: (moment: Moment) => void,
-  signal: AbortSignal,
-): Promise<Result> => {
-  const { amounts, jobs, warmup, duration } = plan
-  let tallies: readonly Tally[] = []
-  const generators = new Generators(jobs, (counts) => {
-    for (const tally of tallies) tally.add(counts)
-  })
-  signal.addEventListener('abort', () => generators.end(), { once: true })
+export interface RunOptions {
+  /** The nodes, if this command has started them. */
+  readonly cluster: LocalCluster | undefined
+  /** The result of an earlier search. A repeated search begins just below it, which halves its duration. */
+  readonly knownRate: number | undefined
+  /** Called when a phase begins, with a description for the progress line. */
+  onPhase(text: string): void
+  onStep(step: Step): void
+}
+
+/** Growth of the rate from step to step, in a first search and in a repeated one. */
+const searchFactor = { first: 2, repeated: 1.2 }
+/** Time for the start of a step to reach all generators. */
+const leadMs = 20
+/** A process or a machine that is busier than this has no CPU time to spare. */
+const saturation = 0.85
+
+/** Thrown to end a run at the first message that was lost, repeated or reordered. */
+class Faulty extends Error {}
+
+/** Runs the warm-up and all steps. */
+export const run = async (settings: Settings, options: RunOptions): Promise<Run> => {
+  const runner = new Runner(settings, options)
   try {
-    await generators.prepare(jobs)
-    generators.run()
-    await sleep(warmup * 1000)
-    const before = await usageOf(target)
-    const total = new Tally()
-    const moments: Moment[] = []
-    const start = performance.now()
-    const end = start + duration * 1000
-    let last = start
-    let lastCpuMs = cpuMsOf(target.pids)
-    // In a shorter interval, a generator may have reported nothing.
-    while (end - last > reportMs * intervalShare) {
-      const interval = new Tally()
-      tallies = [total, interval]
-      await sleep(Math.min(reportMs, end - last))
-      const now = performance.now()
-      const cpuMs = cpuMsOf(target.pids)
-      const { published, delivered, delivery, publish } = interval
-      const messages = delivered || published
-      const moment = {
-        seconds: (now - start) / 1000,
-        published: (published * 1000) / (now - last),
-        delivered: (delivered * 1000) / (now - last),
-        times: timesOf(amounts.subscribers > 0 ? delivery : publish),
-        cpuPerMessage:
-          messages === 0 || cpuMs === undefined || lastCpuMs === undefined
-            ? undefined
-            : ((cpuMs - lastCpuMs) * 1000) / messages,
-      }
-      moments.push(moment)
-      onMoment(moment)
-      last = now
-      lastCpuMs = cpuMs
-    }
-    tallies = []
-    const seconds = (last - start) / 1000
-    const nodes = target.urls.length
-    return {
-      ...amounts,
-      nodes,
-      seconds,
-      published: total.published / seconds,
-      delivered: total.delivered / seconds,
-      delivery: timesOf(total.delivery),
-      publish: timesOf(total.publish),
-      generatorBusy: total.busy,
-      moments,
-      ...costOf(before, await usageOf(target), total, nodes),
-      faults: await generators.finish(),
-    }
+    await runner.run()
+  } catch (error) {
+    if (!(error instanceof Faulty)) throw error
   } finally {
-    generators.end()
+    await runner.generators.end()
+  }
+  return runner.result
+}
+
+class Runner {
+  readonly generators: Generators
+  readonly result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults() }
+  readonly #urls: readonly string[]
+
+  constructor(
+    private readonly settings: Settings,
+    private readonly options: RunOptions,
+  ) {
+    this.generators = new Generators(settings.generators)
+    this.#urls = options.cluster?.urls ?? settings.server
+  }
+
+  async run(): Promise<void> {
+    const { settings, options, generators } = this
+    const { rate, warmup, kill } = settings
+    const prefix = `bench-${randomBytes(3).toString('hex')}-`
+    options.onPhase('connecting the clients')
+    await generators.start()
+    await generators.call('prepare', (index) => ({ ...settings, index, urls: this.#urls, prefix }))
+    const factor = options.knownRate ? searchFactor.repeated : searchFactor.first
+    const firstOfSearch = options.knownRate ? options.knownRate / factor : chooseFirstRate(settings)
+    const first = rate === 'search' ? firstOfSearch : (rate[0] ?? 0)
+    options.onPhase('warming up')
+    if (warmup > 0) await this.#measure(first, warmup, false)
+    if (rate === 'search') {
+      const highest = await searchRate((each) => this.#keepsUp(each), first, factor)
+      // At half the highest rate, the remaining nodes have room for the clients of the dead one.
+      if (kill && highest > 0) await this.#step(highest / 2, true)
+    } else for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
+  }
+
+  /** Repeats a narrow failure once, because a single pause of the machine would otherwise end the search too low. */
+  async #keepsUp(rate: number): Promise<boolean> {
+    const { overload, latency } = await this.#step(rate, false)
+    if (!overload) return true
+    return (latency?.p50 ?? 0) <= this.settings.maxP99 && !(await this.#step(rate, false)).overload
+  }
+
+  async #step(rate: number, hasKill: boolean): Promise<Step> {
+    this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} a second`)
+    const step = await this.#measure(rate, this.settings.duration, hasKill)
+    this.result.steps.push(step)
+    this.options.onStep(step)
+    return step
+  }
+
+  /** Offers a rate and waits for all of its messages, so that each step begins without a backlog. */
+  async #measure(rate: number, seconds: number, hasKill: boolean): Promise<Step> {
+    const { settings, options, generators } = this
+    const before = await this.#readUsages(seconds)
+    const machineBefore = readMachineTimes()
+    const startAt = clock() + leadMs
+    if (hasKill)
+      void sleep(leadMs + seconds * 500, 0, { ref: false }).then(() => options.cluster?.members.at(-1)?.kill())
+    const offered = await generators.call('offer', () => ({ rate, seconds, startAt }))
+    const byLane = (offered[0] ?? []).map((_, lane) => Math.max(...offered.map((each) => each[lane] ?? 0)))
+    const counts = await generators.call('drain', () => byLane)
+    const total = (name: 'published' | 'delivered' | 'skipped' | 'cpuMs'): number =>
+      sum(counts.map((each) => each[name]))
+    const elapsedMs = Math.max(seconds * 1000, ...counts.map(({ endedAt }) => endedAt - startAt))
+    const machine = readMachineTimes()
+    const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
+    const after = await this.#readUsages(seconds)
+    const nodes = this.#urls.map((url, i) => compareUsages(url, before[i] as Usage, after[i] as Usage, elapsedMs))
+    const nodesMs = sum(nodes.map(({ cores }) => cores)) * elapsedMs
+    const messages = total(settings.subscribers > 0 ? 'delivered' : 'published')
+    const latency = mergeTimes(counts.map((each) => each.latency))
+    const course = upTo(slices).map((i) => Math.max(...counts.map((each) => each.course[i] ?? 0)))
+    let overload: Overload | undefined
+    if (!hasKill && (latency?.p99 ?? 0) > settings.maxP99) overload = 'p99 too high'
+    if (total('skipped') > 0 || (!hasKill && hasGrowingBacklog(course, seconds))) overload = 'backlog'
+    if (this.#check(counts, byLane)) overload = 'evicted'
+    const generatorCores = counts.map(({ cpuMs }) => cpuMs / elapsedMs)
+    return {
+      rate,
+      published: (total('published') * 1000) / elapsedMs,
+      throughput: (messages * 1000) / elapsedMs,
+      latency,
+      acknowledgement: mergeTimes(counts.map((each) => each.acknowledgement)),
+      course,
+      cpuPerMessage: (nodesMs * 1000) / messages,
+      memoryMiB: sum(nodes.map(({ memoryMiB }) => memoryMiB)),
+      generatorShare: total('cpuMs') / (total('cpuMs') + nodesMs),
+      nodes,
+      overload,
+      bottleneck: findBottleneck({ cores: availableParallelism(), machineBusy, generatorCores, nodes }, settings),
+      hasKill,
+    }
+  }
+
+  /** Adds the checks of a step to the result. Returns true if messages were evicted before they were read. */
+  #check(counts: readonly Counts[], byLane: readonly number[]): boolean {
+    const { result, settings } = this
+    const { workload, subscribers, channels } = settings
+    const read = new Set(upTo(subscribers).flatMap((id) => listChannels(settings, id)))
+    const evictedBefore = result.faults.evicted
+    result.faults = sumFaults(counts.map(({ faults }) => faults))
+    if (workload !== 'connect') result.checked += sum(counts.map(({ delivered }) => delivered))
+    if (workload !== 'catch-up') result.unchecked = sum(byLane.filter((_, lane) => !read.has(lane % channels)))
+    if (isFaulty(result.faults)) throw new Faulty()
+    return result.faults.evicted > evictedBefore
+  }
+
+  #readUsages(seconds: number): Promise<readonly Usage[]> {
+    const pids = this.options.cluster?.pids ?? []
+    return Promise.all(this.#urls.map((url, i) => readUsage(url, pids[i], seconds)))
   }
 }
 
-type Cost = Pick<Result, 'cpuPerMessage' | 'cpuByNode' | 'wireBytes' | 'memoryMiB' | 'clients'>
+export const isFaulty = ({ lost, repeated, reordered }: Faults): boolean => lost + repeated + reordered > 0
 
-const costOf = (before: Usage, after: Usage, { delivered, published }: Tally, nodes: number): Cost => {
-  const messages = delivered || published
-  const cpuByNode =
-    messages === 0
-      ? undefined
-      : after.processes?.map(({ cpuMs }, i) => ((cpuMs - (before.processes?.[i]?.cpuMs ?? 0)) * 1000) / messages)
-  const sent = nodes < 2 || published === 0 ? Number.NaN : (after.peerBytes ?? Number.NaN) - (before.peerBytes ?? 0)
-  return {
-    clients: after.clients,
-    cpuByNode,
-    cpuPerMessage: cpuByNode && sum(cpuByNode),
-    wireBytes: Number.isNaN(sent) ? undefined : sent / published / (nodes - 1),
-    memoryMiB: after.processes && sum(after.processes.map(({ memoryMiB }) => memoryMiB)),
-  }
+const compareUsages = (url: string, before: Usage, after: Usage, elapsedMs: number): NodeLoad => {
+  const perMs = (name: keyof Usage): number =>
+    before.startedAt === after.startedAt ? (after[name] - before[name]) / elapsedMs : Number.NaN
+  const { subscribers, memoryMiB } = after
+  const rates = { published: perMs('published') * 1000, delivered: perMs('delivered') * 1000 }
+  return { url, subscribers, ...rates, cores: perMs('cpuMs'), memoryMiB }
+}
+
+/** Returns the idle and the total time of all cores, which includes what other programs use. */
+const readMachineTimes = (): { readonly idle: number; readonly all: number } => {
+  const times = cpus().map((cpu) => cpu.times)
+  return { idle: sum(times.map(({ idle }) => idle)), all: sum(times.flatMap(Object.values)) }
+}
+
+/** How busy the processors were during a step. */
+interface Utilization {
+  /** Cores that this process may use. */
+  readonly cores: number
+  /** Share of all cores of this machine that was in use, by any program. */
+  readonly machineBusy: number
+  /** CPU time of each generator, in cores. */
+  readonly generatorCores: readonly number[]
+  readonly nodes: readonly Pick<NodeLoad, 'url' | 'cores'>[]
+}
+
+/** Names the processor that had no time left. It advises more processes only if a core is free for them. */
+export const findBottleneck = (
+  { cores, machineBusy, generatorCores, nodes }: Utilization,
+  { server, workers }: Pick<Settings, 'server' | 'workers'>,
+): string | undefined => {
+  const ownCores = sum(generatorCores) + (server.length > 0 ? 0 : sum(nodes.map((node) => node.cores || 0)))
+  const usedCores = Math.max(ownCores, (machineBusy || 0) * cores)
+  const hasFreeCore = cores - usedCores >= saturation
+  const isGeneratorFull = Math.max(...generatorCores) >= saturation
+  const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
+  if (usedCores >= cores * saturation || (isGeneratorFull && !hasFreeCore))
+    return `this machine's ${countOf(cores, 'core')}`
+  if (isGeneratorFull) return 'the load generator: use more --generators'
+  return fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
 }

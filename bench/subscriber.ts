@@ -1,267 +1,144 @@
+// The two kinds of subscribers in a benchmark: the client library, and a minimal client that costs less CPU time.
+
 import { randomUUID } from 'node:crypto'
-import type { Socket } from 'node:net'
-import { WebSocket } from 'ws'
 import { sign } from '../src/auth/jwt.js'
-import { credentialsLineOf, credentialsOf, dial, HttpClient, hangUp } from './http-client.js'
-import { type Mark, read, SequenceCheck } from './message.js'
-import type { Job, Subscription } from './plan.js'
+import type { Client } from '../src/client/client.js'
+import type { NetworkInput } from '../src/client/core/network.js'
+import type { Io, Open } from '../src/client/io.js'
+import { type Mark, type SequenceCheck, scanMarks } from './message.js'
+import type { Transport } from './plan.js'
 
-const retryMs = 100
-const waitSeconds = 20
+export interface Subscriber {
+  readonly check: SequenceCheck
+  /** Resolves when the subscriber has reached the present, and misses no later message. */
+  readonly ready: Promise<void>
+  /** Leaves a node that has stopped responding. The library notices that by itself. */
+  failOver?(): void
+  close(): void
+}
 
-/** Longer than the longest run. */
+export interface Subscription {
+  readonly channels: readonly string[]
+  readonly check: SequenceCheck
+  onMessage(mark: Mark): void
+}
+
+/** Subscribes through the client library. */
+export const subscribeWith = (client: Client, { channels, check, onMessage }: Subscription): Subscriber => {
+  const { ready } = client.subscribe<{ mark: Mark }>(channels, ({ message }) => {
+    if (!message) check.hasGap = true
+    else {
+      check.take(message.mark)
+      onMessage(message.mark)
+    }
+  })
+  return { check, ready, close: () => void client.close() }
+}
+
+/** Where and how a minimal subscriber connects. */
+export interface Route {
+  readonly open: Open
+  /** The nodes, in the order in which they are tried. */
+  readonly servers: readonly string[]
+  readonly database: string
+  readonly transport: Transport
+  readonly token: string | undefined
+  /** `earliest` works with long polls only. */
+  readonly from: 'now' | 'earliest'
+}
+
+/** Longest random delay before the next node is tried. The library begins with the same. */
+const retryMaxMs = 250
+const pollSeconds = 20
+
+/**
+ * Reads channels by the HTTP interface alone, and does not parse the JSON of its messages. After any failure, it
+ * continues at the next node from its last cursor, as the library does.
+ */
+export class MinimalSubscriber implements Subscriber {
+  readonly check: SequenceCheck
+  readonly ready: Promise<void>
+  #onReady = (): void => {}
+  #isReady = false
+  #cursor: string
+  #failures = 0
+  #io: Io | undefined
+  #retry: NodeJS.Timeout | undefined
+
+  constructor(
+    private readonly route: Route,
+    private readonly subscription: Subscription,
+  ) {
+    this.check = subscription.check
+    this.#cursor = route.from
+    this.ready = new Promise((resolve) => {
+      this.#onReady = resolve
+    })
+    this.#connect()
+  }
+
+  failOver(): void {
+    this.close()
+    this.#failures++
+    this.#retry = setTimeout(() => this.#connect(), Math.random() * retryMaxMs)
+  }
+
+  close(): void {
+    clearTimeout(this.#retry)
+    this.#io?.abort()
+  }
+
+  #connect(): void {
+    const { open, servers, database, transport, token = '' } = this.route
+    const { channels } = this.subscription
+    const base = `${servers[this.#failures % servers.length]}/${encodeURIComponent(database)}/bus`
+    const tell = (input: NetworkInput): void => this.#receive(input)
+    const fetch = (path: string, terms?: object): Io => {
+      const body = terms && JSON.stringify({ channels, ...terms })
+      const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) }
+      const method = body ? 'POST' : 'GET'
+      return open({ type: 'fetch', io: 0, url: base + path, method, headers, body, isStream: !body }, tell)
+    }
+    const query = (): string => `?channel=${channels.join('&channel=')}&from=${this.#cursor}`
+    if (transport === 'ws') this.#io = open({ type: 'connect', io: 0, url: `${base}/socket${query()}`, token }, tell)
+    else if (transport === 'sse') this.#io = fetch(`/events${query()}`)
+    else if (transport === 'bus' && this.#isReady) this.#io = fetch('', { last_message: this.#cursor })
+    else this.#io = fetch('/poll', { cursor: this.#cursor, timeout: this.#isReady ? pollSeconds : 0, limit: 1000 })
+  }
+
+  #receive(input: NetworkInput): void {
+    if (input.type === 'frames') for (const text of input.texts) this.#read(text)
+    else if (input.type === 'response' && input.reply.status === 200) {
+      this.#read(input.reply.text)
+      this.#connect()
+    } else if (input.type !== 'opened') this.failOver()
+  }
+
+  /** Reads a response, an event or a frame. All of them name a gap and a cursor in the same words. */
+  #read(text: string): void {
+    const { check, onMessage } = this.subscription
+    if (text.includes('"gap"')) check.hasGap = true
+    scanMarks(text, (mark) => {
+      check.take(mark)
+      onMessage(mark)
+    })
+    const cursor = (/"cursor":"([^"]+)"/.exec(text) ?? /"message_id":"([^"]+)"/.exec(text))?.[1]
+    this.#cursor = cursor ?? this.#cursor
+    if (text.includes('"error":{')) this.failOver()
+    else if (!this.#isReady && cursor !== undefined && !text.includes('"more":true')) {
+      this.#isReady = true
+      this.#onReady()
+    }
+  }
+}
+
+/** Longer than the longest step. */
 const tokenSeconds = 2 * 86_400
 
 /** Returns the token of a new user. It has the issuer and the audience that the environment names for nodes. */
 export const tokenFor = (channels: readonly string[], secret: string): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)
-  return sign(
-    { sub: randomUUID(), subscribe: channels, iss, aud, iat, exp: iat + tokenSeconds },
-    Buffer.from(secret),
-    {},
-  )
+  const claims = { sub: randomUUID(), subscribe: channels, iss, aud, iat, exp: iat + tokenSeconds }
+  return sign(claims, Buffer.from(secret), {})
 }
-
-/** Reads its channels from one node. After an error it continues at its last cursor. */
-export abstract class Subscriber {
-  readonly check = new SequenceCheck()
-  readonly channels: readonly number[]
-  protected readonly url: string
-  protected readonly names: readonly string[]
-  /** Undefined: it sends CARILLON_TOKEN. */
-  protected readonly token: string | undefined
-  protected cursor = 'now'
-  protected isClosed = false
-  readonly #onMessage: (mark: Mark) => void
-
-  constructor(
-    protected readonly job: Job,
-    { url, channels }: Subscription,
-    onMessage: (mark: Mark) => void,
-  ) {
-    this.url = url
-    this.channels = channels
-    this.names = channels.map((channel) => `${job.prefix}${channel}`)
-    this.token = job.secret && tokenFor(this.names, job.secret)
-    this.#onMessage = onMessage
-  }
-
-  /** Resolves when it has a cursor. */
-  abstract place(): Promise<void>
-  abstract run(): void
-
-  close(): void {
-    this.isClosed = true
-  }
-
-  protected take(message: object): void {
-    const mark = read(message)
-    this.check.take(mark)
-    this.#onMessage(mark)
-  }
-}
-
-interface Page {
-  readonly messages: readonly { readonly message: object }[]
-  readonly cursor: string
-  readonly gap?: boolean
-}
-
-/** The answer to Tryton clients. */
-interface Single {
-  readonly message: { readonly message_id: string } | null
-  readonly gap?: boolean
-}
-
-/** Reads by long polling. */
-class PollSubscriber extends Subscriber {
-  readonly #client = new HttpClient(this.url, undefined, this.token)
-  readonly #names = JSON.stringify(this.names)
-  readonly #onPage: (ms: number) => void
-  /** Messages read since the beginning of the channels. */
-  #passed = 0
-
-  constructor(
-    job: Job,
-    subscription: Subscription,
-    onMessage: (mark: Mark) => void,
-    onPage: (ms: number) => void = () => {},
-  ) {
-    super(job, subscription, onMessage)
-    this.#onPage = onPage
-  }
-
-  place(): Promise<void> {
-    return new Promise((resolve) => {
-      this.#ask('/bus/poll', '"cursor":"now","timeout":0', (page: Page) => {
-        this.cursor = page.cursor
-        resolve()
-      })
-    })
-  }
-
-  run(): void {
-    if (this.job.retained > 0) this.#catchUp()
-    else if (this.job.transport === 'bus')
-      this.#ask('/bus', `"last_message":"${this.cursor}"`, ({ message, gap }: Single) => {
-        if (gap) this.check.faults.gaps++
-        if (message) {
-          this.cursor = message.message_id
-          this.take(message)
-        }
-        this.run()
-      })
-    else
-      this.#ask('/bus/poll', `"cursor":"${this.cursor}","timeout":${waitSeconds},"limit":1000`, (page: Page) => {
-        this.#takePage(page)
-        this.run()
-      })
-  }
-
-  override close(): void {
-    super.close()
-    this.#client.close()
-  }
-
-  /** Reads all kept messages repeatedly. */
-  #catchUp(): void {
-    const start = performance.now()
-    const cursor = this.#passed === 0 ? 'earliest' : this.cursor
-    this.#ask('/bus/poll', `"cursor":"${cursor}","timeout":0,"limit":1000`, (page: Page) => {
-      this.#takePage(page)
-      this.#onPage(performance.now() - start)
-      this.#passed += page.messages.length
-      const left = this.job.retained * this.channels.length - this.#passed
-      if (page.messages.length === 0 || left <= 0) {
-        this.check.faults.lost += left
-        this.check.reset()
-        this.#passed = 0
-      }
-      this.run()
-    })
-  }
-
-  /** Sends the request until it succeeds. `terms` are members of its body. */
-  #ask<Answer>(path: string, terms: string, take: (answer: Answer) => void): void {
-    if (this.isClosed) return
-    this.#client.post(`/${this.job.database}${path}`, `{"channels":${this.#names},${terms}}`, (status, text) => {
-      if (status === 200) take(JSON.parse(text))
-      else {
-        this.check.faults.errors++
-        setTimeout(() => this.#ask(path, terms, take), retryMs)
-      }
-    })
-  }
-
-  #takePage({ messages, cursor, gap }: Page): void {
-    if (gap) this.check.faults.gaps++
-    this.cursor = cursor
-    for (const { message } of messages) this.take(message)
-  }
-}
-
-/** The used parts of an event or frame. */
-interface StreamEvent {
-  readonly type?: string
-  readonly cursor?: string
-  readonly gap?: boolean
-  readonly message?: { readonly message_id: string }
-}
-
-interface StreamRequest {
-  readonly server: URL
-  readonly path: string
-  readonly query: string
-  readonly token: string | undefined
-}
-
-/** Opens a stream on this socket. */
-type Open = (socket: Socket, request: StreamRequest, onEvent: (event: StreamEvent) => void) => void
-
-const dataField = 'data: '
-
-/** Parses only the event streams of Carillon, in which each event is one line. */
-const openEvents: Open = (socket, { server, path, query, token }, onEvent) => {
-  let rest = ''
-  socket.setEncoding('utf8')
-  socket.on('data', (text: string) => {
-    const lines = (rest + text).split('\n')
-    rest = lines.pop() ?? ''
-    for (const line of lines) if (line.startsWith(dataField)) onEvent(JSON.parse(line.slice(dataField.length)))
-  })
-  socket.write(`GET ${path}/events?${query} HTTP/1.1\r\nHost: ${server.host}\r\n${credentialsLineOf(token)}\r\n`)
-}
-
-const openSocket: Open = (socket, { server, path, query, token }, onEvent) => {
-  const options = {
-    perMessageDeflate: false,
-    skipUTF8Validation: true,
-    headers: credentialsOf(token),
-    createConnection: () => socket,
-  }
-  new WebSocket(`${server.origin.replace(/^http/, 'ws')}${path}/socket?${query}`, 'carillon.v1', options)
-    .on('message', (data) => onEvent(JSON.parse(String(data))))
-    .on('error', () => {})
-}
-
-/** Reads from one stream. */
-class StreamSubscriber extends Subscriber {
-  #socket: Socket | undefined
-  #onPlaced = (): void => {}
-
-  place(): Promise<void> {
-    return new Promise((resolve) => {
-      this.#onPlaced = resolve
-      this.#open()
-    })
-  }
-
-  /** Does nothing, because the stream is already open. */
-  run(): void {}
-
-  override close(): void {
-    super.close()
-    if (this.#socket) hangUp(this.#socket)
-  }
-
-  #open(): void {
-    const { database, transport } = this.job
-    const open = transport === 'ws' ? openSocket : openEvents
-    const names = this.names.map((name) => `channel=${encodeURIComponent(name)}`)
-    const query = [...names, `from=${this.cursor}`].join('&')
-    const closed = (): void => {
-      if (this.isClosed) return
-      this.check.faults.errors++
-      setTimeout(() => this.#open(), retryMs)
-    }
-    const server = new URL(this.url)
-    this.#socket = dial(server)
-      .on('error', () => {})
-      .on('close', closed)
-    open(this.#socket, { server, path: `/${database}/bus`, query, token: this.token }, (event) => this.#received(event))
-  }
-
-  #received({ type, cursor, gap, message }: StreamEvent): void {
-    if (message) {
-      this.cursor = message.message_id
-      this.take(message)
-      return
-    }
-    if (gap || type === 'gap') this.check.faults.gaps++
-    if (cursor === undefined) return
-    this.cursor = cursor
-    this.#onPlaced()
-  }
-}
-
-/** Creates a subscriber for the transport of the job. `onPage` gets the duration of each request of `catch-up`. */
-export const createSubscriber = (
-  job: Job,
-  subscription: Subscription,
-  onMessage: (mark: Mark) => void,
-  onPage?: (ms: number) => void,
-): Subscriber =>
-  job.transport === 'sse' || job.transport === 'ws'
-    ? new StreamSubscriber(job, subscription, onMessage)
-    : new PollSubscriber(job, subscription, onMessage, onPage)

@@ -14,9 +14,11 @@ import { secondsFrom } from '../../src/cli/flags.js'
 import { host, startCluster } from '../../src/cli/local-nodes.js'
 import { tableOf } from '../../src/cli/terminal.js'
 import { freePort } from '../../src/runtime/listening.js'
-import { about, machine } from '../report.js'
-import { cpuMsOf } from '../run.js'
+import { sum } from '../plan.js'
+import { describeMachine } from '../report.js'
+import { readMachine } from '../result.js'
 import { tokenFor } from '../subscriber.js'
+import { readProcess } from '../usage.js'
 
 interface Running {
   /** The port for clients. */
@@ -267,7 +269,7 @@ const measure = async (server: Server, load: Load, { warmup, duration }: Seconds
   const { port, pids, stop } = await server.start(folder)
   const { count, end } = generate(server, port, load)
   try {
-    const cpuMs = (): number => cpuMsOf(pids) ?? Number.NaN
+    const cpuMs = (): number => sum(pids.map((pid) => readProcess(pid)?.cpuMs ?? Number.NaN))
     if (load.publishers === 0) return cpuMs() * 1000
     await sleep(warmup * 1000)
     const before = { cpuMs: cpuMs(), count: count() }
@@ -332,7 +334,7 @@ const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promis
     rows.push(row)
   }
   const head = ['CPU us a message', ...servers.map((server) => server.name)]
-  console.log([about(machine()), '', ...tableOf(head, rows)].join('\n'))
+  console.log([describeMachine(readMachine()), '', ...tableOf(head, rows)].join('\n'))
 }
 
 await new Command('compare')

@@ -1,7 +1,10 @@
-import { addFaults, clock, type Faults, noFaults } from '../../bench/message.js'
-import type { Job, Publication, Subscription } from '../../bench/plan.js'
-import { Publisher } from '../../bench/publisher.js'
-import { createSubscriber, type Subscriber } from '../../bench/subscriber.js'
+// Well-behaved clients, whose messages and latencies show whether a node under attack still does its work.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { clock, createMessage, type Faults, noFaults, SequenceCheck } from '../../bench/message.js'
+import { createNetwork, type Network } from '../../bench/network.js'
+import { upTo } from '../../bench/plan.js'
+import { MinimalSubscriber } from '../../bench/subscriber.js'
+import { Client } from '../../src/client/client.js'
 
 export interface Latencies {
   /** In milliseconds: until a publish is acknowledged, and until its message is read. */
@@ -9,35 +12,48 @@ export interface Latencies {
   readonly delivered: readonly number[]
 }
 
-/** Messages per second of each publisher. */
-const rate = 10
+/** Time between two messages of a publisher. */
+const intervalMs = 100
 
 const transports = ['poll', 'sse', 'ws'] as const
 
 export const normalClientPairs = 24
 
-/** A few well-behaved clients: each channel has one that publishes steadily and one that reads. */
+/** Each channel has one client that publishes steadily and one that reads. */
 export class NormalClients {
-  readonly #publishers: readonly Publisher[]
-  readonly #subscribers: readonly Subscriber[]
+  readonly #url: string
+  readonly #subscribers: readonly MinimalSubscriber[]
+  /** Messages by channel. */
+  readonly #published = upTo(normalClientPairs).fill(0)
   readonly #acknowledged: number[] = []
   readonly #delivered: number[] = []
+  readonly #faults = noFaults()
+  readonly #publishers: Client[] = []
+  readonly #networks: Network[] = []
+  #publishing: readonly Promise<void>[] = []
+  #isPublishing = true
   #errors = 0
 
   private constructor(port: number) {
-    const url = `http://127.0.0.1:${port}`
-    const channels = Array.from({ length: normalClientPairs }, (_, i) => i)
-    this.#subscribers = channels.map((i) => this.#subscriber(i, { url, channels: [i] }))
-    // Each publisher has an address of its own, so the node sees separate clients.
-    this.#publishers = channels.map((id) =>
-      this.#publisher({ id, url, channels: [id], rate, localAddress: `127.0.1.${id + 1}` }),
-    )
+    this.#url = `http://127.0.0.1:${port}`
+    const { open } = this.#createNetwork()
+    this.#subscribers = upTo(normalClientPairs).map((i) => {
+      const transport = transports[i % transports.length] ?? 'poll'
+      return new MinimalSubscriber(
+        { open, servers: [this.#url], database: 'main', transport, token: undefined, from: 'now' },
+        {
+          channels: [`normal-${i}`],
+          check: new SequenceCheck([i], this.#faults),
+          onMessage: ([, , plannedAt]) => this.#delivered.push(clock() - plannedAt),
+        },
+      )
+    })
   }
 
   static async start(port: number): Promise<NormalClients> {
     const clients = new NormalClients(port)
-    await Promise.all(clients.#subscribers.map((each) => each.place()))
-    for (const each of [...clients.#subscribers, ...clients.#publishers]) each.run()
+    await Promise.all(clients.#subscribers.map(({ ready }) => ready))
+    clients.#publishing = upTo(normalClientPairs).map((i) => clients.#publish(i))
     return clients
   }
 
@@ -48,46 +64,43 @@ export class NormalClients {
 
   /** Stops publishing. Resolves when all publishes are answered. */
   async stopPublishing(): Promise<void> {
-    await Promise.all(this.#publishers.map((each) => each.stop()))
+    this.#isPublishing = false
+    await Promise.all(this.#publishing)
   }
 
-  /** Number of published messages that have not arrived. */
-  get missing(): number {
-    const last = this.#publishers.flatMap(({ counts }) => counts)
-    return last.reduce((sum, [key, n], i) => sum + (this.#subscribers[i]?.check.missing(n, key) ?? n), 0)
+  get hasReadAll(): boolean {
+    return this.#subscribers.every(({ check }) => check.isComplete(this.#published))
   }
 
-  get faults(): Faults {
-    const faults = { ...noFaults(), lost: this.missing, errors: this.#errors }
-    for (const { check } of this.#subscribers) addFaults(faults, check.faults)
-    return faults
+  /** Messages that have not arrived by now count as lost. `errors` counts failed requests and broken streams. */
+  get faults(): Faults & { readonly errors: number } {
+    for (const { check } of this.#subscribers) check.settle(this.#published)
+    return { ...this.#faults, errors: this.#errors }
   }
 
   close(): void {
-    for (const each of [...this.#publishers, ...this.#subscribers]) each.close()
+    this.#isPublishing = false
+    for (const each of [...this.#publishers, ...this.#subscribers, ...this.#networks]) void each.close()
   }
 
-  #jobFor(transport: Job['transport']): Job {
-    return {
-      ...{ database: 'main', prefix: 'normal-', size: 200, transport },
-      ...{ subscriptions: [], publications: [], retained: 0 },
+  #createNetwork(localAddress?: string): Network {
+    const network = createNetwork(() => this.#errors++, localAddress)
+    this.#networks.push(network)
+    return network
+  }
+
+  async #publish(i: number): Promise<void> {
+    // Each publisher has an address of its own, so the node sees separate clients.
+    const { open } = this.#createNetwork(`127.0.1.${i + 1}`)
+    const client = new Client({ servers: [this.#url], discover: false, attemptMs: 30_000 }, open)
+    this.#publishers.push(client)
+    for (let at = Math.ceil(clock() + Math.random() * intervalMs); this.#isPublishing; at += intervalMs) {
+      await sleep(Math.max(0, Math.ceil(at - clock())))
+      if (!this.#isPublishing) break
+      const n = (this.#published[i] ?? 0) + 1
+      this.#published[i] = n
+      await client.publish(`normal-${i}`, createMessage([i, n, at], 200)).catch(() => this.#errors++)
+      this.#acknowledged.push(clock() - at)
     }
-  }
-
-  #publisher(publication: Publication): Publisher {
-    return new Publisher({
-      job: this.#jobFor('poll'),
-      publication,
-      listeners: () => 0,
-      onPublished: (ms) => this.#acknowledged.push(ms),
-      onError: () => {
-        this.#errors++
-      },
-    })
-  }
-
-  #subscriber(i: number, subscription: Subscription): Subscriber {
-    const job = this.#jobFor(transports[i % transports.length] ?? 'poll')
-    return createSubscriber(job, subscription, ({ at }) => this.#delivered.push(clock() - at))
   }
 }

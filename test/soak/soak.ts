@@ -1,7 +1,6 @@
 import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import type { Faults } from '../../bench/message.js'
 import type { LimitOverrides } from '../../src/config/limits.js'
 import type { Status } from '../../src/core/protocol.js'
 import { freePort, host } from '../support/free-port.js'
@@ -44,7 +43,7 @@ export interface Stretch {
 export interface Outcome {
   readonly stretches: readonly Stretch[]
   /** Lost, repeated and reordered messages, gaps and errors of the normal clients. */
-  readonly faults: Faults
+  readonly faults: NormalClients['faults']
   /** Memory after the well-behaved clients have gone as well. */
   readonly status: Status
   readonly log: string
@@ -226,7 +225,7 @@ const drive = async (
     stretches.push({ quiet: before, attacked, counts, memory })
   }
   await clients.stopPublishing()
-  await until('all is read', () => clients.missing === 0, 10_000).catch(() => {})
+  await until('all is read', () => clients.hasReadAll, 10_000).catch(() => {})
   const { faults } = clients
   clients.close()
   await settled(node, 0)

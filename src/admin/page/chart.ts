@@ -1,4 +1,4 @@
-// A card with a figure and its course over time. It uses no DOM, because the report of `carillon bench` shows it, too.
+// A card with a figure and its course over time. It uses no DOM, because `carillon bench` draws its lines, too.
 
 export interface Attributes {
   readonly [name: string]: string | number | boolean | undefined

@@ -1,0 +1,222 @@
+// The sockets of a load generator. They take the place of `fetch` and of the package `ws` below the client library,
+// because those need more CPU time than the nodes under test. The library's batching and failover are unchanged.
+
+import { connect, type Socket } from 'node:net'
+import { connect as connectTls, TLSSocket } from 'node:tls'
+import { type Failure, failureOfFrame, failureOfReply } from '../src/client/core/failure.js'
+import { type Connect, type Fetch, type Io, type Open, subprotocol, type Tell } from '../src/client/io.js'
+import { failureOfError } from '../src/client/node-errors.js'
+
+/** A request or stream that has failed. `limit` is set if a node has refused it because of that limit. */
+export interface Trouble extends Failure {
+  readonly url: string
+  readonly limit: string | undefined
+}
+
+export interface Network {
+  readonly open: Open
+  /** Closes the idle connections. */
+  close(): void
+}
+
+/**
+ * Creates the network of one generator, which reuses idle connections for requests. `onTrouble` is told about every
+ * failure, including those that the library hides by retrying.
+ */
+export const createNetwork = (onTrouble: (trouble: Trouble) => void, localAddress?: string): Network => {
+  const pools = new Map<string, Connection[]>()
+  const open: Open = (effect, tell) => {
+    const pathAt = effect.url.indexOf('/', 'https://'.length)
+    const origin = effect.url.slice(0, pathAt).replace(/^ws/, 'http')
+    const idle = pools.get(origin) ?? []
+    pools.set(origin, idle)
+    const reused = effect.type === 'fetch' ? idle.pop() : undefined
+    const connection = reused ?? new Connection(new URL(origin), idle, onTrouble, localAddress)
+    return connection.request(effect, effect.url.slice(pathAt), tell)
+  }
+  const close = (): void => {
+    for (const connection of [...pools.values()].flat()) connection.close()
+  }
+  return { open, close }
+}
+
+/** One request and the part of its response that has been read. */
+interface Exchange {
+  readonly effect: Fetch | Connect
+  readonly tell: Tell
+  /** Empty until the head is complete. */
+  head: string
+  status: number
+  /** Undefined if the body comes in chunks. */
+  length: number | undefined
+  body: string
+}
+
+/** All sockets read into this buffer, which saves an allocation for each read. */
+const readBuffer = Buffer.allocUnsafe(2 ** 16)
+
+const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
+
+/** An HTTP/1.1 connection that carries one request at a time, an event stream, or a WebSocket. */
+class Connection {
+  readonly #socket: Socket
+  /** Received bytes that are not processed yet, one character for each byte. */
+  #input = ''
+  #exchange: Exchange | undefined
+
+  constructor(
+    private readonly server: URL,
+    private readonly idle: Connection[],
+    private readonly onTrouble: (trouble: Trouble) => void,
+    localAddress: string | undefined,
+  ) {
+    const isTls = server.protocol === 'https:'
+    const host = server.hostname.replace(/^\[|\]$/g, '')
+    const callback = (length: number): boolean => {
+      this.#read(readBuffer.toString('latin1', 0, length))
+      return true
+    }
+    const port = Number(server.port) || (isTls ? 443 : 80)
+    const options = { host, port, onread: { buffer: readBuffer, callback }, ...(localAddress && { localAddress }) }
+    // A server name must not be an IP address.
+    this.#socket = isTls
+      ? connectTls({ ...options, servername: /^[\d.]+$|:/.test(host) ? '' : host })
+      : connect(options)
+    this.#socket.setNoDelay()
+    this.#socket.on('error', (error) => this.#fail(error)).on('close', () => this.#fail('the connection was closed'))
+  }
+
+  request(effect: Fetch | Connect, path: string, tell: Tell): Io {
+    const exchange = { effect, tell, head: '', status: 0, length: undefined, body: '' }
+    this.#exchange = exchange
+    const { method, headers, body = '' } = effect.type === 'fetch' ? effect : describeUpgrade(effect)
+    let head = `${method} ${path} HTTP/1.1\r\nhost: ${this.server.host}\r\n`
+    for (const name in headers) head += `${name}: ${headers[name]}\r\n`
+    if (body !== '') head += `content-length: ${Buffer.byteLength(body)}\r\n`
+    this.#socket.write(`${head}\r\n${body}`)
+    const abort = (): void => {
+      if (this.#exchange === exchange) this.close()
+    }
+    return { send: (text) => this.#sendFrame(opcodes.text, Buffer.from(text)), abort }
+  }
+
+  #read(bytes: string): void {
+    const exchange = this.#exchange
+    this.#input += bytes
+    if (!exchange || (exchange.head === '' && !this.#readHead(exchange))) return
+    if (exchange.status === 101) this.#readFrames(exchange)
+    else this.#readBody(exchange)
+  }
+
+  /** Returns false if the head is incomplete. */
+  #readHead(exchange: Exchange): boolean {
+    const end = this.#input.indexOf('\r\n\r\n')
+    if (end < 0) return false
+    exchange.head = this.#consume(0, end, 4)
+    exchange.status = Number(exchange.head.slice(9, 12))
+    const length = /\ncontent-length: *(\d+)/i.exec(exchange.head)?.[1]
+    exchange.length = length === undefined ? undefined : Number(length)
+    if (exchange.status === 101) exchange.tell({ type: 'opened', io: exchange.effect.io })
+    return true
+  }
+
+  #readBody(exchange: Exchange): void {
+    const { effect, status, length, head, tell } = exchange
+    let isComplete = length !== undefined && this.#input.length >= length
+    if (isComplete) exchange.body = this.#consume(0, this.#input.length)
+    while (length === undefined && !isComplete) {
+      const [start, size] = [this.#input.indexOf('\r\n') + 2, Number.parseInt(this.#input, 16)]
+      if (!(start > 1 && this.#input.length >= start + size + 2)) break
+      exchange.body += this.#consume(start, size, 2)
+      isComplete = size === 0
+    }
+    if (effect.type === 'fetch' && effect.isStream && status === 200) {
+      const lines = exchange.body.split('\n')
+      exchange.body = lines.pop() ?? ''
+      const data = lines.filter((line) => line.startsWith('data: ')).map((line) => line.slice('data: '.length))
+      this.#passFrames(exchange, data)
+      if (isComplete) this.#fail('the stream ended')
+    } else if (isComplete) {
+      const reply = { status, text: exchange.body }
+      this.#exchange = undefined
+      if (/\nconnection: *close/i.test(head)) this.close()
+      else this.idle.push(this)
+      if (status >= 300) this.#report(exchange, failureOfReply('', reply), reply.text)
+      tell({ type: 'response', io: effect.io, reply })
+    }
+  }
+
+  /** Reads WebSocket frames (RFC 6455, section 5.2). A node neither masks nor fragments them. */
+  #readFrames(exchange: Exchange): void {
+    const texts: string[] = []
+    let isClosed = false
+    while (this.#input.length >= 2) {
+      const [opcode, short] = [this.#input.charCodeAt(0) & 15, this.#input.charCodeAt(1)]
+      const start = short < 126 ? 2 : short === 126 ? 4 : 10
+      let size = short < 126 ? short : 0
+      for (let i = 2; i < start; i++) size = size * 256 + this.#input.charCodeAt(i)
+      if (!(this.#input.length >= start + size)) break
+      const payload = this.#consume(start, size)
+      if (opcode === opcodes.text) texts.push(payload)
+      else if (opcode === opcodes.ping) this.#sendFrame(opcodes.pong, Buffer.from(payload, 'latin1'))
+      else isClosed ||= opcode === opcodes.close
+    }
+    this.#passFrames(exchange, texts)
+    if (isClosed) this.#fail('the node closed the WebSocket')
+  }
+
+  #passFrames(exchange: Exchange, texts: readonly string[]): void {
+    for (const text of texts)
+      if (text.includes('"error":{')) this.#report(exchange, failureOfFrame(JSON.parse(text)), text)
+    if (texts.length > 0) exchange.tell({ type: 'frames', io: exchange.effect.io, texts })
+  }
+
+  /** Sends a frame of less than 64 KiB. Its masking key is zero, which leaves the payload as it is. */
+  #sendFrame(opcode: number, payload: Buffer): void {
+    const { length } = payload
+    const size = length < 126 ? [128 | length] : [128 | 126, length >> 8, length & 255]
+    this.#socket.write(Buffer.concat([Buffer.from([128 | opcode, ...size, 0, 0, 0, 0]), payload]))
+  }
+
+  /** Returns `size` bytes from `start` on, and drops the input up to `trailing` bytes after them. */
+  #consume(start: number, size: number, trailing = 0): string {
+    const part = this.#input.slice(start, start + size)
+    this.#input = this.#input.slice(start + size + trailing)
+    return part
+  }
+
+  #report({ effect }: Exchange, failure: Failure, text = ''): void {
+    this.onTrouble({ ...failure, url: effect.url, limit: /"limit":"(\w+)"/.exec(text)?.[1] })
+  }
+
+  #fail(error: unknown): void {
+    const exchange = this.#exchange
+    this.close()
+    if (!exchange) return
+    const failure = failureOfError(exchange.effect.url, error)
+    this.#report(exchange, failure)
+    exchange.tell({ type: 'failed', io: exchange.effect.io, failure })
+  }
+
+  /** Resets the connection if possible, because after a regular close its port would stay in use for a minute. */
+  close(): void {
+    const socket = this.#socket
+    this.#exchange = undefined
+    if (this.idle.includes(this)) this.idle.splice(this.idle.indexOf(this), 1)
+    if (socket instanceof TLSSocket || socket.readyState !== 'open') socket.destroy()
+    else socket.resetAndDestroy()
+  }
+}
+
+/** Returns the request that opens a WebSocket. As in browsers, the token travels as a subprotocol. */
+const describeUpgrade = ({ token }: Connect): Pick<Fetch, 'method' | 'headers' | 'body'> => {
+  const credentials = token && `, carillon.token.${Buffer.from(token).toString('base64url')}`
+  const headers = {
+    connection: 'Upgrade',
+    upgrade: 'websocket',
+    'sec-websocket-version': '13',
+    'sec-websocket-key': `${'A'.repeat(22)}==`,
+    'sec-websocket-protocol': subprotocol + credentials,
+  }
+  return { method: 'GET', headers, body: undefined }
+}

@@ -1,0 +1,99 @@
+// The report of a benchmark as `--json` prints it and `--save` keeps it, and the figures that are derived from it.
+
+import { execFileSync } from 'node:child_process'
+import { availableParallelism, cpus, totalmem } from 'node:os'
+import type { Settings } from './plan.js'
+import type { Run, Step } from './run.js'
+
+/** Raise this when old reports can no longer serve as a baseline. */
+export const reportFormat = 1
+
+export interface Report {
+  readonly format: number
+  readonly machine: Machine
+  /** Names of the environment variables that configured the nodes that this command started. */
+  readonly variables: readonly string[]
+  readonly results: readonly Result[]
+}
+
+/** The repeated runs of one workload on one size of cluster. */
+export interface Result {
+  readonly settings: Settings
+  readonly runs: readonly Run[]
+}
+
+/** The machine and the software that generated the load. */
+export interface Machine {
+  readonly cpu: string
+  readonly cores: number
+  readonly memoryGiB: number
+  readonly node: string
+  readonly commit: string
+  readonly date: string
+}
+
+const readCommit = (): string => {
+  try {
+    const options = { cwd: import.meta.dirname, stdio: 'pipe', encoding: 'utf8' } as const
+    return execFileSync('git', ['describe', '--always', '--dirty'], options).trim()
+  } catch {
+    return 'unknown'
+  }
+}
+
+export const readMachine = (): Machine => ({
+  cpu: cpus()[0]?.model.trim() ?? 'unknown',
+  cores: availableParallelism(),
+  memoryGiB: Math.round(totalmem() / 2 ** 30),
+  node: process.version,
+  commit: readCommit(),
+  date: new Date().toISOString().slice(0, 16),
+})
+
+/** The columns of all tables. They fit a terminal of 80 columns. */
+export const figures = {
+  'rate/s': (step: Step) => step.rate,
+  'messages/s': (step: Step) => step.throughput,
+  'p50 ms': (step: Step) => step.latency?.p50,
+  'p99 ms': (step: Step) => step.latency?.p99,
+  'max ms': (step: Step) => step.latency?.max,
+  'CPU µs': (step: Step) => step.cpuPerMessage,
+  MiB: (step: Step) => step.memoryMiB,
+  'gen. %': (step: Step) => step.generatorShare * 100,
+}
+
+export type Figure = keyof typeof figures
+
+/** Returns the values of a figure, without those that could not be measured. */
+export const collect = (steps: readonly Step[], figure: Figure): readonly number[] =>
+  steps.map(figures[figure]).filter((value): value is number => Number.isFinite(value))
+
+/** Returns the step with the highest rate that the cluster kept up with. */
+export const findBest = ({ steps }: Run): Step | undefined =>
+  steps
+    .filter(({ overload, hasKill }) => !overload && !hasKill)
+    .toSorted((a, b) => a.rate - b.rate)
+    .at(-1)
+
+/**
+ * Returns the rows of a result, each with the corresponding step of every run. Given rates have one row each. A search
+ * has one for its best step, and one for the step with `--kill`.
+ */
+export const selectRows = ({ settings, runs }: Result): readonly (readonly Step[])[] => {
+  if (settings.rate !== 'search')
+    return settings.rate.map((_, i) => runs.flatMap(({ steps }) => steps[i] ?? [])).filter(({ length }) => length > 0)
+  const killed = runs.flatMap(({ steps }) => steps.filter(({ hasKill }) => hasKill))
+  return [runs.flatMap((run) => findBest(run) ?? []), killed].filter(({ length }) => length > 0)
+}
+
+/** Returns the run whose best step has the median throughput. Charts and the table of nodes show this run. */
+export const findTypical = ({ runs }: Result): Run => {
+  const sorted = runs.toSorted((a, b) => (findBest(a)?.throughput ?? 0) - (findBest(b)?.throughput ?? 0))
+  return sorted[sorted.length >> 1] as Run
+}
+
+/** Returns the step that represents a result: the best of its typical run, or else the last. */
+export const findHeadline = (result: Result): Step | undefined => {
+  const run = findTypical(result)
+  return findBest(run) ?? run.steps.at(-1)
+}

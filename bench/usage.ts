@@ -1,0 +1,72 @@
+// Reads the CPU time, memory and load of the measured nodes: from /metrics, and for local processes from /proc.
+
+import { existsSync, readFileSync } from 'node:fs'
+import { tokenOfUser } from '../src/cli/client.js'
+import { askNode } from '../src/node/ask-node.js'
+import { sum } from './plan.js'
+
+/** What one node has used and done since its start. Unknown figures are NaN. */
+export interface Usage extends ProcessUsage {
+  /** Differs if the node has restarted, or if a proxy has passed the request to another node. */
+  readonly startedAt: number
+  readonly published: number
+  readonly delivered: number
+  readonly subscribers: number
+}
+
+interface ProcessUsage {
+  readonly cpuMs: number
+  readonly memoryMiB: number
+}
+
+/** Unit of the times in /proc/PID/stat on Linux. */
+const ticksPerSecond = 100
+
+/** Includes the children of the process, such as workers. Returns undefined on other systems than Linux. */
+export const readProcess = (pid: number | undefined): ProcessUsage | undefined => {
+  const read = (name: string): string => readFileSync(`/proc/${pid}/${name}`, 'utf8')
+  try {
+    // Skip the process name, which may contain spaces and brackets.
+    const fields = read('stat')
+      .replace(/^.*\)\s/s, '')
+      .split(' ')
+    const resident = /^VmRSS:\s+(\d+) kB$/m.exec(read('status'))?.[1]
+    const ticks = Number(fields[11]) + Number(fields[12])
+    // Some kernels lack this list.
+    const list = `task/${pid}/children`
+    const children = (existsSync(`/proc/${pid}/${list}`) && read(list).match(/\d+/g)) || []
+    const others = children.flatMap((child) => readProcess(Number(child)) ?? [])
+    return {
+      cpuMs: (ticks / ticksPerSecond) * 1000 + sum(others.map(({ cpuMs }) => cpuMs)),
+      memoryMiB: Number(resident) / 1024 + sum(others.map(({ memoryMiB }) => memoryMiB)),
+    }
+  } catch {
+    return undefined
+  }
+}
+
+const metricsTimeoutMs = 2000
+/** A node with workers refreshes its process metrics only this often. */
+const workerMetricsSeconds = 5
+
+/** Reads the usage of a node before or after a step of `seconds`. `pid` is given if this command has started it. */
+export const readUsage = async (url: string, pid: number | undefined, seconds: number): Promise<Usage> => {
+  const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
+  const { text } = await askNode(url, question).catch(() => ({ text: '' }))
+  const read = (name: string): number => {
+    const values = [...text.matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))].map(([, value]) =>
+      Number(value),
+    )
+    return values.length > 0 ? sum(values) : Number.NaN
+  }
+  const isStale = seconds <= workerMetricsSeconds && text.includes('process="')
+  return {
+    startedAt: read('process_start_time_seconds'),
+    published: read('carillon_messages_published_total'),
+    delivered: read('carillon_messages_delivered_total'),
+    subscribers: read('carillon_subscribers'),
+    cpuMs: isStale ? Number.NaN : read('process_cpu_seconds_total') * 1000,
+    memoryMiB: read('process_resident_memory_bytes') / 2 ** 20,
+    ...readProcess(pid),
+  }
+}
