@@ -222,7 +222,8 @@ Workloads (subscribers, channels and publishers by default):
   mixed     small groups, and one channel that all share (500, 100, 16)
   catch-up  subscribers connect and read 1,000 kept messages (8 at a time, 10)
   connect   subscribers connect and leave (100 at a time, 100)
-  all       each of these in turn`
+  all       each of these in turn
+The rate counts published messages, or for catch-up and connect, subscribers.`
 
 export const command = (): Command =>
   commandOf('bench', [
@@ -239,8 +240,8 @@ export const command = (): Command =>
     .optionsGroup('Rate:')
     .option(
       '--rate <number,…>',
-      'messages, or for catch-up and connect subscribers, per second (default: search)',
-      (text) => text.split(',').map(numberFrom(1, searchLimits.rateMax, false)),
+      'rate of each step, per second (default: search)',
+      numbersFrom(1, searchLimits.rateMax),
     )
     .option('--max-p99 <ms>', 'highest p99 latency that is acceptable', numberFrom(0.01, 60_000, false), 50)
     .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
@@ -255,11 +256,7 @@ export const command = (): Command =>
     .option('--tokens', 'give each subscriber a token (default, but with --server only if CARILLON_JWT_SECRET is set)')
     .option('--no-tokens', 'measure without tokens')
     .option('--keys', 'give each message an idempotency key', false)
-    .option(
-      '--generators <number>',
-      'processes that generate the load (default: half the cores, at most 4)',
-      numberFrom(1, 64, true),
-    )
+    .option('--generators <number>', 'load processes (default: half the cores, at most 4)', numberFrom(1, 64, true))
     .optionsGroup('New nodes:')
     .addOption(
       new Option('--nodes <number,…>', 'nodes to start; a list measures one cluster after the other')
@@ -278,19 +275,10 @@ export const command = (): Command =>
     .option('--database <name>', 'database for the channels of the benchmark', 'bench')
     .option('--allow-overload', "allow a search, which may evict real users' messages", false)
     .optionsGroup('Results:')
-    .option(
-      '--repeat <number>',
-      'runs of each workload (default: 3 with --save or --baseline, else 1)',
-      numberFrom(1, 100, true),
-    )
+    .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))
     .option('--save <file>', 'keep the results as a baseline')
     .option('--baseline <file>', 'compare with saved results')
-    .option(
-      '--threshold <percent>',
-      'exit with status 1 if slower than the baseline by more',
-      numberFrom(0, 1000, false),
-      10,
-    )
+    .option('--threshold <percent>', 'fail if slower than the baseline by more', numberFrom(0, 1000, false), 10)
     .option('--json', 'print all results as JSON', false)
     .option('--html <file>', 'write a page with charts')
     .action((given, flags, self) =>

@@ -53,7 +53,7 @@ class LoadGenerator implements Calls {
   #job!: Job
   #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
   readonly #faults = noFaults()
-  readonly #open = createNetwork((trouble) => this.#noteTrouble(trouble)).open
+  readonly #open = createNetwork((trouble) => this.#noteTrouble(trouble))
   readonly #subscribers: Subscriber[] = []
   readonly #publishers: Client[] = []
   /** The lanes that this generator publishes to, and the number of messages in every lane. */
@@ -226,18 +226,22 @@ class LoadGenerator implements Calls {
     this.#lastTrouble = `${host}: ${why}`
     // The library also asks for /cluster, which a proxy may hide.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
-    if (limit) fail(`${host} refused the load at its limit "${limit}": ${why}. ${adviseOnLimit(limit)}`)
+    if (limit && !backPressure.test(limit))
+      fail(`${host} refused the load at its limit "${limit}": ${why}. ${adviseOnLimit(limit)}`)
     else if (isRefusal) fail(`${host} refused the load: ${why}.${status === 401 || status === 403 ? accessAdvice : ''}`)
   }
 }
+
+/** Limits by which a busy node slows its clients down. Clients retry, and the delay shows as latency. */
+const backPressure = /^(publish_queue|request_memory|\w+_bytes)$/
 
 const accessAdvice =
   ' Put an API key into CARILLON_TOKEN and the secret of the nodes into CARILLON_JWT_SECRET, and check --database.'
 
 const adviseOnLimit = (limit: string): string => {
   const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
-  if (!option) return 'Lower the load.'
-  return `Lower the load, or raise --${kebab(option)}. Nodes that this command starts read ${variableOf(option)}.`
+  const raise = option && `, or raise --${kebab(option)}. Nodes that this command starts read ${variableOf(option)}`
+  return `Lower the load${raise ?? ''}.`
 }
 
 const generator = new LoadGenerator()

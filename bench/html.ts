@@ -19,7 +19,7 @@ import {
   tabulateResult,
 } from './report.js'
 import { findHeadline, findTypical, type Report, type Result } from './result.js'
-import { isFaulty } from './run.js'
+import { isFaulty, type Step } from './run.js'
 
 /** Returns the page for all results. */
 export const renderPage = (results: readonly Judged[], report: Report): string => {
@@ -105,7 +105,7 @@ const spaceEvenly = (values: readonly (number | undefined)[]): readonly Dot[] =>
 const listCharts = (result: Judged): readonly Chart[] => {
   const { baseline, settings } = result
   const listSteps = (of: Result | undefined) =>
-    // Of a rate that a search has repeated, the second attempt counts.
+    // Of a rate that a search has repeated, the last attempt counts.
     [...new Map(of && findTypical(of).steps.flatMap((step) => (step.hasKill ? [] : [[step.rate, step]]))).values()]
   const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)
   const rateMax = Math.max(...rates)
@@ -119,22 +119,19 @@ const listCharts = (result: Judged): readonly Chart[] => {
     title: 'Latency over rate',
     labels: [0, 0.25, 0.5, 0.75, 1].map((share) => `${short(rateMax * share)}/s`),
     lines: [
-      { name: 'p50', style: 'light dotted', dots: overRate(result, 'p50') },
-      { name: 'p99', style: 'dotted', dots: overRate(result, 'p99') },
+      { name: 'p50', style: 'median', dots: overRate(result, 'p50') },
+      { name: 'p99', style: '', dots: overRate(result, 'p99') },
       { name: 'baseline p99', style: 'baseline', dots: overRate(baseline, 'p99') },
       { name: 'limit', style: 'limit', dots: spaceEvenly([settings.maxP99, settings.maxP99]) },
     ],
   }
+  const spreadOut = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
   const distribution = {
     title: `Distribution of latency at ${short(now?.rate)}/s`,
     labels: Object.keys(now?.latency ?? {}).filter((_, i) => i % 2 === 0),
     lines: [
-      { name: 'now', style: 'dotted', dots: spaceEvenly(Object.values(now?.latency ?? {})) },
-      {
-        name: `baseline at ${short(before?.rate)}/s`,
-        style: 'baseline',
-        dots: spaceEvenly(Object.values(before?.latency ?? {})),
-      },
+      { name: 'now', style: '', dots: spreadOut(now) },
+      { name: `baseline at ${short(before?.rate)}/s`, style: 'baseline', dots: spreadOut(before) },
     ],
   }
   const course = {
@@ -152,32 +149,18 @@ const renderChart = ({ title, labels, lines: all }: Chart): readonly Html[] => {
   if (powers.length === 0) return []
   const bottom = Math.floor(Math.min(...powers))
   const decades = Math.floor(Math.max(...powers)) + 1 - bottom
-  const paths = lines.flatMap(({ style, dots }) => {
+  const paths = lines.map(({ style, dots }) => {
     const scaled = dots.flatMap(({ x, value }) => (value ? { x, value: Math.log10(value) - bottom } : []))
-    const marks = style.includes('dotted') ? scaled.map((dot) => pathsOf([dot], decades).line).join('') : ''
-    return [
-      el('path', { class: `line ${style}`, d: pathsOf(scaled, decades).line }),
-      el('path', { class: `line dots ${style}`, d: marks }),
-    ]
+    return el('path', { class: `line ${style}`, d: pathsOf(scaled, decades).line })
   })
   const levels = upTo(decades + 1)
   const grid = el('path', { class: 'grid', d: levels.map((i) => `M0 ${(100 * i) / decades}H100`).join('') })
   const axis = (name: string, texts: readonly string[]): Html =>
     el('div', { class: name }, ...texts.map((text) => el('span', {}, text)))
   const keys = lines.flatMap(({ name, style }) => (lines.length > 1 ? el('span', { class: `key ${style}` }, name) : []))
-  const parts = [
-    el('figcaption', { class: 'row' }, el('h3', {}, title), ...keys),
-    axis(
-      'scale',
-      levels.map((i) => duration(10 ** (bottom + decades - i))),
-    ),
-    el(
-      'svg',
-      { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title },
-      grid,
-      ...paths,
-    ),
-    axis('times', labels),
-  ]
+  const scale = levels.map((i) => duration(10 ** (bottom + decades - i)))
+  const frame = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title }
+  const caption = el('figcaption', { class: 'row' }, el('h3', {}, title), ...keys)
+  const parts = [caption, axis('scale', scale), el('svg', frame, grid, ...paths), axis('times', labels)]
   return [el('figure', { class: 'card chart' }, ...parts)]
 }

@@ -13,31 +13,21 @@ export interface Trouble extends Failure {
   readonly limit: string | undefined
 }
 
-export interface Network {
-  readonly open: Open
-  /** Closes the idle connections. */
-  close(): void
-}
-
 /**
  * Creates the network of one generator, which reuses idle connections for requests. `onTrouble` is told about every
  * failure, including those that the library hides by retrying.
  */
-export const createNetwork = (onTrouble: (trouble: Trouble) => void, localAddress?: string): Network => {
+export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
   const pools = new Map<string, Connection[]>()
-  const open: Open = (effect, tell) => {
+  return (effect, tell) => {
     const pathAt = effect.url.indexOf('/', 'https://'.length)
     const origin = effect.url.slice(0, pathAt).replace(/^ws/, 'http')
     const idle = pools.get(origin) ?? []
     pools.set(origin, idle)
     const reused = effect.type === 'fetch' ? idle.pop() : undefined
-    const connection = reused ?? new Connection(new URL(origin), idle, onTrouble, localAddress)
+    const connection = reused ?? new Connection(new URL(origin), idle, onTrouble)
     return connection.request(effect, effect.url.slice(pathAt), tell)
   }
-  const close = (): void => {
-    for (const connection of [...pools.values()].flat()) connection.close()
-  }
-  return { open, close }
 }
 
 /** One request and the part of its response that has been read. */
@@ -68,7 +58,6 @@ class Connection {
     private readonly server: URL,
     private readonly idle: Connection[],
     private readonly onTrouble: (trouble: Trouble) => void,
-    localAddress: string | undefined,
   ) {
     const isTls = server.protocol === 'https:'
     const host = server.hostname.replace(/^\[|\]$/g, '')
@@ -77,7 +66,7 @@ class Connection {
       return true
     }
     const port = Number(server.port) || (isTls ? 443 : 80)
-    const options = { host, port, onread: { buffer: readBuffer, callback }, ...(localAddress && { localAddress }) }
+    const options = { host, port, onread: { buffer: readBuffer, callback } }
     // A server name must not be an IP address.
     this.#socket = isTls
       ? connectTls({ ...options, servername: /^[\d.]+$|:/.test(host) ? '' : host })
@@ -95,7 +84,7 @@ class Connection {
     if (body !== '') head += `content-length: ${Buffer.byteLength(body)}\r\n`
     this.#socket.write(`${head}\r\n${body}`)
     const abort = (): void => {
-      if (this.#exchange === exchange) this.close()
+      if (this.#exchange === exchange) this.#close()
     }
     return { send: (text) => this.#sendFrame(opcodes.text, Buffer.from(text)), abort }
   }
@@ -139,7 +128,7 @@ class Connection {
     } else if (isComplete) {
       const reply = { status, text: exchange.body }
       this.#exchange = undefined
-      if (/\nconnection: *close/i.test(head)) this.close()
+      if (/\nconnection: *close/i.test(head)) this.#close()
       else this.idle.push(this)
       if (status >= 300) this.#report(exchange, failureOfReply('', reply), reply.text)
       tell({ type: 'response', io: effect.io, reply })
@@ -191,7 +180,7 @@ class Connection {
 
   #fail(error: unknown): void {
     const exchange = this.#exchange
-    this.close()
+    this.#close()
     if (!exchange) return
     const failure = failureOfError(exchange.effect.url, error)
     this.#report(exchange, failure)
@@ -199,7 +188,7 @@ class Connection {
   }
 
   /** Resets the connection if possible, because after a regular close its port would stay in use for a minute. */
-  close(): void {
+  #close(): void {
     const socket = this.#socket
     this.#exchange = undefined
     if (this.idle.includes(this)) this.idle.splice(this.idle.indexOf(this), 1)

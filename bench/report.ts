@@ -157,15 +157,14 @@ export const summarize = (result: Result): string => {
     .toSorted((a, b) => a.rate - b.rate)
   if (!failed[0]) return `${sentence}.`
   const symptoms = { 'p99 too high': `a p99 of ${maxP99} ms`, backlog: 'a growing backlog', evicted: 'retention' }
-  const limit =
-    failed.slice(0, 2).find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
+  const limit = failed.find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
   const missed =
     best && rate === 'search' ? '' : `, but not the rate of ${formatFigure(failed[0].rate)} within ${maxP99} ms`
   return `${sentence}${missed}; the limit was ${limit}.`
 }
 
 /** Widths of the columns of steps. They are fixed, because each row is printed as soon as it is measured. */
-const stepWidths = [9, 11, 7, 7, 7, 7, 6, 7]
+const stepWidths = [10, 10, 7, 7, 7, 6, 6, 6]
 
 /** Aligns figures to the right, and the names in the first column and the outcome in the last to the left. */
 const alignRow = (cells: readonly string[], widths: readonly number[], hasNames: boolean): string =>

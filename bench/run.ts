@@ -9,7 +9,7 @@ import { type Counts, Generators, slices } from './generators.js'
 import { mergeTimes, type Times } from './histogram.js'
 import { clock, type Faults, noFaults, sumFaults } from './message.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
-import { hasGrowingBacklog, type Overload, searchRate } from './search.js'
+import { hasGrowingBacklog, type Overload, searchLimits, searchRate } from './search.js'
 import { readUsage, type Usage } from './usage.js'
 
 export interface Run {
@@ -69,7 +69,9 @@ const searchFactor = { first: 2, repeated: 1.2 }
 /** Time for the start of a step to reach all generators. */
 const leadMs = 20
 /** A process or a machine that is busier than this has no CPU time to spare. */
-const saturation = 0.85
+const saturation = 0.8
+/** The report mentions other programs if they use this many cores. */
+const disturbanceCores = 0.25
 
 /** Thrown to end a run at the first message that was lost, repeated or reordered. */
 class Faulty extends Error {}
@@ -119,11 +121,11 @@ class Runner {
     } else for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
   }
 
-  /** Repeats a narrow failure once, because a single pause of the machine would otherwise end the search too low. */
-  async #keepsUp(rate: number): Promise<boolean> {
+  /** Repeats a narrow failure, because a single pause of the machine would otherwise end the search far too low. */
+  async #keepsUp(rate: number, attempt = 1): Promise<boolean> {
     const { overload, latency } = await this.#step(rate, false)
-    if (!overload) return true
-    return (latency?.p50 ?? 0) <= this.settings.maxP99 && !(await this.#step(rate, false)).overload
+    const isNarrow = attempt < searchLimits.attemptsMax && (latency?.p50 ?? 0) <= this.settings.maxP99 / 2
+    return !overload || (isNarrow && this.#keepsUp(rate, attempt + 1))
   }
 
   async #step(rate: number, hasKill: boolean): Promise<Step> {
@@ -234,8 +236,10 @@ export const findBottleneck = (
   const hasFreeCore = cores - usedCores >= saturation
   const isGeneratorFull = Math.max(...generatorCores) >= saturation
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
+  const otherCores = server.length > 0 ? 0 : usedCores - ownCores
+  const others = otherCores >= disturbanceCores ? `, of which other programs used ${otherCores.toFixed(1)}` : ''
   if (usedCores >= cores * saturation || (isGeneratorFull && !hasFreeCore))
-    return `this machine's ${countOf(cores, 'core')}`
+    return `this machine's ${countOf(cores, 'core')}${others}`
   if (isGeneratorFull) return 'the load generator: use more --generators'
   return fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
 }

@@ -8,6 +8,8 @@ export const searchLimits = {
   precision: 0.05,
   /** Rates that are tried before the search concludes that none is good. */
   descentsMax: 4,
+  /** Steps at one rate, if each fails although its p50 is at most half the limit of p99. */
+  attemptsMax: 3,
   rateMax: 10_000_000,
 }
 

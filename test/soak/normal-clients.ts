@@ -1,10 +1,10 @@
 // Well-behaved clients, whose messages and latencies show whether a node under attack still does its work.
+import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { clock, createMessage, type Faults, noFaults, SequenceCheck } from '../../bench/message.js'
-import { createNetwork, type Network } from '../../bench/network.js'
+import { createNetwork } from '../../bench/network.js'
 import { upTo } from '../../bench/plan.js'
 import { MinimalSubscriber } from '../../bench/subscriber.js'
-import { Client } from '../../src/client/client.js'
 
 export interface Latencies {
   /** In milliseconds: until a publish is acknowledged, and until its message is read. */
@@ -28,15 +28,14 @@ export class NormalClients {
   readonly #acknowledged: number[] = []
   readonly #delivered: number[] = []
   readonly #faults = noFaults()
-  readonly #publishers: Client[] = []
-  readonly #networks: Network[] = []
+  readonly #agent = new Agent({ keepAlive: true, noDelay: true })
   #publishing: readonly Promise<void>[] = []
   #isPublishing = true
   #errors = 0
 
   private constructor(port: number) {
     this.#url = `http://127.0.0.1:${port}`
-    const { open } = this.#createNetwork()
+    const open = createNetwork(() => this.#errors++)
     this.#subscribers = upTo(normalClientPairs).map((i) => {
       const transport = transports[i % transports.length] ?? 'poll'
       return new MinimalSubscriber(
@@ -80,27 +79,36 @@ export class NormalClients {
 
   close(): void {
     this.#isPublishing = false
-    for (const each of [...this.#publishers, ...this.#subscribers, ...this.#networks]) void each.close()
-  }
-
-  #createNetwork(localAddress?: string): Network {
-    const network = createNetwork(() => this.#errors++, localAddress)
-    this.#networks.push(network)
-    return network
+    this.#agent.destroy()
+    for (const subscriber of this.#subscribers) subscriber.close()
   }
 
   async #publish(i: number): Promise<void> {
-    // Each publisher has an address of its own, so the node sees separate clients.
-    const { open } = this.#createNetwork(`127.0.1.${i + 1}`)
-    const client = new Client({ servers: [this.#url], discover: false, attemptMs: 30_000 }, open)
-    this.#publishers.push(client)
-    for (let at = Math.ceil(clock() + Math.random() * intervalMs); this.#isPublishing; at += intervalMs) {
+    for (let at = Math.ceil(clock() + Math.random() * intervalMs); ; at += intervalMs) {
       await sleep(Math.max(0, Math.ceil(at - clock())))
-      if (!this.#isPublishing) break
+      if (!this.#isPublishing) return
       const n = (this.#published[i] ?? 0) + 1
-      this.#published[i] = n
-      await client.publish(`normal-${i}`, createMessage([i, n, at], 200)).catch(() => this.#errors++)
-      this.#acknowledged.push(clock() - at)
+      const body = JSON.stringify({ channel: `normal-${i}`, message: createMessage([i, n, at], 200) })
+      // Each publisher has an address of its own, so the node sees separate clients.
+      if ((await this.#post(body, `127.0.1.${i + 1}`)) === 200) {
+        this.#published[i] = n
+        this.#acknowledged.push(clock() - at)
+      } else this.#errors++
     }
+  }
+
+  /** Resolves with the status of the response, or with 0 if the connection has failed. */
+  #post(body: string, localAddress: string): Promise<number> {
+    const options = {
+      method: 'POST',
+      agent: this.#agent,
+      localAddress,
+      headers: { 'content-type': 'application/json' },
+    }
+    return new Promise((resolve) => {
+      request(`${this.#url}/main/bus/publish`, options, (response) => resolve(response.resume().statusCode ?? 0))
+        .on('error', () => resolve(0))
+        .end(body)
+    })
   }
 }

@@ -1,123 +1,147 @@
-import { readFile } from 'node:fs/promises'
+// `carillon bench` on nodes of its own.
+import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
-import { signToken } from '../../../src/index.js'
-import { run } from '../../support/cli.js'
-import { startNode } from '../../support/test-nodes.js'
+import { noFaults } from '../../../bench/message.js'
+import { workloads } from '../../../bench/plan.js'
+import { brief, runBench } from '../../support/bench.js'
+import { Cli, run } from '../../support/cli.js'
 
 // Nodes and generators as processes, on a machine that may be busy.
 tap.setTimeout(300_000)
 
-interface Output {
-  readonly machine: { readonly node: string }
-  readonly results: readonly {
-    readonly workload: string
-    readonly nodes: number
-    readonly cpuByNode?: readonly number[]
-    readonly clients?: readonly number[]
-    readonly wireBytes?: number
-    readonly published: number
-    readonly delivered: number
-    readonly moments: readonly object[]
-    readonly delivery?: { readonly p50: number; readonly max: number }
-    readonly faults: { readonly [name: string]: number }
-  }[]
-}
-
-const brief = ['--duration', '0.5', '--warmup', '0.2', '--subscribers', '6', '--publishers', '3']
-
-const names = ['fan-out', 'catch-up', 'mixed']
-
-test('on two nodes and with two generators, loses nothing', async (t) => {
-  const page = join(t.testdir(), 'report.html')
-  const args = ['bench', ...names, '--nodes', '2', '--generators', '2', ...brief, '--json', '--html', page]
-  const { code, stdout, stderr } = await run(args)
+test('every workload runs, with two generators, and claims only what it has read back', async (t) => {
+  const { code, stderr, results } = await runBench([
+    'all',
+    '--nodes',
+    '1',
+    '--generators',
+    '2',
+    '--rate',
+    '20',
+    ...brief,
+  ])
   t.equal(code, 0, stderr)
-  const { machine, results }: Output = JSON.parse(stdout)
-  t.equal(machine.node, process.version)
   t.same(
-    results.map(({ workload }) => workload),
-    names,
+    results.map(({ settings }) => settings.workload),
+    Object.keys(workloads),
   )
-  for (const { workload, delivered, delivery, faults, moments } of results) {
-    t.same(faults, { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 }, workload)
-    t.ok(delivered > 0 && (delivery?.p50 ?? 0) > 0, `${workload} delivers`)
-    t.ok(moments.length > 0, `${workload} has a course`)
+  const checked = { app: 10, 'fan-out': 60, channels: 10, publish: 6, mixed: 11, 'catch-up': 10_000, connect: 0 }
+  for (const { settings, runs } of results) {
+    const { workload } = settings
+    t.match(settings, { transport: workload === 'catch-up' ? 'poll' : 'ws', tokens: true, server: { length: 0 } })
+    t.match(runs, [{ faults: noFaults() }], workload)
+    t.ok((runs[0]?.checked ?? 0) >= checked[workload] && (runs[0]?.steps[0]?.latency?.max ?? 0) > 0, workload)
+    t.equal((runs[0]?.unchecked ?? 0) > 0, workload === 'publish' || workload === 'mixed', workload)
   }
-  const html = await readFile(page, 'utf8')
-  t.match(html, /<svg .*<path [^>]*d="M[\d. ]+/)
-  t.match(html, /<h1>.*No message was lost/)
-  t.notMatch(html, /(src|href)=/, 'it needs nothing else')
 })
 
-test('at a rate, through the route of Tryton’s clients, with workers, several times', async (t) => {
-  const how = ['--rate', '200', '--transport', 'bus', '--repeat', '2', '--generators', '1', '--warmup', '0']
-  const args = ['bench', 'channels', '--workers', '2', ...brief, ...how]
-  const { code, stdout, stderr } = await run(args)
+test('a search shows its steps, and ends with one sentence', async (t) => {
+  const page = join(t.testdir(), 'report.html')
+  const load = ['--nodes', '1', '--subscribers', '200', '--duration', '0.5', '--warmup', '0.5', '--max-p99', '1000']
+  const { code, stdout, stderr } = await run(['bench', 'fan-out', ...load, '--transport', 'sse', '--html', page])
   t.equal(code, 0, stderr)
-  t.match(stdout, /^channels: median of 2 runs/m)
+  t.match(stderr, /^ +[\d,.]+ .* ok$/m)
+  t.match(stderr, / (backlog|p99 too high|evicted)$/m)
+  t.match(stdout.replace(/\s+/g, ' '), /1 node delivered [\d,.]+ messages a second at p50 .*; the limit was [^;]+\. $/)
   t.notMatch(stdout + stderr, /.{81}/, 'it fits a terminal')
-  t.match(stdout, /by second: \d/)
+  t.match(await readFile(page, 'utf8'), /<h2[^>]*>1 node delivered.*Latency over rate.*<path [^>]*d="M[\d. ]+/)
 })
 
-test('on clusters of several sizes, published through one node, read from streams', async (t) => {
-  const sizes = { sse: [1, 2], ws: [2] }
-  for (const [transport, counts] of Object.entries(sizes)) {
-    const args = ['bench', 'mixed', '--nodes', `${counts}`, '--through', '1', ...brief, '--rate', '100', '--json']
-    const { code, stdout, stderr } = await run([...args, '--transport', transport, '--generators', '1'])
-    t.equal(code, 0, stderr)
-    const { results }: Output = JSON.parse(stdout)
-    t.same(
-      results.map(({ nodes }) => nodes),
-      counts,
-    )
-    for (const { nodes, delivered, faults, cpuByNode, wireBytes, clients } of results) {
-      t.same(faults, { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 }, transport)
-      t.ok(delivered > 0, `${transport} delivers`)
-      t.equal(cpuByNode?.length, nodes)
-      t.equal(clients?.filter((count) => count >= 6 / nodes).length, nodes, 'each node counts its clients')
-      t.equal((wireBytes ?? 0) > 200, nodes > 1, 'nodes tell each other')
-    }
+test('a rate beyond all capacity is reported as a backlog, and its messages do not pile up', async (t) => {
+  const args = ['publish', '--nodes', '1', '--rate', '10000000', '--duration', '0.5', '--warmup', '0', '--no-tokens']
+  const { code, stdout, stderr } = await run(['bench', ...args])
+  t.equal(code, 0, stderr)
+  t.match(stdout, /^ ?10,000,000 .* backlog$/m)
+  t.match(stdout, 'No message was read back')
+})
+
+test('a node that is killed costs a pause, and no message', async (t) => {
+  const { code, stdout, stderr } = await run([
+    'bench',
+    '--kill',
+    '--keys',
+    '--rate',
+    '100,200',
+    ...brief,
+    '--duration',
+    '1',
+  ])
+  t.equal(code, 0, stderr)
+  t.match(stdout, /^Nodes: 3 started for this benchmark/m)
+  t.match(stdout, /^ +200 .* - .* node killed$/m, 'the CPU time of the dead node is unknown')
+  t.match(stdout.replace(/\s+/g, ' '), /longest pause .* ms\. Read back 300 messages: none lost/)
+})
+
+test('clusters of several sizes, with an observer or workers, published through one node', async (t) => {
+  const args = ['mixed', '--channels', '3', '--through', '1', '--rate', '100', ...brief]
+  const observed = await runBench([...args, '--nodes', '1,2', '--observers', '1', '--transport', 'poll'])
+  const loads = observed.results.map(({ runs }) => runs[0]?.steps[0]?.nodes.map(({ delivered }) => delivered > 0))
+  t.same(loads, [
+    [false, true],
+    [false, false, true],
+  ])
+  t.equal(observed.results[1]?.runs[0]?.steps[0]?.nodes[1]?.published, 0)
+  const withWorkers = await runBench([...args, '--nodes', '1', '--workers', '2', '--transport', 'bus'])
+  t.same([observed.code, withWorkers.code], [0, 0], observed.stderr + withWorkers.stderr)
+})
+
+test('a baseline is saved and compared, and a regression beyond the threshold fails', async (t) => {
+  const file = join(t.testdir(), 'before.json')
+  const args = ['bench', '--nodes', '1', '--rate', '100', '--repeat', '2', ...brief]
+  const saved = await run([...args, '--save', file])
+  t.match(saved, { code: 0, stdout: /±\d+% .* over 2 runs/ })
+  t.match(await run([...args, '--baseline', file, '--size', '300']), { code: 2, stderr: /size was 200 and is 300/ })
+  // No machine reaches this baseline: 100 times as many messages, and figures that cannot be compared otherwise.
+  const edit = (name: string, value: unknown): unknown => {
+    if (name === 'throughput') return 10_000
+    return name === 'latency' || name === 'cpuPerMessage' ? undefined : value
+  }
+  await writeFile(file, JSON.stringify(JSON.parse(await readFile(file, 'utf8')), edit))
+  const slower = { stdout: /messages\/s at 100\/s +10,000 .* slower\n.*This is slower than the baseline/s }
+  t.match(await run([...args, '--baseline', file]), { ...slower, code: 1, stderr: /more than 10%/ })
+  t.match(await run([...args, '--baseline', file, '--threshold', '100']), { ...slower, code: 0 })
+})
+
+test('bad settings end with status 2 and say what to do', async (t) => {
+  const folder = t.testdir({ 'other.json': '{"results":[]}' })
+  const cases: readonly (readonly [string, RegExp])[] = [
+    ['nothing', /no workload "nothing"; there are app/],
+    ['--nodes 1,0', /--nodes/],
+    ['--rate 100,0', /--rate/],
+    ['--html /nowhere/report.html', /--html/],
+    [`--save ${folder}`, /--save needs a file/],
+    [`--save ${folder}/a.json --repeat 1`, /--repeat 2/],
+    [`--baseline ${folder}/missing.json`, /--save/],
+    [`--baseline ${folder}/other.json`, /not a report/],
+    ['--kill --nodes 1', /--nodes 2/],
+    ['--kill --server a:1', /--kill is for nodes that this command starts/],
+    ['--server a:1', /--allow-overload/],
+    ['--server a:1 --rate 1 --tokens', /CARILLON_JWT_SECRET/],
+    ['--transport bus', /another workload/],
+    ['connect --subscribers 0', /--subscribers 1/],
+  ]
+  for (const [args, text] of cases) {
+    const { code, stderr } = await run(['bench', ...args.split(' ')])
+    t.match({ code, stderr: stderr.replace(/\s+/g, ' ') }, { code: 2, stderr: text }, args)
   }
 })
 
-test('the report names measurements that are not possible', async (t) => {
-  t.match(await run(['bench', 'nothing']), { code: 2, stderr: /nothing/ })
-  t.match(await run(['bench', '--nodes', '1,0']), { code: 2, stderr: /--nodes/ })
-  t.match(await run(['bench', '--html', '/nowhere/report.html']), { code: 2, stderr: /--html/ })
+// Nodes and generators share the standard output of the command, so `run` and `ended` also wait for all of them.
+test('a refusal by a limit names its option, and leaves no process behind', async (t) => {
+  const { code, stderr } = await run(['bench', '--nodes', '1', ...brief], '', { CARILLON_MAX_STREAMS: '3' })
+  t.equal(code, 1)
+  t.match(
+    stderr.replace(/\s+/g, ' '),
+    /limit "streams": too many streams .* raise --max-streams.* CARILLON_MAX_STREAMS/,
+  )
+  t.notMatch(stderr, /^carillon.{73}/m)
 })
 
-test('with an observer, loses nothing', async (t) => {
-  const { code, stdout, stderr } = await run(['bench', '--observers', '1', ...brief, '--json'])
-  t.equal(code, 0, stderr)
-  const { results }: Output = JSON.parse(stdout)
-  t.match(results, [{ nodes: 2, faults: { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 } }])
-})
-
-test('a node that asks for tokens gets CARILLON_TOKEN, and a refusal ends the command', async (t) => {
-  const jwtSecret = 'k'.repeat(32)
-  const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
-  const args = ['bench', 'mixed', '--server', url, ...brief, '--json']
-  t.match(await run(args), { code: 1, stderr: /CARILLON_TOKEN/ })
-  const env = { CARILLON_TOKEN: await signToken({ publish: 'bench-*', subscribe: 'bench-*' }, jwtSecret) }
-  const { code, stdout } = await run(args, '', env)
-  const { results }: Output = JSON.parse(stdout)
-  t.ok(code === 0 && results.every(({ delivered }) => delivered > 0))
-  const withTokens = [...args, '--tokens']
-  t.match(await run(withTokens, '', env), { code: 2, stderr: /CARILLON_JWT_SECRET/ })
-  t.match(await run(withTokens, '', { ...env, CARILLON_JWT_SECRET: 'x'.repeat(32) }), { code: 1, stderr: /signature/ })
-  const publisher = await signToken({ publish: 'bench-*' }, jwtSecret)
-  t.match(await run(withTokens, '', { CARILLON_TOKEN: publisher, CARILLON_JWT_SECRET: jwtSecret }), { code: 0 })
-})
-
-test('with a token for each subscriber and a key for each message, also for clients that connect', async (t) => {
-  const args = ['bench', 'channels', 'connect', '--tokens', '--keys', '--transport', 'ws', ...brief, '--json']
-  const { code, stdout, stderr } = await run(args)
-  t.equal(code, 0, stderr)
-  const { results }: Output = JSON.parse(stdout)
-  t.equal(results.length, 2)
-  for (const { workload, delivered, faults } of results) {
-    t.same(faults, { lost: 0, doubled: 0, disordered: 0, gaps: 0, errors: 0 }, workload)
-    t.ok(delivered > 0, workload)
-  }
+test('Ctrl-C ends the command and all its processes', async (t) => {
+  const cli = new Cli(['bench', '--nodes', '2', '--rate', `10${',10'.repeat(100)}`, ...brief], {}, 'detached')
+  t.teardown(() => cli.kill())
+  await cli.shows(/^ +10 /m, 'stderr')
+  cli.interrupt()
+  t.match(await cli.ended, { code: 130, stdout: /^$/, stderr: /interrupted/ })
 })

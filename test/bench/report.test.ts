@@ -1,0 +1,123 @@
+// What a benchmark says about given measurements: its sentence, its comparison with a baseline, and its page.
+import { test } from 'tap'
+import { compareResults, findBaseline } from '../../bench/baseline.js'
+import { renderPage } from '../../bench/html.js'
+import { noFaults } from '../../bench/message.js'
+import type { Settings } from '../../bench/plan.js'
+import { describeCheck, formatResult, type Judged, judge, summarize } from '../../bench/report.js'
+import { type Report, type Result, readMachine, reportFormat } from '../../bench/result.js'
+import type { Run, Step } from '../../bench/run.js'
+
+const settings: Settings = {
+  ...{ workload: 'app', server: [], nodes: 3, observers: 0, workers: 0, database: 'bench', transport: 'ws' },
+  ...{ tokens: true, keys: false, subscribers: 1000, channels: 1000, publishers: 3, through: 3, size: 200 },
+  ...{ rate: 'search', maxP99: 50, duration: 3, warmup: 5, generators: 1, kill: false },
+}
+
+const latency = { p50: 5, p75: 6, p90: 8, p95: 10, p99: 30, 'p99.5': 35, 'p99.9': 40, 'p99.99': 44, max: 45 }
+
+const createStep = (rate: number, more: Partial<Step> = {}): Step => ({
+  ...{ rate, published: rate, throughput: rate, latency, acknowledgement: latency, course: [10, 45, 0, 12] },
+  ...{ cpuPerMessage: 50, memoryMiB: 400, generatorShare: 0.3, overload: undefined, bottleneck: undefined },
+  nodes: [
+    { url: 'http://127.0.0.1:7400', subscribers: 1000, published: rate, delivered: rate, cores: 1, memoryMiB: 9 },
+  ],
+  hasKill: false,
+  ...more,
+})
+
+const createRun = (steps: readonly Step[], more: Partial<Run> = {}): Run => ({
+  ...{ steps, checked: 1000, unchecked: 0, faults: noFaults() },
+  ...more,
+})
+
+/** A search with one run for each of these highest rates. */
+const createSearch = (rates: readonly number[], cpuPerMessage = 50): Result => ({
+  settings,
+  runs: rates.map((rate) => {
+    const tooHigh = createStep(rate * 2, { overload: 'backlog', bottleneck: "this machine's 2 cores" })
+    return createRun([createStep(rate / 2), tooHigh, createStep(rate, { cpuPerMessage })])
+  }),
+})
+
+const compare = (result: Result, baseline: Result): Judged => ({
+  ...result,
+  baseline,
+  comparisons: compareResults(result, baseline),
+})
+
+const baseline = createSearch([19_000, 20_000, 21_000])
+const report: Report = { format: reportFormat, machine: readMachine(), variables: [], results: [baseline] }
+
+test('the sentence says how much, how fast, and what the limit was', (t) => {
+  t.equal(
+    summarize(baseline),
+    "3 nodes delivered 20,000 messages a second at p50 5 ms and p99 30 ms; the limit was this machine's 2 cores.",
+  )
+  const given = (steps: readonly Step[]): string =>
+    summarize({ settings: { ...settings, rate: steps.map(({ rate }) => rate) }, runs: [createRun(steps)] })
+  t.match(given([createStep(100)]), /100 messages a second at p50 5 ms and p99 30 ms\.$/, 'no limit was reached')
+  t.match(given([createStep(100), createStep(900, { overload: 'backlog' })]), /100 messages.*900.*growing backlog/)
+  t.end()
+})
+
+test('a change counts only beyond the spread of both results', (t) => {
+  const verdict = (rates: readonly number[], cpu?: number): string => judge(compare(createSearch(rates, cpu), baseline))
+  t.equal(verdict([15_000, 15_500, 16_000]), 'slower')
+  t.equal(verdict([24_000, 25_000, 26_000]), 'faster')
+  t.equal(verdict([18_500, 18_500, 18_500]), 'within the noise', 'runs that agree by chance prove no precision')
+  t.equal(verdict([10_000, 15_500, 21_000]), 'within the noise', 'runs that disagree prove nothing')
+  t.equal(verdict([24_000, 25_000, 26_000], 70), 'slower', 'one figure that is worse decides')
+  t.end()
+})
+
+test('a baseline with other settings or without a spread is refused', (t) => {
+  t.equal(findBaseline(report, settings), baseline)
+  t.throws(() => findBaseline(report, { ...settings, maxP99: 20, transport: 'sse' }), {
+    exitCode: 2,
+    message: /transport was ws and is sse; max-p99 was 50 and is 20/,
+  })
+  t.throws(() => findBaseline({ ...report, results: [createSearch([1000])] }, settings), { message: /only one run/ })
+  t.end()
+})
+
+test('the check claims nothing about messages that nobody read', (t) => {
+  const check = (more: Partial<Run>): string => describeCheck({ settings, runs: [createRun([], more)] })
+  t.equal(check({}), 'Read back 1,000 messages: none lost, repeated or out of order.')
+  t.equal(check({ checked: 0, unchecked: 379 }), 'No message was read back, so nothing is known about losses.')
+  t.match(check({ unchecked: 5 }), /5 messages had no subscriber/)
+  t.match(check({ faults: { ...noFaults(), evicted: 7 } }), /none lost silently.* gaps for 7 evicted/)
+  t.end()
+})
+
+test('terminal and page name every setting, the spread and the baseline', (t) => {
+  const result = compare(createSearch([1_500_000, 1_550_000, 1_600_000]), baseline)
+  const [text, page] = [formatResult(result, report), renderPage([result], report)]
+  t.notMatch(text, /.{81}/)
+  for (const output of [text, page]) {
+    for (const part of [
+      '3 started for this benchmark',
+      'transport=ws',
+      'max-p99=50',
+      'workers=0',
+      '±3%',
+      'faster than',
+    ])
+      t.match(output, part)
+  }
+  t.match(page, /<h2[^>]*>3 nodes delivered.*Latency over rate.*baseline p99.*Distribution of latency.*>max</s)
+  t.notMatch(page, /(src|href)=|NaN|undefined/)
+  t.end()
+})
+
+test('the page leaves out charts without data', (t) => {
+  const steps = [createStep(100, { course: [0, 0, 0] })]
+  const result = {
+    settings: { ...settings, rate: [100] },
+    runs: [createRun(steps)],
+    baseline: undefined,
+    comparisons: [],
+  }
+  t.equal(renderPage([result], report).match(/<figure/g)?.length, 1)
+  t.end()
+})

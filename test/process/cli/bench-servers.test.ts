@@ -1,0 +1,117 @@
+// `carillon bench` on nodes that are already running, and that fail in various ways.
+import tap, { type Test, test } from 'tap'
+import { noFaults } from '../../../bench/message.js'
+import type { Report } from '../../../bench/result.js'
+import { signToken } from '../../../src/index.js'
+import { brief, runBench, startDropper } from '../../support/bench.js'
+import { Cli, run } from '../../support/cli.js'
+import { TestProcesses } from '../../support/node-processes.js'
+import { ask } from '../../support/request.js'
+import { startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+
+tap.setTimeout(300_000)
+
+test('CARILLON_SERVER names the nodes, whose users keep their database to themselves', async (t) => {
+  const { url } = await startNode(t)
+  const env = { CARILLON_SERVER: url }
+  const { code, stderr, results } = await runBench(['--rate', '100', ...brief], env)
+  t.equal(code, 0, stderr)
+  t.match(results, [{ settings: { server: [url], nodes: 1, tokens: false }, runs: [{ checked: 50 }] }])
+  const [node] = results[0]?.runs[0]?.steps[0]?.nodes ?? []
+  t.ok(node && node.subscribers === 6 && node.published > 0 && node.cores > 0 && node.memoryMiB > 0, 'from /metrics')
+  const channels = (await ask(url, 'GET', '/channels')).text
+  t.match(channels, /"bench"/)
+  t.notMatch(channels, /"main"/)
+  t.match(await run(['bench'], '', env), { code: 2, stderr: /--allow-overload/ })
+  t.match(await runBench(['--rate', '10', '--nodes', '1', ...brief], env), {
+    results: [{ settings: { server: { length: 0 } } }],
+  })
+  t.match(await run(['bench', '--rate', '10', '--server', '127.0.0.1:2']), { code: 3, stderr: /refused/ })
+})
+
+test('a server that drops one message in a thousand is caught', async (t) => {
+  const { url } = await startNode(t)
+  const dropper = await startDropper(t, url, (n) => n % 1000 === 500)
+  const { code, stdout, stderr } = await run([
+    'bench',
+    '--server',
+    dropper,
+    '--allow-overload',
+    ...brief,
+    '--duration',
+    '1',
+  ])
+  t.equal(code, 1)
+  t.match(stdout, /Read back 1,998 messages: 2 lost, 0 repeated.*no result/s)
+  t.match(stderr, /messages were lost/)
+})
+
+test('messages that were evicted are not called lost', async (t) => {
+  const { url } = await startNode(t, { retentionCount: 10 })
+  const { code, stdout, stderr } = await run([
+    'bench',
+    'catch-up',
+    '--server',
+    url,
+    '--rate',
+    '2',
+    '--channels',
+    '1',
+    ...brief,
+  ])
+  t.equal(code, 1)
+  t.match(stdout.replace(/\s+/g, ' '), /none lost silently.* gaps for 990 evicted/)
+  t.match(stderr, /--retention-count/)
+})
+
+test('a node with access control needs credentials, and shows its metrics only to an admin', async (t) => {
+  const jwtSecret = 'k'.repeat(32)
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
+  const args = ['bench', 'mixed', '--server', url, '--rate', '50', ...brief]
+  t.match(await run(args), { code: 1, stderr: /CARILLON_TOKEN/ })
+  const both = await signToken({ publish: 'bench-*', subscribe: 'bench-*' }, jwtSecret)
+  t.match(await run(args, '', { CARILLON_TOKEN: both }), { code: 0, stdout: /tokens=no.*did not show \/metrics/s })
+  const env = { CARILLON_TOKEN: await signToken({ publish: 'bench-*' }, jwtSecret), CARILLON_JWT_SECRET: jwtSecret }
+  t.match(await run(args, '', env), { code: 0, stdout: /tokens=yes/ })
+  t.match(await run(args, '', { ...env, CARILLON_JWT_SECRET: 'x'.repeat(32) }), { code: 1, stderr: /signature/ })
+})
+
+test('a limit on the publish rate ends the benchmark', async (t) => {
+  const { url } = await startNode(t, { publishRate: 5, publishBurst: 20 })
+  t.match(await run(['bench', '--server', url, '--rate', '100', ...brief]), { code: 1, stderr: /--publish-rate/ })
+})
+
+/** Starts a benchmark, and calls `disturb` as soon as its messages flow. */
+const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, disturb: () => Promise<unknown>) => {
+  const countCommitted = async (): Promise<number> => (await cluster.nodes[0]?.status())?.counters['committed'] ?? 0
+  const before = await countCommitted()
+  const load = [...brief, '--subscribers', '30', '--rate', '100', '--duration', '3', '--json']
+  const cli = new Cli(['bench', workload, '--server', cluster.urls.join(), ...load])
+  t.teardown(() => cli.kill())
+  await until('messages flow', async () => (await countCommitted()) > before, 60_000)
+  await disturb()
+  const { code, stdout, stderr } = await cli.ended
+  t.equal(code, 0, stderr)
+  const { results }: Report = JSON.parse(stdout)
+  t.match(results, [{ runs: [{ checked: 300, faults: noFaults() }] }])
+  return results[0]?.runs[0]?.steps[0]
+}
+
+test('nodes that pause or stop', async (t) => {
+  const cluster = await TestProcesses.launch(3)
+  t.teardown(() => cluster.stop())
+  const [, second, third] = cluster.nodes
+
+  await t.test('a pause of a second shows in the maximum', async (t) => {
+    const step = await runDisturbed(t, cluster, 'app', async () => {
+      second?.pause()
+      await new Promise((resolve) => setTimeout(resolve, 1000))
+      second?.resume()
+    })
+    // This is a lower bound that the pause itself guarantees. A busy machine only raises the maximum.
+    t.ok((step?.latency?.max ?? 0) >= 900, `the maximum is ${step?.latency?.max} ms`)
+  })
+
+  await t.test('a clean stop loses nothing', (t) => runDisturbed(t, cluster, 'channels', async () => third?.stop()))
+})
