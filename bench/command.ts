@@ -9,7 +9,7 @@ import { outcomeOf } from '../src/cli/client.js'
 import { bytesFrom, commandOf, numberFrom, numbersFrom, parseServers, secondsFrom } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
 import { Failure, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
-import { optionNames } from '../src/config/options.js'
+import { optionNames, specOf } from '../src/config/options.js'
 import { variableOf } from '../src/config/sources.js'
 import { askAnyNode } from '../src/node/ask-node.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
@@ -18,21 +18,21 @@ import { renderPage } from './html.js'
 import { type Settings, transports, type Workload, workloads } from './plan.js'
 import { alignStep, describeTitle, formatResult, formatSteps, type Judged, stepTitles, summarize } from './report.js'
 import { findBest, type Report, type Result, readMachine, reportFormat, selectRows } from './result.js'
-import { isFaulty, type Run, run, type Step } from './run.js'
+import { isFaulty, type Run, Runner, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
-type Defaulted = 'observers' | 'workers' | 'database' | 'keys' | 'size' | 'maxP99' | 'warmup' | 'kill'
+type Defaulted = 'observers' | 'workers' | 'database' | 'size' | 'maxP99' | 'warmup'
 
 interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, Defaulted | 'nodes'>> {
   /** Cluster sizes to measure, one after the other. */
   readonly nodes: readonly number[]
-  readonly allowOverload: boolean
+  readonly allowOverload?: true
   readonly repeat?: number
   readonly save?: string
   readonly baseline?: string
   /** In percent. */
   readonly threshold: number
-  readonly json: boolean
+  readonly json?: true
   readonly html?: string
 }
 
@@ -42,6 +42,9 @@ const generatorsMax = 4
 const stepSeconds = { search: 3, given: 10 }
 /** Default number of runs with `--save` or `--baseline`. */
 const comparedRuns = 3
+
+/** Variables that configure new nodes. Secrets are left out, because this command replaces them. */
+const nodeVariables = ['NODE_OPTIONS', ...optionNames.filter((name) => !specOf(name).secret).map(variableOf)]
 
 const workloadNames = Object.keys(workloads) as readonly Workload[]
 
@@ -62,13 +65,14 @@ const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
 const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly string[] => {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
   const own = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
-  if (own && isGiven('server')) refuse(`--${own} is for nodes that this command starts: leave out it or --server`)
+  if (own && isGiven('server'))
+    refuse(`--${own} is for nodes that this command starts, and cannot be combined with --server`)
   return own ? [] : server
 }
 
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
 const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
-  const { observers, workers, database, keys, size, maxP99, warmup, kill, rate = 'search' } = flags
+  const { observers, workers, database, size, maxP99, warmup, keys = false, kill = false, rate = 'search' } = flags
   const usual = workloads[workload]
   const isVisiting = usual.operation === 'visit'
   const subscribers = flags.subscribers ?? usual.subscribers
@@ -120,10 +124,8 @@ const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Prom
   for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN'])
     process.env[name] = tokens ? randomBytes(32).toString('hex') : ''
   // The survivors of --kill would warn about the dead node in the middle of the table.
-  return startCluster(
-    { nodes, observers },
-    { workers, auth: tokens ? 'jwt' : 'none', logLevel: kill ? 'error' : 'warn' },
-  )
+  const logLevel = kill ? 'error' : 'warn'
+  return startCluster({ nodes, observers }, { workers, auth: tokens ? 'jwt' : 'none', logLevel })
 }
 
 /** Measures all runs, each on new nodes unless servers are given. Ends early if a run fails the check. */
@@ -149,8 +151,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number): Promise<r
         line.show('starting the nodes')
         cluster = server.length > 0 ? undefined : await startNodes(settings)
         const onStep = (step: Step): void => line.end(alignStep(formatSteps([step])))
-        const knownRate = runs[0] && findBest(runs[0])?.rate
-        runs.push(await run(settings, { cluster, knownRate, onPhase: (text) => line.show(text), onStep }))
+        runs.push(await new Runner(settings, { cluster, onPhase: (text) => line.show(text), onStep }).run())
       } finally {
         line.end()
         say('')
@@ -179,8 +180,7 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   )
   const isCompared = (flags.save ?? flags.baseline) !== undefined
   const repeat = flags.repeat ?? (isCompared ? comparedRuns : 1)
-  if (isCompared && repeat < runsMin)
-    refuse(`a comparison needs the spread of several runs: use --repeat ${runsMin} or more`)
+  if (isCompared && repeat < runsMin) refuse(`a comparison needs a spread: use --repeat ${runsMin} or more`)
   await checkWritable('--html', flags.html)
   await checkWritable('--save', flags.save)
   const saved = flags.baseline === undefined ? undefined : await readBaseline(flags.baseline)
@@ -189,7 +189,7 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
     say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
   if (server.length > 0) await outcomeOf(askAnyNode(server, { path: '/readyz', timeoutMs: 5000 }))
-  const variables = ['NODE_OPTIONS', ...optionNames.map(variableOf)].filter((name) => !server[0] && process.env[name])
+  const variables = server.length > 0 ? [] : nodeVariables.filter((name) => process.env[name])
 
   const report: Report = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
   const results = report.results.map((result, i): Judged => {
@@ -203,14 +203,10 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   if (flags.save !== undefined && !defect) await writeFile(flags.save, `${json}\n`)
   await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
   if (defect) throw new Failure(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
-  const regression = results
+  const worse = results
     .flatMap(({ comparisons }) => comparisons)
     .find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > flags.threshold)
-  if (regression)
-    throw new Failure(
-      1,
-      `${regression.figure} is worse than the baseline by more than ${flags.threshold}% (--threshold)`,
-    )
+  if (worse) throw new Failure(1, `${worse.figure} has regressed by more than ${flags.threshold}% (--threshold)`)
 }
 
 const workloadHelp = `
@@ -243,7 +239,7 @@ export const command = (): Command =>
       'rate of each step, per second (default: search)',
       numbersFrom(1, searchLimits.rateMax),
     )
-    .option('--max-p99 <ms>', 'highest p99 latency that is acceptable', numberFrom(0.01, 60_000, false), 50)
+    .option('--max-p99 <ms>', 'highest acceptable p99 latency', numberFrom(0.01, 60_000, false), 50)
     .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
     .option('--warmup <seconds>', 'unmeasured load before the first step', secondsFrom(0, 3600), 5)
     .optionsGroup('Load:')
@@ -255,7 +251,7 @@ export const command = (): Command =>
     .addOption(new Option('--transport <name>', 'how subscribers read').choices(transports).default('ws'))
     .option('--tokens', 'give each subscriber a token (default, but with --server only if CARILLON_JWT_SECRET is set)')
     .option('--no-tokens', 'measure without tokens')
-    .option('--keys', 'give each message an idempotency key', false)
+    .option('--keys', 'give each message an idempotency key')
     .option('--generators <number>', 'load processes (default: half the cores, at most 4)', numberFrom(1, 64, true))
     .optionsGroup('New nodes:')
     .addOption(
@@ -265,7 +261,7 @@ export const command = (): Command =>
     )
     .option('--observers <number>', 'observers to start; subscribers read from them', numberFrom(0, 15, true), 0)
     .option('--workers <number>', 'processes that serve the clients of each node', numberFrom(0, 64, true), 0)
-    .option('--kill', 'kill a node halfway through the last step', false)
+    .option('--kill', 'kill a node halfway through the last step')
     .optionsGroup('Running nodes:')
     .addOption(
       new Option('--server <url,…>', 'URLs of the nodes to measure; CARILLON_TOKEN holds their API key')
@@ -273,13 +269,13 @@ export const command = (): Command =>
         .argParser(parseServers),
     )
     .option('--database <name>', 'database for the channels of the benchmark', 'bench')
-    .option('--allow-overload', "allow a search, which may evict real users' messages", false)
+    .option('--allow-overload', "allow a search, which may evict real users' messages")
     .optionsGroup('Results:')
     .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))
     .option('--save <file>', 'keep the results as a baseline')
     .option('--baseline <file>', 'compare with saved results')
     .option('--threshold <percent>', 'fail if slower than the baseline by more', numberFrom(0, 1000, false), 10)
-    .option('--json', 'print all results as JSON', false)
+    .option('--json', 'print all results as JSON')
     .option('--html <file>', 'write a page with charts')
     .action((given, flags, self) =>
       bench(given, flags, self).catch((error) => {

@@ -221,22 +221,23 @@ class LoadGenerator implements Calls {
   }
 
   /** Ends the benchmark at a refusal. Clients would retry it or change their transport, and so falsify the result. */
-  #noteTrouble({ url, why, limit, isRefusal, status }: Trouble): void {
+  #noteTrouble({ url, why, limit, isRefusal, status, code }: Trouble): void {
     const { host, pathname } = new URL(url)
     this.#lastTrouble = `${host}: ${why}`
     // The library also asks for /cluster, which a proxy may hide.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
     if (limit && !backPressure.test(limit))
       fail(`${host} refused the load at its limit "${limit}": ${why}. ${adviseOnLimit(limit)}`)
-    else if (isRefusal) fail(`${host} refused the load: ${why}.${status === 401 || status === 403 ? accessAdvice : ''}`)
+    else if (code === 'unauthorized' || code === 'forbidden') fail(`${host} refused the load: ${why}. ${accessAdvice}`)
+    // An error within a stream has no status. It may only ask the client to reconnect.
+    else if (isRefusal && status) fail(`${host} refused the load: ${why}`)
   }
 }
 
 /** Limits by which a busy node slows its clients down. Clients retry, and the delay shows as latency. */
 const backPressure = /^(publish_queue|request_memory|\w+_bytes)$/
 
-const accessAdvice =
-  ' Put an API key into CARILLON_TOKEN and the secret of the nodes into CARILLON_JWT_SECRET, and check --database.'
+const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --database.'
 
 const adviseOnLimit = (limit: string): string => {
   const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))

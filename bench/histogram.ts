@@ -13,26 +13,17 @@ export const histogram = (): Histogram =>
 export const record = (into: Histogram, ms: number): void =>
   into.recordValue(Math.min(longestUs, Math.max(1, Math.round(ms * 1000))))
 
-const percentiles = {
-  p50: 50,
-  p75: 75,
-  p90: 90,
-  p95: 95,
-  p99: 99,
-  'p99.5': 99.5,
-  'p99.9': 99.9,
-  'p99.99': 99.99,
-  max: 100,
-}
+const percentiles = ['p50', 'p75', 'p90', 'p95', 'p99', 'p99.5', 'p99.9', 'p99.99', 'max'] as const
 
 /** Percentiles in milliseconds, in rising order. */
-export type Times = { readonly [name in keyof typeof percentiles]: number }
+export type Times = { readonly [name in (typeof percentiles)[number]]: number }
 
 /** Merges packed histograms and returns their percentiles, or undefined if they are empty. */
 export const mergeTimes = (packed: readonly string[]): Times | undefined => {
   const all = histogram()
   for (const each of packed) all.add(unpack(each))
-  const entries = Object.entries(percentiles).map(([name, at]) => [name, all.getValueAtPercentile(at) / 1000])
+  const read = (name: string): number => all.getValueAtPercentile(name === 'max' ? 100 : Number(name.slice(1))) / 1000
+  const entries = percentiles.map((name) => [name, read(name)])
   return all.totalCount === 0 ? undefined : Object.fromEntries(entries)
 }
 

@@ -3,8 +3,8 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { type Dot, type Make, pathsOf } from '../src/admin/page/chart.js'
-import { duration, short } from '../src/admin/page/format.js'
+import { type Dot, type Make, pathsOf, topOf } from '../src/admin/page/chart.js'
+import { duration, whole } from '../src/admin/page/format.js'
 import { upTo } from './plan.js'
 import {
   describeSetup,
@@ -58,21 +58,20 @@ const readPageFile = (name: string): string =>
 
 const renderResult = (result: Judged, report: Report): Html => {
   const isBad = result.runs.some(({ faults }) => isFaulty(faults)) || judge(result) === 'slower'
-  const setup = describeSetup(result.settings, report).flatMap(([name = '', text = '']) => [
-    el('dt', {}, name),
-    el('dd', {}, text),
-  ])
+  const setup = describeSetup(result.settings, report).map(([name, text]) =>
+    el('p', {}, el('b', {}, `${name}: `), `${text}`),
+  )
   return el(
     'section',
     {},
     el('p', { class: 'hint' }, describeTitle(result.settings)),
-    el('h2', { class: isBad ? 'bad' : '' }, summarize(result)),
-    el('p', {}, listNotes(result).join(' ')),
+    el('h2', {}, summarize(result).replace(/ ([\d.,]+) ms/g, '\u00a0$1\u00a0ms')),
+    el('p', { class: isBad ? 'bad' : '' }, listNotes(result).toReversed().join(' ')),
     el('div', { class: 'charts' }, ...listCharts(result).flatMap(renderChart)),
     ...renderTable('Beside the baseline', tabulateComparisons(result)),
     ...renderTable('Result', tabulateResult(result)),
     ...renderTable('Load of each node', tabulateNodes(result)),
-    el('dl', { class: 'card' }, ...setup),
+    el('div', { class: 'card' }, ...setup),
   )
 }
 
@@ -104,11 +103,14 @@ const spaceEvenly = (values: readonly (number | undefined)[]): readonly Dot[] =>
 
 const listCharts = (result: Judged): readonly Chart[] => {
   const { baseline, settings } = result
-  const listSteps = (of: Result | undefined) =>
-    // Of a rate that a search has repeated, the last attempt counts.
-    [...new Map(of && findTypical(of).steps.flatMap((step) => (step.hasKill ? [] : [[step.rate, step]]))).values()]
+  const listSteps = (of: Result | undefined): readonly Step[] => {
+    const steps = of ? findTypical(of).steps.filter(({ hasKill }) => !hasKill) : []
+    const worstFirst = steps.toSorted((a, b) => (b.latency?.p99 ?? 0) - (a.latency?.p99 ?? 0))
+    // If a search has tried a rate several times, the best attempt counts.
+    return [...new Map(worstFirst.map((step) => [step.rate, step])).values()]
+  }
   const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)
-  const rateMax = Math.max(...rates)
+  const rateMax = topOf(Math.max(...rates))
   const overRate = (of: Result | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
     listSteps(of)
       .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
@@ -117,7 +119,7 @@ const listCharts = (result: Judged): readonly Chart[] => {
   const shown = findTypical(result).steps.find(({ hasKill }) => hasKill) ?? now
   const rateChart = {
     title: 'Latency over rate',
-    labels: [0, 0.25, 0.5, 0.75, 1].map((share) => `${short(rateMax * share)}/s`),
+    labels: [0, 0.5, 1].map((share) => `${whole(rateMax * share)}/s`),
     lines: [
       { name: 'p50', style: 'median', dots: overRate(result, 'p50') },
       { name: 'p99', style: '', dots: overRate(result, 'p99') },
@@ -127,15 +129,15 @@ const listCharts = (result: Judged): readonly Chart[] => {
   }
   const spreadOut = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
   const distribution = {
-    title: `Distribution of latency at ${short(now?.rate)}/s`,
+    title: `Distribution of latency at ${whole(now?.rate ?? 0)}/s`,
     labels: Object.keys(now?.latency ?? {}).filter((_, i) => i % 2 === 0),
     lines: [
       { name: 'now', style: '', dots: spreadOut(now) },
-      { name: `baseline at ${short(before?.rate)}/s`, style: 'baseline', dots: spreadOut(before) },
+      { name: `baseline at ${whole(before?.rate ?? 0)}/s`, style: 'baseline', dots: spreadOut(before) },
     ],
   }
   const course = {
-    title: `Highest latency over time at ${short(shown?.rate)}/s${shown?.hasKill ? ', with a node killed' : ''}`,
+    title: `Highest latency over time at ${whole(shown?.rate ?? 0)}/s${shown?.hasKill ? ', with a node killed' : ''}`,
     labels: [0, 500, 1000].map((ms) => duration(settings.duration * ms)),
     lines: [{ name: '', style: '', dots: spaceEvenly(shown?.course ?? []) }],
   }

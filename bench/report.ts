@@ -158,9 +158,10 @@ export const summarize = (result: Result): string => {
   if (!failed[0]) return `${sentence}.`
   const symptoms = { 'p99 too high': `a p99 of ${maxP99} ms`, backlog: 'a growing backlog', evicted: 'retention' }
   const limit = failed.find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
-  const missed =
-    best && rate === 'search' ? '' : `, but not the rate of ${formatFigure(failed[0].rate)} within ${maxP99} ms`
-  return `${sentence}${missed}; the limit was ${limit}.`
+  const where = best && rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
+  const { otherCores } = failed[0]
+  const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
+  return `${sentence}; ${where}the limit was ${limit}${others}.`
 }
 
 /** Widths of the columns of steps. They are fixed, because each row is printed as soon as it is measured. */
@@ -185,6 +186,7 @@ const alignTable = (table: Table): readonly string[] => {
 /** Returns the text for the terminal. It ends with the sentence that sums the result up. */
 export const formatResult = (result: Judged, report: Report): string => {
   const blocks = [
+    [bold(`Result of ${describeTitle(result.settings)}`)],
     describeSetup(result.settings, report).map(([name, text]) => wrapped(`${name}: ${text}`)),
     tabulateResult(result).map(alignStep),
     alignTable(tabulateNodes(result)),

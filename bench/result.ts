@@ -47,7 +47,7 @@ export const readMachine = (): Machine => ({
   memoryGiB: Math.round(totalmem() / 2 ** 30),
   node: process.version,
   commit: readCommit(),
-  date: new Date().toISOString().slice(0, 16),
+  date: `${new Date().toISOString().slice(0, 16).replace('T', ' ')} UTC`,
 })
 
 /** The columns of all tables. They fit a terminal of 80 columns. */

@@ -2,7 +2,6 @@
 
 import { randomBytes } from 'node:crypto'
 import { availableParallelism, cpus } from 'node:os'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { countOf } from '../src/admin/page/format.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { type Counts, Generators, slices } from './generators.js'
@@ -42,8 +41,10 @@ export interface Step {
   readonly nodes: readonly NodeLoad[]
   /** Undefined if the cluster kept up. */
   readonly overload: Overload | undefined
-  /** The resource that was exhausted, if any. */
+  /** The processor that had no time left, if any. */
   readonly bottleneck: string | undefined
+  /** Cores that other programs took from the benchmark's own nodes, or 0 if that was insignificant. */
+  readonly otherCores: number
   /** True if a node was killed halfway through this step. */
   readonly hasKill: boolean
 }
@@ -57,98 +58,89 @@ export interface NodeLoad extends Pick<Usage, 'published' | 'delivered' | 'subsc
 export interface RunOptions {
   /** The nodes, if this command has started them. */
   readonly cluster: LocalCluster | undefined
-  /** The result of an earlier search. A repeated search begins just below it, which halves its duration. */
-  readonly knownRate: number | undefined
   /** Called when a phase begins, with a description for the progress line. */
   onPhase(text: string): void
   onStep(step: Step): void
 }
 
-/** Growth of the rate from step to step, in a first search and in a repeated one. */
-const searchFactor = { first: 2, repeated: 1.2 }
 /** Time for the start of a step to reach all generators. */
 const leadMs = 20
 /** A process or a machine that is busier than this has no CPU time to spare. */
 const saturation = 0.8
-/** The report mentions other programs if they use this many cores. */
+/** Other programs count as a disturbance if they use this many cores. */
 const disturbanceCores = 0.25
 
 /** Thrown to end a run at the first message that was lost, repeated or reordered. */
 class Faulty extends Error {}
 
-/** Runs the warm-up and all steps. */
-export const run = async (settings: Settings, options: RunOptions): Promise<Run> => {
-  const runner = new Runner(settings, options)
-  try {
-    await runner.run()
-  } catch (error) {
-    if (!(error instanceof Faulty)) throw error
-  } finally {
-    await runner.generators.end()
-  }
-  return runner.result
-}
-
-class Runner {
-  readonly generators: Generators
-  readonly result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults() }
+/** Measures one run. Each instance has generator processes of its own. */
+export class Runner {
+  readonly #generators: Generators
+  readonly #result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults() }
   readonly #urls: readonly string[]
+  #disturbed = 0
 
   constructor(
     private readonly settings: Settings,
     private readonly options: RunOptions,
   ) {
-    this.generators = new Generators(settings.generators)
+    this.#generators = new Generators(settings.generators)
     this.#urls = options.cluster?.urls ?? settings.server
   }
 
-  async run(): Promise<void> {
-    const { settings, options, generators } = this
+  async run(): Promise<Run> {
+    try {
+      await this.#runSteps()
+    } catch (error) {
+      if (!(error instanceof Faulty)) throw error
+    } finally {
+      await this.#generators.end()
+    }
+    return this.#result
+  }
+
+  async #runSteps(): Promise<void> {
+    const { settings, options } = this
     const { rate, warmup, kill } = settings
     const prefix = `bench-${randomBytes(3).toString('hex')}-`
     options.onPhase('connecting the clients')
-    await generators.start()
-    await generators.call('prepare', (index) => ({ ...settings, index, urls: this.#urls, prefix }))
-    const factor = options.knownRate ? searchFactor.repeated : searchFactor.first
-    const firstOfSearch = options.knownRate ? options.knownRate / factor : chooseFirstRate(settings)
-    const first = rate === 'search' ? firstOfSearch : (rate[0] ?? 0)
+    await this.#generators.start()
+    await this.#generators.call('prepare', (index) => ({ ...settings, index, urls: this.#urls, prefix }))
+    const first = rate === 'search' ? chooseFirstRate(settings) : (rate[0] ?? 0)
     options.onPhase('warming up')
     if (warmup > 0) await this.#measure(first, warmup, false)
     if (rate === 'search') {
-      const highest = await searchRate((each) => this.#keepsUp(each), first, factor)
+      const highest = await searchRate((each) => this.#keepsUp(each), first)
       // At half the highest rate, the remaining nodes have room for the clients of the dead one.
       if (kill && highest > 0) await this.#step(highest / 2, true)
     } else for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
   }
 
-  /** Repeats a narrow failure, because a single pause of the machine would otherwise end the search far too low. */
-  async #keepsUp(rate: number, attempt = 1): Promise<boolean> {
-    const { overload, latency } = await this.#step(rate, false)
-    const isNarrow = attempt < searchLimits.attemptsMax && (latency?.p50 ?? 0) <= this.settings.maxP99 / 2
-    return !overload || (isNarrow && this.#keepsUp(rate, attempt + 1))
+  /** Repeats a step that has failed while other programs were busy, because it says little about the nodes. */
+  async #keepsUp(rate: number): Promise<boolean> {
+    const { overload, otherCores } = await this.#step(rate, false)
+    return !overload || (otherCores > 0 && this.#disturbed++ < searchLimits.disturbedMax && this.#keepsUp(rate))
   }
 
   async #step(rate: number, hasKill: boolean): Promise<Step> {
     this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} a second`)
     const step = await this.#measure(rate, this.settings.duration, hasKill)
-    this.result.steps.push(step)
+    this.#result.steps.push(step)
     this.options.onStep(step)
     return step
   }
 
   /** Offers a rate and waits for all of its messages, so that each step begins without a backlog. */
   async #measure(rate: number, seconds: number, hasKill: boolean): Promise<Step> {
-    const { settings, options, generators } = this
+    const { settings, options } = this
     const before = await this.#readUsages(seconds)
     const machineBefore = readMachineTimes()
     const startAt = clock() + leadMs
-    if (hasKill)
-      void sleep(leadMs + seconds * 500, 0, { ref: false }).then(() => options.cluster?.members.at(-1)?.kill())
-    const offered = await generators.call('offer', () => ({ rate, seconds, startAt }))
+    if (hasKill) setTimeout(() => options.cluster?.members.at(-1)?.kill(), leadMs + seconds * 500).unref()
+    const offered = await this.#generators.call('offer', () => ({ rate, seconds, startAt }))
     const byLane = (offered[0] ?? []).map((_, lane) => Math.max(...offered.map((each) => each[lane] ?? 0)))
-    const counts = await generators.call('drain', () => byLane)
-    const total = (name: 'published' | 'delivered' | 'skipped' | 'cpuMs'): number =>
-      sum(counts.map((each) => each[name]))
+    const counts = await this.#generators.call('drain', () => byLane)
+    const total = (name: 'published' | 'delivered' | 'skipped' | 'cpuMs') => sum(counts.map((each) => each[name]))
     const elapsedMs = Math.max(seconds * 1000, ...counts.map(({ endedAt }) => endedAt - startAt))
     const machine = readMachineTimes()
     const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
@@ -175,14 +167,14 @@ class Runner {
       generatorShare: total('cpuMs') / (total('cpuMs') + nodesMs),
       nodes,
       overload,
-      bottleneck: findBottleneck({ cores: availableParallelism(), machineBusy, generatorCores, nodes }, settings),
+      ...judgeUtilization({ cores: availableParallelism(), machineBusy, generatorCores, nodes }, settings),
       hasKill,
     }
   }
 
   /** Adds the checks of a step to the result. Returns true if messages were evicted before they were read. */
   #check(counts: readonly Counts[], byLane: readonly number[]): boolean {
-    const { result, settings } = this
+    const [result, settings] = [this.#result, this.settings]
     const { workload, subscribers, channels } = settings
     const read = new Set(upTo(subscribers).flatMap((id) => listChannels(settings, id)))
     const evictedBefore = result.faults.evicted
@@ -226,20 +218,20 @@ interface Utilization {
   readonly nodes: readonly Pick<NodeLoad, 'url' | 'cores'>[]
 }
 
-/** Names the processor that had no time left. It advises more processes only if a core is free for them. */
-export const findBottleneck = (
+/** Names the processor that had no time left. It advises more generators only if a core is free for them. */
+export const judgeUtilization = (
   { cores, machineBusy, generatorCores, nodes }: Utilization,
   { server, workers }: Pick<Settings, 'server' | 'workers'>,
-): string | undefined => {
+): Pick<Step, 'bottleneck' | 'otherCores'> => {
   const ownCores = sum(generatorCores) + (server.length > 0 ? 0 : sum(nodes.map((node) => node.cores || 0)))
   const usedCores = Math.max(ownCores, (machineBusy || 0) * cores)
-  const hasFreeCore = cores - usedCores >= saturation
   const isGeneratorFull = Math.max(...generatorCores) >= saturation
+  const isMachineFull = usedCores >= cores * saturation || (isGeneratorFull && cores - usedCores < saturation)
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
-  const otherCores = server.length > 0 ? 0 : usedCores - ownCores
-  const others = otherCores >= disturbanceCores ? `, of which other programs used ${otherCores.toFixed(1)}` : ''
-  if (usedCores >= cores * saturation || (isGeneratorFull && !hasFreeCore))
-    return `this machine's ${countOf(cores, 'core')}${others}`
-  if (isGeneratorFull) return 'the load generator: use more --generators'
-  return fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
+  let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
+  if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
+  if (isMachineFull) bottleneck = `this machine's ${countOf(cores, 'core')}`
+  // Given nodes may run on this machine, where they could not be told from other programs.
+  const isDisturbed = isMachineFull && server.length === 0 && usedCores - ownCores >= disturbanceCores
+  return { bottleneck, otherCores: isDisturbed ? usedCores - ownCores : 0 }
 }

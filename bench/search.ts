@@ -4,12 +4,15 @@
 export type Overload = 'p99 too high' | 'backlog' | 'evicted'
 
 export const searchLimits = {
-  /** The search ends when the highest good rate and the lowest bad rate differ by at most this share. */
-  precision: 0.05,
+  /** Smallest and largest ratio between the next rate and the highest good one. */
+  factorMin: 1.05,
+  factorMax: 2,
+  /** Failures in a row at the smallest ratio, after which the search ends. */
+  failuresMax: 2,
   /** Rates that are tried before the search concludes that none is good. */
   descentsMax: 4,
-  /** Steps at one rate, if each fails although its p50 is at most half the limit of p99. */
-  attemptsMax: 3,
+  /** Failed steps of one search that are repeated because other programs have taken CPU time. */
+  disturbedMax: 8,
   rateMax: 10_000_000,
 }
 
@@ -28,22 +31,29 @@ export const hasGrowingBacklog = (course: readonly number[], seconds: number): b
 }
 
 /**
- * Multiplies the rate by `factor` until `keepsUp` fails, and then bisects between the last good rate and the first bad
- * one. Resolves with the highest good rate, or with 0 if there is none.
+ * Resolves with the highest rate for which `keepsUp` succeeds, or with 0 if there is none.
+ *
+ * A good step proves that the cluster can take its rate, but a bad step may be due to one pause of the machine. A
+ * bisection would never recover from that. So every step tries a multiple of the best rate so far: the factor shrinks
+ * after a failure, and grows again after two successes in a row.
  */
-export const searchRate = async (
-  keepsUp: (rate: number) => Promise<boolean>,
-  first: number,
-  factor: number,
-): Promise<number> => {
-  const { precision, descentsMax, rateMax } = searchLimits
-  let [good, bad, next] = [0, Number.POSITIVE_INFINITY, first]
-  for (let tried = 0; good > 0 || tried < descentsMax; tried++) {
-    const rate = Math.min(rateMax, Number(next.toPrecision(3)))
-    if (await keepsUp(rate)) good = rate
-    else bad = rate
-    if (bad <= good * (1 + precision) || good === rateMax) break
-    next = good === 0 ? bad / factor ** 2 : Math.min(good * factor, Math.sqrt(good * bad))
+export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, first: number): Promise<number> => {
+  const { factorMin, factorMax, failuresMax, descentsMax, rateMax } = searchLimits
+  const round = (rate: number): number => Math.min(rateMax, Number(rate.toPrecision(3)))
+  let best = round(first)
+  for (let tried = 1; !(await keepsUp(best)); tried++) {
+    if (tried === descentsMax) return 0
+    best = round(best / factorMax ** 2)
   }
-  return good
+  let [factor, failures, wasGood] = [factorMax, 0, false]
+  while (failures < failuresMax && best < rateMax) {
+    const rate = round(best * factor)
+    const isGood = await keepsUp(rate)
+    failures = isGood || factor > factorMin ? 0 : failures + 1
+    if (isGood) best = rate
+    if (!isGood) factor = Math.max(factorMin, Math.sqrt(factor))
+    else if (wasGood) factor = Math.min(factorMax, factor ** 2)
+    wasGood = isGood
+  }
+  return best
 }

@@ -22,6 +22,7 @@ const createStep = (rate: number, more: Partial<Step> = {}): Step => ({
   nodes: [
     { url: 'http://127.0.0.1:7400', subscribers: 1000, published: rate, delivered: rate, cores: 1, memoryMiB: 9 },
   ],
+  otherCores: 0,
   hasKill: false,
   ...more,
 })

@@ -2,28 +2,35 @@
 import { test } from 'tap'
 import { createMessage, type Mark, noFaults, SequenceCheck, scanMarks } from '../../bench/message.js'
 import { upTo } from '../../bench/plan.js'
-import { findBottleneck } from '../../bench/run.js'
+import { judgeUtilization } from '../../bench/run.js'
 import { hasGrowingBacklog, searchLimits, searchRate } from '../../bench/search.js'
 
-const search = async (capacity: number, first: number, factor: number) => {
+const search = async (capacity: number, first: number) => {
   const tried: number[] = []
-  const found = await searchRate(async (rate) => tried.push(rate) > 0 && rate <= capacity, first, factor)
+  const found = await searchRate(async (rate) => tried.push(rate) > 0 && rate <= capacity, first)
   return { found, tried }
 }
 
 test('the search ends just below the capacity, from above or below', async (t) => {
   for (const capacity of [40, 999, 2000, 17_345, 1_234_567]) {
-    const { found, tried } = await search(capacity, 2000, 2)
-    t.ok(found <= capacity && found * (1 + searchLimits.precision) >= capacity, `${found} for ${capacity}`)
-    t.equal(new Set(tried).size, tried.length, 'no rate is tried twice')
+    const { found, tried } = await search(capacity, 2000)
+    t.ok(found <= capacity && found * (searchLimits.factorMin + 0.01) >= capacity, `${found} for ${capacity}`)
+    t.ok(tried.length <= 20, `${tried.length} steps`)
   }
-  const { tried } = await search(17_345, 17_000 / 1.2, 1.2)
-  t.ok(tried.length <= 5, 'a search that begins near the result is short')
+})
+
+test('a disturbance of up to five steps does not end the search too low', async (t) => {
+  for (const start of upTo(3)) {
+    let step = 0
+    const isDisturbed = (): boolean => ++step > start + 1 && step <= start + 6
+    const found = await searchRate(async (rate) => !isDisturbed() && rate <= 17_345, 2000)
+    t.ok(found > 16_400, `${found} after a disturbance from step ${start + 2} on`)
+  }
 })
 
 test('the search gives up if no rate is good, and stops at the highest rate that can be asked for', async (t) => {
-  t.match(await search(0, 2000, 2), { found: 0, tried: { length: searchLimits.descentsMax } })
-  t.match(await search(Number.POSITIVE_INFINITY, 2000, 2), { found: searchLimits.rateMax })
+  t.match(await search(0, 2000), { found: 0, tried: { length: searchLimits.descentsMax } })
+  t.match(await search(Number.POSITIVE_INFINITY, 2000), { found: searchLimits.rateMax })
 })
 
 test('a backlog is latency that keeps rising, not latency that is high', (t) => {
@@ -40,16 +47,20 @@ test('a backlog is latency that keeps rising, not latency that is high', (t) => 
 })
 
 test('the bottleneck is the processor that had no time left', (t) => {
-  const find = (cores: number, used: number, generator: number, node: number, server: readonly string[] = []) => {
+  const judge = (cores: number, used: number, generator: number, node: number, server: readonly string[] = []) => {
     const nodes = [{ url: 'http://a:1', cores: node }]
-    return findBottleneck(
+    return judgeUtilization(
       { cores, machineBusy: used / cores, generatorCores: [generator], nodes },
       { server, workers: 0 },
     )
   }
+  const find = (...figures: Parameters<typeof judge>): string | undefined => judge(...figures).bottleneck
   t.equal(find(2, 1.9, 0.95, 0.95), "this machine's 2 cores")
   t.equal(find(2, 1.4, 0.95, 0.45), "this machine's 2 cores", 'a further generator would find no free core')
-  t.equal(find(2, 2, 0.5, 0.6), "this machine's 2 cores, of which other programs used 0.9")
+  t.same(
+    [judge(2, 2, 0.5, 0.5), judge(2, 2, 0.9, 1), judge(8, 4, 0.5, 0.5)].map(({ otherCores }) => otherCores),
+    [1, 0, 0],
+  )
   t.equal(find(8, 1.5, 0.95, 0.5), 'the load generator: use more --generators')
   t.equal(find(8, 1.5, 0.5, 0.95), 'the CPU of the node at a:1')
   t.equal(find(2, 0.7, 0.7, 0.95, ['http://a:1']), 'the CPU of the node at a:1', 'a given node may be elsewhere')

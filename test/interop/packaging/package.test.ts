@@ -18,6 +18,7 @@ const allowed = [
   /^dist\/src\/[\w/-]+\.d\.ts$/,
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
+  /^dist\/page\/report\.css$/,
   /^src\/protocols\/tryton\/carillon_bus\.py$/,
   /^src\/python\/pyproject\.toml$/,
   /^src\/python\/carillon\/__init__\.py$/,
