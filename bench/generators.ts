@@ -63,7 +63,8 @@ export class Generators {
 
   constructor(count: number) {
     this.#failed.catch(() => {})
-    const args = [...process.execArgv, program]
+    // With a large young generation, most pending messages are gone before a collection has to copy them.
+    const args = ['--max-semi-space-size=64', ...process.execArgv, program]
     const plan = { name: 'generator', command: process.execPath, args, env: process.env }
     this.#processes = Array.from({ length: count }, (_, i) => {
       const onMessage = (message: unknown): void => {

@@ -6,19 +6,19 @@
  */
 export type Mark = readonly [lane: number, n: number, plannedAt: number]
 
+// The first call of `performance.now` loads a module, so it comes first, and the two clocks are read back to back.
+const clockOffsetMs = -performance.now() + Number(process.hrtime.bigint()) / 1e6
+
 /** Returns milliseconds of a monotonic clock that all processes of the machine share. */
-export const clock = (): number => {
-  const [seconds, nanoseconds] = process.hrtime()
-  return seconds * 1000 + nanoseconds / 1e6
-}
+export const clock = (): number => performance.now() + clockOffsetMs
 
 /** Creates a message whose JSON has `size` bytes. */
 export const createMessage = (mark: Mark, size: number): object => ({
   mark,
-  fill: 'x'.repeat(Math.max(0, size - `{"mark":[${mark}],"fill":""}`.length)),
+  fill: 'x'.repeat(Math.max(0, size - `{"mark":[${mark[0]},${mark[1]},${mark[2]}],"fill":""}`.length)),
 })
 
-const markPattern = /"mark":\[(\d+),(\d+),(\d+)\]/g
+const markPattern = /mark":\[(\d+),(\d+),(\d+)\]/g
 
 /** Finds the marks in a response or a frame. This is several times cheaper than parsing the JSON around them. */
 export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {

@@ -155,9 +155,10 @@ class Connection {
   }
 
   #passFrames(exchange: Exchange, texts: readonly string[]): void {
-    for (const text of texts)
-      if (text.includes('"error":{')) this.#report(exchange, failureOfFrame(JSON.parse(text)), text)
-    if (texts.length > 0) exchange.tell({ type: 'frames', io: exchange.effect.io, texts })
+    // An error ends the only subscription of the connection, so no message follows it.
+    const last = texts.at(-1)
+    if (last?.includes('"error":{')) this.#report(exchange, failureOfFrame(JSON.parse(last)), last)
+    if (last) exchange.tell({ type: 'frames', io: exchange.effect.io, texts })
   }
 
   /** Sends a frame of less than 64 KiB. Its masking key is zero, which leaves the payload as it is. */

@@ -107,25 +107,27 @@ export class MinimalSubscriber implements Subscriber {
   }
 
   #receive(input: NetworkInput): void {
-    if (input.type === 'frames') for (const text of input.texts) this.#read(text)
+    if (input.type === 'frames') this.#read(input.texts.join(''))
     else if (input.type === 'response' && input.reply.status === 200) {
       this.#read(input.reply.text)
       this.#connect()
     } else if (input.type !== 'opened') this.failOver()
   }
 
-  /** Reads a response, an event or a frame. All of them name a gap and a cursor in the same words. */
+  /** Reads a response, or the events or frames of one read from the socket. All of them name a gap and a cursor in the same words. */
   #read(text: string): void {
     const { check, onMessage } = this.subscription
-    if (text.includes('"gap"')) check.hasGap = true
+    if (/gap"[:,}]/.test(text)) check.hasGap = true
     scanMarks(text, (mark) => {
       check.take(mark)
       onMessage(mark)
     })
-    const cursor = (/"cursor":"([^"]+)"/.exec(text) ?? /"message_id":"([^"]+)"/.exec(text))?.[1]
+    // The id of the last message is a cursor, unless a newer cursor follows it.
+    const tail = text.slice(Math.max(0, text.lastIndexOf('"message_id"')))
+    const cursor = /^"(?:cursor|message_id)":"([^"]+)"/.exec(tail.slice(Math.max(0, tail.lastIndexOf('"cursor"'))))?.[1]
     this.#cursor = cursor ?? this.#cursor
-    if (text.includes('"error":{')) this.failOver()
-    else if (!this.#isReady && cursor !== undefined && !text.includes('"more":true')) {
+    if (tail.includes('"error":{')) this.failOver()
+    else if (!this.#isReady && cursor !== undefined && !tail.includes('"more":true')) {
       this.#isReady = true
       this.#onReady()
     }
