@@ -20,6 +20,7 @@ import {
   selectRows,
 } from './result.js'
 import { isFaulty, type Step } from './run.js'
+import { searchLimits } from './search.js'
 
 /** A result with its counterpart in the baseline, if one was given. */
 export interface Judged extends Result {
@@ -149,6 +150,7 @@ export const summarize = (result: Result): string => {
   const headline = findHeadline(result) as Step
   const steps = selectRows(result).find((row) => row.includes(headline)) ?? [headline]
   const [amount, p50, p99] = (['messages/s', 'p50 ms', 'p99 ms'] as const).map((each) => formatMedian(steps, each))
+  if (!best && rate === 'search') return `No rate was good enough: at ${headline.rate} a second, p99 was ${p99} ms.`
   const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
   const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
   const sentence = `${countOf(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms`
@@ -157,8 +159,9 @@ export const summarize = (result: Result): string => {
     .toSorted((a, b) => a.rate - b.rate)
   if (!failed[0]) return `${sentence}.`
   const symptoms = { 'p99 too high': `a p99 of ${maxP99} ms`, backlog: 'a growing backlog', evicted: 'retention' }
-  const limit = failed.find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
-  const where = best && rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
+  const nearest = failed.slice(0, searchLimits.failuresMax)
+  const limit = nearest.find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
+  const where = rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
   const { otherCores } = failed[0]
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
   return `${sentence}; ${where}the limit was ${limit}${others}.`

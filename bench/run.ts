@@ -195,7 +195,7 @@ export const isFaulty = ({ lost, repeated, reordered }: Faults): boolean => lost
 
 const compareUsages = (url: string, before: Usage, after: Usage, elapsedMs: number): NodeLoad => {
   const perMs = (name: keyof Usage): number =>
-    before.startedAt === after.startedAt ? (after[name] - before[name]) / elapsedMs : Number.NaN
+    Object.is(before.startedAt, after.startedAt) ? (after[name] - before[name]) / elapsedMs : Number.NaN
   const { subscribers, memoryMiB } = after
   const rates = { published: perMs('published') * 1000, delivered: perMs('delivered') * 1000 }
   return { url, subscribers, ...rates, cores: perMs('cpuMs'), memoryMiB }
@@ -231,7 +231,8 @@ export const judgeUtilization = (
   let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
   if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
   if (isMachineFull) bottleneck = `this machine's ${countOf(cores, 'core')}`
-  // Given nodes may run on this machine, where they could not be told from other programs.
-  const isDisturbed = isMachineFull && server.length === 0 && usedCores - ownCores >= disturbanceCores
+  // Given nodes may run on this machine, and a killed node has no figures. Neither could be told from other programs.
+  const isAllKnown = server.length === 0 && nodes.every((node) => node.cores >= 0)
+  const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores
   return { bottleneck, otherCores: isDisturbed ? usedCores - ownCores : 0 }
 }

@@ -7,7 +7,7 @@ import { sum } from './plan.js'
 
 /** What one node has used and done since its start. Unknown figures are NaN. */
 export interface Usage extends ProcessUsage {
-  /** Differs if the node has restarted, or if a proxy has passed the request to another node. */
+  /** Differs if the node has restarted, or if a proxy has passed the request to another node. Unknown with workers. */
   readonly startedAt: number
   readonly published: number
   readonly delivered: number

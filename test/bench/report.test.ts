@@ -55,6 +55,8 @@ test('the sentence says how much, how fast, and what the limit was', (t) => {
     summarize(baseline),
     "3 nodes delivered 20,000 messages a second at p50 5 ms and p99 30 ms; the limit was this machine's 2 cores.",
   )
+  const tooSlow = createRun([createStep(31, { overload: 'p99 too high' })])
+  t.match(summarize({ settings, runs: [tooSlow] }), /^No rate was good enough/)
   const given = (steps: readonly Step[]): string =>
     summarize({ settings: { ...settings, rate: steps.map(({ rate }) => rate) }, runs: [createRun(steps)] })
   t.match(given([createStep(100)]), /100 messages a second at p50 5 ms and p99 30 ms\.$/, 'no limit was reached')

@@ -61,6 +61,7 @@ test('the bottleneck is the processor that had no time left', (t) => {
     [judge(2, 2, 0.5, 0.5), judge(2, 2, 0.9, 1), judge(8, 4, 0.5, 0.5)].map(({ otherCores }) => otherCores),
     [1, 0, 0],
   )
+  t.equal(judge(2, 2, 0.5, Number.NaN).otherCores, 0, 'a node without figures is not another program')
   t.equal(find(8, 1.5, 0.95, 0.5), 'the load generator: use more --generators')
   t.equal(find(8, 1.5, 0.5, 0.95), 'the CPU of the node at a:1')
   t.equal(find(2, 0.7, 0.7, 0.95, ['http://a:1']), 'the CPU of the node at a:1', 'a given node may be elsewhere')

@@ -48,6 +48,11 @@ test('a search shows its steps, and ends with one sentence', async (t) => {
   t.match(await readFile(page, 'utf8'), /<h2[^>]*>1 node delivered.*Latency over rate.*<path [^>]*d="M[\d. ]+/)
 })
 
+test('a search that finds no good rate fails', async (t) => {
+  const ended = await run(['bench', '--nodes', '1', ...brief, '--max-p99', '0.01'])
+  t.match(ended, { code: 1, stdout: /No rate was good enough/, stderr: /Raise --max-p99/ })
+})
+
 test('a rate beyond all capacity is reported as a backlog, and its messages do not pile up', async (t) => {
   const args = ['publish', '--nodes', '1', '--rate', '10000000', '--duration', '0.5', '--warmup', '0', '--no-tokens']
   const { code, stdout, stderr } = await run(['bench', ...args])
@@ -83,6 +88,7 @@ test('clusters of several sizes, with an observer or workers, published through 
   ])
   t.equal(observed.results[1]?.runs[0]?.steps[0]?.nodes[1]?.published, 0)
   const withWorkers = await runBench([...args, '--nodes', '1', '--workers', '2', '--transport', 'bus'])
+  t.ok((withWorkers.results[0]?.runs[0]?.steps[0]?.cpuPerMessage ?? 0) > 0, 'the CPU time of workers is known')
   t.same([observed.code, withWorkers.code], [0, 0], observed.stderr + withWorkers.stderr)
 })
 
