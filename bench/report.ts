@@ -168,7 +168,7 @@ export const summarize = (result: Result): string => {
 }
 
 /** Widths of the columns of steps. They are fixed, because each row is printed as soon as it is measured. */
-const stepWidths = [10, 10, 7, 7, 7, 6, 6, 6]
+const stepWidths = [8, 11, 7, 7, 7, 7, 5, 7]
 
 /** Aligns figures to the right, and the names in the first column and the outcome in the last to the left. */
 const alignRow = (cells: readonly string[], widths: readonly number[], hasNames: boolean): string =>
