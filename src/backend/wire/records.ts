@@ -1,8 +1,8 @@
+import { copyContent } from '../../core/log/arena.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import {
   type BorrowedRecord,
   type Claim,
-  copyContent,
   type OwnedMessage,
   Piece,
   type Position,

@@ -1,4 +1,4 @@
-import { copyContent, Piece } from './record.js'
+import { Piece } from './record.js'
 
 const none = new Int32Array(0)
 const leastRoom = 4
@@ -91,6 +91,13 @@ interface TextColumns {
   readonly lengths: Int32Array
   readonly ranks: Int32Array
   cellOf(index: number): number
+}
+
+/** Copies content into a buffer, and returns its length. */
+export const copyContent = (content: string | Piece, target: Buffer, at: number): number => {
+  if (content.length === 0) return 0
+  if (typeof content === 'string') return target.write(content, at, content.length, 'latin1')
+  return content.bytes.copy(target, at, content.at, content.at + content.length)
 }
 
 /** A block of memory with many texts. */

@@ -11,13 +11,19 @@ export interface MessageBody {
   readonly tail: string
 }
 
+/** What a piece needs of a Buffer. The status page imports these types, and has none of Node.js. */
+interface Bytes extends Uint8Array {
+  toString(encoding?: 'latin1', from?: number, end?: number): string
+  copy(target: Uint8Array, at: number, from: number, end: number): number
+}
+
 /**
  * Content that is still in the buffer where it arrived or is stored, so that it travels from a request to the store and
  * to the peers without becoming a string. It is valid only until the next step, which may overwrite the buffer.
  */
 export class Piece {
   constructor(
-    readonly bytes: Buffer,
+    readonly bytes: Bytes,
     readonly at: number,
     readonly length: number,
   ) {}
@@ -25,13 +31,6 @@ export class Piece {
   toString(): string {
     return this.bytes.toString('latin1', this.at, this.at + this.length)
   }
-}
-
-/** Copies content into a buffer, and returns its length. */
-export const copyContent = (content: string | Piece, target: Buffer, at: number): number => {
-  if (content.length === 0) return 0
-  if (typeof content === 'string') return target.write(content, at, content.length, 'latin1')
-  return content.bytes.copy(target, at, content.at, content.at + content.length)
 }
 
 /** An idempotency key, or a producer. The numbered messages of one request share one object. See `Claims`. */

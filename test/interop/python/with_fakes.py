@@ -116,7 +116,7 @@ class Failover(unittest.TestCase):
         client = connect(slow, node, attempt_timeout=3600)
         with self.assertRaises(carillon.UnknownOutcomeError) as caught:
             client.publish('a', {}, timeout=0.5)
-        self.assertEqual(caught.exception.key, slow.requests[0]['messages'][0]['key'])
+        self.assertEqual(caught.exception.key, f"carillon:{slow.requests[0]['producer']}:0")
         client.publish('a', {})
         self.assertEqual(attempts(slow, node), [1, 1])
 
