@@ -4,8 +4,8 @@ import { readFile } from 'node:fs/promises'
 import { Failure } from '../src/cli/terminal.js'
 import { messageOf, parseJson } from '../src/client/core/failure.js'
 import { kebab } from '../src/config/sources.js'
-import { measureSpread, median } from './histogram.js'
-import type { Settings } from './plan.js'
+import { median } from './histogram.js'
+import { type Settings, sum } from './plan.js'
 import { collect, type Figure, type Report, type Result, reportFormat, selectRows } from './result.js'
 
 /** One figure of one row, before and now. */
@@ -16,17 +16,31 @@ export interface Comparison {
   /** Medians of the repeated runs. */
   readonly before: number
   readonly now: number
-  /** Shares of `before`. A change counts only if it exceeds the noise. */
+  /** By how much `now` is larger, as a share of `before`. */
   readonly change: number
+  /** A change up to this share of `before` may be chance. */
   readonly noise: number
   readonly verdict: 'faster' | 'slower' | 'within the noise'
 }
 
-/** Runs that a spread needs. */
+/** The fewest runs from which the noise can be estimated. */
 export const runsMin = 2
 
-/** A few runs may agree by chance, so their spread is taken to be at least this. */
-const spreadMin = 0.04
+/** A few runs may agree by chance, so the noise is taken to be at least this. */
+const noiseMin = 0.08
+
+/** Returns the squared standard error of the mean. */
+const estimateError = (values: readonly number[]): number => {
+  const mean = sum(values) / values.length
+  return sum(values.map((value) => (value - mean) ** 2)) / (values.length - 1) / values.length
+}
+
+/**
+ * Returns the difference that chance exceeds in about one of twenty comparisons, as in Welch's t-test. The factor
+ * approximates Student's quantile from above: it is 3 for twice three runs, and approaches 2 with more.
+ */
+const estimateNoise = (earlier: readonly number[], later: readonly number[]): number =>
+  (2 + 3 / (earlier.length + later.length - 3)) * Math.sqrt(estimateError(earlier) + estimateError(later))
 
 /** Compares each row of a result with the same row of the baseline. */
 export const compareResults = (result: Result, baseline: Result): readonly Comparison[] => {
@@ -37,10 +51,12 @@ export const compareResults = (result: Result, baseline: Result): readonly Compa
   return selectRows(result).flatMap((steps, row) =>
     figures.flatMap((figure) => {
       const [earlier, later] = [collect(earlierRows[row] ?? [], figure), collect(steps, figure)]
-      if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0)) return []
+      // The CPU time of given nodes includes their work for real users.
+      const isForeign = figure === 'CPU µs' && result.settings.server.length > 0
+      if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0) || isForeign) return []
       const [before, now] = [median(earlier), median(later)]
       const change = now / before - 1
-      const noise = Math.max(spreadMin, measureSpread(earlier)) + Math.max(spreadMin, measureSpread(later))
+      const noise = Math.max(noiseMin, estimateNoise(earlier, later) / before)
       const direction = change > 0 === (figure === 'messages/s') ? 'faster' : 'slower'
       const verdict = Math.abs(change) > noise ? direction : 'within the noise'
       return { rate: isSearch ? undefined : steps[0]?.rate, figure, before, now, change, noise, verdict } as const
@@ -67,6 +83,8 @@ export const readBaseline = async (file: string): Promise<Report> => {
     throw new Failure(2, `the baseline cannot be read: ${messageOf(error)}. Make one with --save.`)
   })
   const report = parseJson(text) as Report | null | undefined
-  if (report?.format === reportFormat && report.results?.length > 0) return report
+  const isWhole = (result: Result): boolean => result?.settings && result.runs?.every?.((run) => run?.steps?.length > 0)
+  if (report?.format === reportFormat && report.machine && report.results?.[0] && report.results.every(isWhole))
+    return report
   throw new Failure(2, `${file} is not a report of this version of carillon bench. Make one with --save.`)
 }

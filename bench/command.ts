@@ -10,12 +10,12 @@ import { bytesFrom, commandOf, numberFrom, numbersFrom, parseServers, secondsFro
 import { startCluster } from '../src/cli/local-nodes.js'
 import { Failure, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
 import { optionNames, specOf } from '../src/config/options.js'
-import { variableOf } from '../src/config/sources.js'
+import { clusterOptions, variableOf } from '../src/config/sources.js'
 import { askAnyNode } from '../src/node/ask-node.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
 import { renderPage } from './html.js'
-import { type Settings, transports, type Workload, workloads } from './plan.js'
+import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
 import { alignStep, describeTitle, formatResult, formatSteps, type Judged, stepTitles, summarize } from './report.js'
 import { findBest, type Report, type Result, readMachine, reportFormat, selectRows } from './result.js'
 import { isFaulty, type Run, Runner, type Step } from './run.js'
@@ -44,7 +44,18 @@ const stepSeconds = { search: 3, given: 10 }
 const comparedRuns = 3
 
 /** Variables that configure new nodes. Secrets are left out, because this command replaces them. */
-const nodeVariables = ['NODE_OPTIONS', ...optionNames.filter((name) => !specOf(name).secret).map(variableOf)]
+const nodeVariables = optionNames.filter((name) => !specOf(name).secret && !clusterOptions.includes(name))
+
+/** With these variables, new nodes work with systems that may have real users. Their values may hold passwords. */
+const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(variableOf)
+
+/** `catch-up` publishes at most this much to given nodes without `--allow-overload`. */
+const historyBytesMax = 2 ** 25
+
+const listVariables = (): readonly string[] =>
+  ['NODE_OPTIONS', ...nodeVariables.map(variableOf)]
+    .filter((name) => process.env[name])
+    .map((name) => (sharedVariables.includes(name) || name.endsWith('URL') ? name : `${name}=${process.env[name]}`))
 
 const workloadNames = Object.keys(workloads) as readonly Workload[]
 
@@ -67,6 +78,8 @@ const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly 
   const own = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
   if (own && isGiven('server'))
     refuse(`--${own} is for nodes that this command starts, and cannot be combined with --server`)
+  if (server.some((url) => /[@?]/.test(url)))
+    refuse('a URL in --server must have no password and no query, because reports name it: use CARILLON_TOKEN')
   return own ? [] : server
 }
 
@@ -78,10 +91,13 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   const subscribers = flags.subscribers ?? usual.subscribers
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
   if (flags.tokens && !hasSecret) refuse('--tokens signs tokens for --server: put its secret into CARILLON_JWT_SECRET')
-  if (server.length > 0 && rate === 'search' && !flags.allowOverload)
+  const channels = flags.channels ?? usual.channels ?? Math.max(1, subscribers)
+  const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
+  const isHeavy = rate === 'search' || (workload === 'catch-up' && historyLength * channels * size > historyBytesMax)
+  if (shared.length > 0 && isHeavy && !flags.allowOverload)
     refuse(
-      `a search overloads ${server.join(', ')} and may evict the messages of real users. Give a --rate, accept that ` +
-        'with --allow-overload, or measure new nodes with --nodes 3.',
+      `${rate === 'search' ? 'a search' : 'this much history'} overloads ${shared.join(', ')} and may evict the ` +
+        'messages of real users. Give a --rate, accept that with --allow-overload, or measure new nodes with --nodes 3.',
     )
   if (kill && nodes < 2) refuse('--kill needs a node that survives: use --nodes 2 or more')
   if (isVisiting && subscribers === 0) refuse(`${workload} needs --subscribers 1 or more`)
@@ -98,7 +114,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     tokens: flags.tokens ?? hasSecret,
     keys,
     subscribers,
-    channels: flags.channels ?? usual.channels ?? Math.max(1, subscribers),
+    channels,
     publishers: isVisiting ? usual.publishers : (flags.publishers ?? usual.publishers),
     through: Math.min(nodes, flags.through ?? nodes),
     size,
@@ -116,7 +132,8 @@ const checkWritable = async (flag: string, file: string | undefined): Promise<vo
   if (file === undefined) return
   const existing = await stat(file).catch(() => undefined)
   const error = await access(existing ? file : dirname(file), constants.W_OK).catch((reason) => reason)
-  if (error || existing?.isDirectory()) refuse(`${flag} needs a file in a folder that exists and is writable: ${file}`)
+  if (error || existing?.isDirectory() || file.endsWith('/'))
+    refuse(`${flag} needs a file in a folder that exists and is writable: ${file}`)
 }
 
 /** Starts new nodes. They and the generators inherit a new secret and a new API key with the environment. */
@@ -168,6 +185,8 @@ const findDefect = (result: Result): string | undefined => {
   if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, repeated or out of order'
   if (selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted')))
     return 'messages were evicted before they were read. Lower the rate, or raise --retention-count of the nodes.'
+  if (selectRows(result).some((steps) => steps.some(({ latency }) => !latency)))
+    return 'no message reached a subscriber during a step. Raise --rate or --subscribers, or lower --channels.'
   if (settings.rate === 'search' && !runs.every(findBest))
     return 'the nodes kept up with none of the rates. Raise --max-p99, or lower the load.'
   return undefined
@@ -188,8 +207,9 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   const machine = readMachine()
   if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
     say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
-  if (server.length > 0) await outcomeOf(askAnyNode(server, { path: '/readyz', timeoutMs: 5000 }))
-  const variables = server.length > 0 ? [] : nodeVariables.filter((name) => process.env[name])
+  // Each of them must answer, or the report would count nodes that did nothing.
+  for (const url of server) await outcomeOf(askAnyNode([url], { path: '/readyz', timeoutMs: 5000 }))
+  const variables = server.length > 0 ? [] : listVariables()
 
   const report: Report = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
   const results = report.results.map((result, i): Judged => {
@@ -199,13 +219,15 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   const described = results.map((result) => ({ ...result, summary: summarize(result), baseline: undefined }))
   const json = JSON.stringify({ ...report, results: described })
   const defect = results.map(findDefect).find(Boolean)
-  if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
-  if (flags.save !== undefined && !defect) await writeFile(flags.save, `${json}\n`)
-  await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
-  if (defect) throw new Failure(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
   const worse = results
     .flatMap(({ comparisons }) => comparisons)
     .find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > flags.threshold)
+  await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
+  if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
+  if (defect) throw new Failure(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
+  // Otherwise the next run of a CI job would pass against the regression.
+  const wouldHide = worse && flags.save === flags.baseline
+  if (flags.save !== undefined && !wouldHide) await writeFile(flags.save, `${json}\n`)
   if (worse) throw new Failure(1, `${worse.figure} has regressed by more than ${flags.threshold}% (--threshold)`)
 }
 
@@ -274,7 +296,7 @@ export const command = (): Command =>
     .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))
     .option('--save <file>', 'keep the results as a baseline')
     .option('--baseline <file>', 'compare with saved results')
-    .option('--threshold <percent>', 'fail if slower than the baseline by more', numberFrom(0, 1000, false), 10)
+    .option('--threshold <percent>', 'fail if slower by more than this and the noise', numberFrom(0, 1000, false), 10)
     .option('--json', 'print all results as JSON')
     .option('--html <file>', 'write a page with charts')
     .action((given, flags, self) =>

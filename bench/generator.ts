@@ -176,10 +176,14 @@ class LoadGenerator implements Calls {
   /** Connects a new subscriber, which reads up to the present and leaves. In `connect`, that counts as one delivery. */
   async #visit(plannedAt: number): Promise<void> {
     const { counts } = this.#tally
-    const subscriber = this.#subscribe(this.#operations++, () => counts.delivered++)
+    let read = 0
+    const subscriber = this.#subscribe(this.#operations++, () => read++)
     await subscriber.ready
     subscriber.close()
-    subscriber.check.settle(this.#published)
+    counts.delivered += read
+    // Some retention times after its last message, a node no longer knows that a channel had any, and reports no gap.
+    if (read === 0 && this.#job.workload === 'catch-up') this.#faults.evicted += historyLength
+    else subscriber.check.settle(this.#published)
     if (this.#job.workload === 'connect') counts.delivered++
     this.#countLatency(plannedAt)
   }

@@ -98,7 +98,7 @@ export const tabulateComparisons = ({ comparisons }: Judged): Table => {
   const rows = comparisons.map(({ rate, figure, before, now, change, noise, verdict }) => [
     rate === undefined ? figure : `${figure} at ${formatFigure(rate)}/s`,
     ...[before, now].map(formatFigure),
-    `${change >= 0 ? '+' : ''}${formatPercent(change)}`,
+    `${change >= 0.005 ? '+' : ''}${formatPercent(change)}`,
     `±${formatPercent(noise)}`,
     verdict,
   ])
@@ -128,7 +128,8 @@ export const describeCheck = ({ runs }: Result): string => {
 export const listNotes = (result: Judged): readonly string[] => {
   const rows = selectRows(result)
   const last = rows.at(-1) ?? []
-  const pause = `${formatFigure(Math.max(...collect(rows.flat(), 'max ms')))} ms`
+  const steps = last[0]?.hasKill ? last : result.runs.flatMap((run) => run.steps)
+  const pause = `${formatFigure(Math.max(...collect(steps, 'max ms')))} ms`
   const kill = last[0]?.hasKill ? 'A node was killed halfway through the last step. ' : ''
   const verdict = judge(result)
   return [
@@ -160,9 +161,9 @@ export const summarize = (result: Result): string => {
   if (!failed[0]) return `${sentence}.`
   const symptoms = { 'p99 too high': `a p99 of ${maxP99} ms`, backlog: 'a growing backlog', evicted: 'retention' }
   const nearest = failed.slice(0, searchLimits.failuresMax)
-  const limit = nearest.find((step) => step.bottleneck)?.bottleneck ?? symptoms[failed[0].overload ?? 'backlog']
+  const { bottleneck, overload = 'backlog', otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
+  const limit = (overload !== 'evicted' && bottleneck) || symptoms[overload]
   const where = rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
-  const { otherCores } = failed[0]
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
   return `${sentence}; ${where}the limit was ${limit}${others}.`
 }

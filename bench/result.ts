@@ -11,7 +11,7 @@ export const reportFormat = 1
 export interface Report {
   readonly format: number
   readonly machine: Machine
-  /** Names of the environment variables that configured the nodes that this command started. */
+  /** The environment variables, as NAME=value, that configured the nodes that this command started. */
   readonly variables: readonly string[]
   readonly results: readonly Result[]
 }

@@ -151,7 +151,11 @@ export class Runner {
     const latency = mergeTimes(counts.map((each) => each.latency))
     const course = upTo(slices).map((i) => Math.max(...counts.map((each) => each.course[i] ?? 0)))
     let overload: Overload | undefined
-    if (!hasKill && (latency?.p99 ?? 0) > settings.maxP99) overload = 'p99 too high'
+    const acknowledgement = mergeTimes(counts.map((each) => each.acknowledgement))
+    // Messages to channels without a subscriber show their delay only in their acknowledgements.
+    const isSparse = total('delivered') < total('published')
+    const p99 = Math.max(latency?.p99 ?? 0, (isSparse && acknowledgement?.p99) || 0)
+    if (!hasKill && p99 > settings.maxP99) overload = 'p99 too high'
     if (total('skipped') > 0 || (!hasKill && hasGrowingBacklog(course, seconds))) overload = 'backlog'
     if (this.#check(counts, byLane)) overload = 'evicted'
     const generatorCores = counts.map(({ cpuMs }) => cpuMs / elapsedMs)
@@ -160,7 +164,7 @@ export class Runner {
       published: (total('published') * 1000) / elapsedMs,
       throughput: (messages * 1000) / elapsedMs,
       latency,
-      acknowledgement: mergeTimes(counts.map((each) => each.acknowledgement)),
+      acknowledgement,
       course,
       cpuPerMessage: (nodesMs * 1000) / messages,
       memoryMiB: sum(nodes.map(({ memoryMiB }) => memoryMiB)),
@@ -230,7 +234,8 @@ export const judgeUtilization = (
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
   let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
   if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
-  if (isMachineFull) bottleneck = `this machine's ${countOf(cores, 'core')}`
+  // Given nodes may run elsewhere, so other programs on this machine say nothing about them.
+  if (isMachineFull && (server.length === 0 || isGeneratorFull)) bottleneck = `this machine's ${countOf(cores, 'core')}`
   // Given nodes may run on this machine, and a killed node has no figures. Neither could be told from other programs.
   const isAllKnown = server.length === 0 && nodes.every((node) => node.cores >= 0)
   const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores

@@ -9,19 +9,19 @@ export const searchLimits = {
   factorMax: 2,
   /** Failures in a row at the smallest ratio, after which the search ends. */
   failuresMax: 2,
-  /** Rates that are tried before the search concludes that none is good. */
+  /** How many ever lower rates are tried at the start, before the search concludes that none is good. */
   descentsMax: 4,
   /** Failed steps of one search that are repeated because other programs have taken CPU time. */
   disturbedMax: 8,
   rateMax: 10_000_000,
 }
 
-/** Latency may rise by this share of the duration of a step, or by `floorMs`, before that counts as a backlog. */
+/** Latency may rise by `share` of the duration of a step, and in any case by `floorMs`, before that counts as a backlog. */
 const growth = { share: 0.01, floorMs: 20 }
 
 /**
- * True if the latency was higher throughout the last fifth of a step than in its first fifth. `course` holds the highest
- * latency of each part of the step, or 0 for a part without messages. A pause that has ended is no backlog.
+ * True if even the best moment in the last fifth of a step was slower than the best one in its first fifth. So a pause
+ * that has ended is no backlog. `course` has the highest latency of each short interval, or 0 if it had no messages.
  */
 export const hasGrowingBacklog = (course: readonly number[], seconds: number): boolean => {
   const known = course.filter((ms) => ms > 0)

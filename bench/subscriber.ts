@@ -141,6 +141,6 @@ const tokenSeconds = 2 * 86_400
 export const tokenFor = (channels: readonly string[], secret: string): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)
-  const claims = { sub: randomUUID(), subscribe: channels, iss, aud, iat, exp: iat + tokenSeconds }
+  const claims = { sub: randomUUID(), subscribe: channels, databases: '*', iss, aud, iat, exp: iat + tokenSeconds }
   return sign(claims, Buffer.from(secret), {})
 }

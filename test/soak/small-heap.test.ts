@@ -129,7 +129,7 @@ test('channels: one database leaves room for others', async (t) => {
   await serves(t)
 })
 
-test('memory: subscribers, channels and keys are refused before the heap is full, and then taken again', async (t) => {
+test('memory: subscribers and channels are refused before the heap is full, and then taken again', async (t) => {
   const wires = await open(t, 15_000)
   // A subscriber keeps its head. With this one, the memory is full before the connections are used up.
   const cookie = `Cookie: a=${'x'.repeat(3500)}`
@@ -137,11 +137,11 @@ test('memory: subscribers, channels and keys are refused before the heap is full
   await eventually('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
   t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have room')
-  for (const more of [{ channel: 'new' }, { channel: 'others', key: 'new' }]) {
-    const refused = await send('/main/bus/publish', { message: {}, ...more })
-    t.equal(refused.status, 503)
-    t.match(refused.text, /memory/)
-  }
+  // The room that is left may hold a few channels, but not a subscriber.
+  const refused = await send('/main/bus/publish', { message: {}, channels: names(10, 'new') })
+  t.match(refused, { status: 503, text: /memory/ })
+  const keyed = await send('/main/bus/publish', { message: {}, channel: 'others', key: 'first' })
+  t.equal(keyed.status, 200, 'keys have a budget of their own')
   for (const wire of wires) wire.close()
   const isTaken = async (): Promise<boolean> =>
     (await send('/main/bus/publish', { channel: 'new', message: {}, key: 'new' })).status === 200

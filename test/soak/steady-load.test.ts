@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { build, type Histogram } from 'hdr-histogram-js'
 import tap, { test } from 'tap'
+import { outboxLimits } from '../../src/client/core/outbox.js'
 import { connect } from '../../src/client/index.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
@@ -62,11 +63,16 @@ test('a steady load neither fills the memory nor loses a message', { timeout: du
   const publisher = open()
   const total = (messagesPerSecond * durationMs) / 1000
   const refuse = (error: unknown): void => void faults.push(String(error))
+  // The library queues a limited number of messages. Beyond that a program waits, and the delay counts as latency here.
+  let confirmed = 0
+  const confirm = (): void => void confirmed++
+  const countDue = (): number =>
+    Math.min(total, confirmed + outboxLimits.queueCount, (messagesPerSecond * elapsedMs()) / 1000)
   startMs = performance.now()
   const publishing = (async () => {
     for (let n = 0; n < total && faults.length === 0; await sleep(5))
-      for (const due = Math.min(total, (messagesPerSecond * elapsedMs()) / 1000); n < due; n++)
-        publisher.publish(`user:${n % subscribers}`, { n, text }).catch(refuse)
+      for (const due = countDue(); n < due; n++)
+        publisher.publish(`user:${n % subscribers}`, { n, text }).then(confirm, refuse)
   })()
 
   const residentAt = async (node: TestProcess): Promise<number> => (await node.status())?.gauges['resident_bytes'] ?? 0
