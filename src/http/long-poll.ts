@@ -63,6 +63,9 @@ class Part<Wanted extends Asked> implements ResultHandler {
   }
 }
 
+/** Shared by all polls that have nothing to send. It stays empty. */
+const noParts: never[] = []
+
 const backlogged = errorResponseOf('overloaded', 'too many responses are unread', { limit: 'outbound_total_bytes' })
 
 export abstract class LongPoll<Wanted extends Asked> {
@@ -118,6 +121,8 @@ export abstract class LongPoll<Wanted extends Asked> {
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
     if (this.#due.length > 0) this.#schedule()
+    // Thousands of polls wait for long, and the garbage collector copies every object that they keep.
+    else this.#due = noParts
   }
 
   #schedule(): void {
@@ -159,6 +164,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     else if (effect.type === 'deferred') {
       if (effect.cursor !== undefined) part.from = { cursor: effect.cursor }
       part.hasWaited = false
+      if (this.#due === noParts) this.#due = []
       this.#due.push(part)
       this.#schedule()
     }
@@ -184,7 +190,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 
   close(): void {
-    this.#due.length = 0
+    this.#due = noParts
     for (const part of this.#parts) {
       if (part.isSettled) continue
       part.isSettled = true

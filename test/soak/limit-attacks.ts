@@ -75,7 +75,7 @@ export const limitAttacks = {
     },
   },
   'WebSockets on many channels': {
-    limits: ['subscriptions'],
+    limits: ['subscriptions', 'budget'],
     connections: 150,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
@@ -93,7 +93,7 @@ export const limitAttacks = {
   },
   'polls that end in the same moment': { limits: [], connections: 1800, begin: pollTogether },
   'new channels and keys': {
-    limits: ['memory'],
+    limits: ['budget'],
     connections: 1,
     begin: fill((name) => ({ channel: name, key: name })),
   },

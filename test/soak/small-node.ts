@@ -32,7 +32,7 @@ const patienceMs = 120_000
 const keptBytesMax = 24 * 2 ** 20
 
 const tokenOf = (sub: string): Promise<string> =>
-  new SignJWT({ sub, publish: '*', subscribe: '*' })
+  new SignJWT({ sub, databases: '*', publish: '*', subscribe: '*' })
     .setProtectedHeader({ alg: 'HS256' })
     .setExpirationTime('1d')
     .sign(Buffer.from(secret))
