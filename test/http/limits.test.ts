@@ -153,7 +153,7 @@ test('a client that reads slowly is not disconnected', async (t) => {
 })
 
 test('unread responses of all connections together', async (t) => {
-  const stage = await TestServer.set(t, { outboundTotalBytes: 40 * 2 ** 20 })
+  const stage = await TestServer.set(t, { outboundTotalBytes: 50 * 2 ** 20 })
   const wires = await Promise.all([1, 2, 3].map(() => stage.open()))
   for (const wire of wires) {
     wire.socket.pause()

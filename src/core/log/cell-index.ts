@@ -53,8 +53,11 @@ export class CellIndex {
   compact(): void {
     const room = 2 * this.#count + leastRoom
     const [seqs, cells] = [new Float64Array(room), new Int32Array(room)]
-    let end = 0
-    for (let place = this.#start; place < this.#end; place++) {
+    // Usually the oldest records go first. The rest then has no gaps, and is copied in one piece.
+    let end = this.#end - this.#start === this.#count ? this.#count : 0
+    seqs.set(this.#seqs.subarray(this.#start, this.#start + end))
+    cells.set(this.#cells.subarray(this.#start, this.#start + end))
+    for (let place = this.#start + end; place < this.#end; place++) {
       const cell = this.#cells[place] ?? -1
       if (cell < 0) continue
       seqs[end] = this.#seqs[place] ?? 0

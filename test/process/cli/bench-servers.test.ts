@@ -70,9 +70,12 @@ test('a node with access control needs credentials, and shows its metrics only t
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
   const args = ['bench', 'mixed', '--server', url, '--rate', '50', ...brief]
   t.match(await run(args), { code: 1, stderr: /CARILLON_TOKEN/ })
-  const both = await signToken({ publish: 'bench-*', subscribe: 'bench-*' }, jwtSecret)
+  const both = await signToken({ publish: 'bench-*', subscribe: 'bench-*', databases: 'bench' }, jwtSecret)
   t.match(await run(args, '', { CARILLON_TOKEN: both }), { code: 0, stdout: /tokens=no.*did not show \/metrics/s })
-  const env = { CARILLON_TOKEN: await signToken({ publish: 'bench-*' }, jwtSecret), CARILLON_JWT_SECRET: jwtSecret }
+  const env = {
+    CARILLON_TOKEN: await signToken({ publish: 'bench-*', databases: 'bench' }, jwtSecret),
+    CARILLON_JWT_SECRET: jwtSecret,
+  }
   t.match(await run(args, '', env), { code: 0, stdout: /tokens=yes/ })
   t.match(await run(args, '', { ...env, CARILLON_JWT_SECRET: 'x'.repeat(32) }), { code: 1, stderr: /signature/ })
 })
