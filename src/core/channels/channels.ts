@@ -391,6 +391,8 @@ export class Channels extends ChannelMap {
         return
       }
       const channel = next.value
+      // A channel that only has subscribers holds nothing that could expire.
+      if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
       if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       this.#dropExpired(channel, nowMs)
       channel.fold(atMs)

@@ -219,8 +219,11 @@ export class Claims {
 
   /** Releases the holders that no record can repeat any more. The records of an origin expire in their order. */
   expire(nowMs: number): void {
-    for (const origin of this.#context.orderedLog.origins)
-      this.#releaseWhile(origin, (entry) => !entry.isHolder || this.#isOver(entry, nowMs - graceMs))
+    const { orderedLog, budgets } = this.#context
+    const hasHolders = budgets.keys.holders + budgets.producers.holders > 0
+    for (const origin of orderedLog.origins)
+      if (hasHolders) this.#releaseWhile(origin, (entry) => !entry.isHolder || this.#isOver(entry, nowMs - graceMs))
+      else this.#expiredUpTo.set(origin, origin.committed)
   }
 
   /** Releases the holders of an origin up to a record. */

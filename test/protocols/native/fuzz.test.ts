@@ -11,7 +11,7 @@ const opcode = { text: 1, close: 8, ping: 9, pong: 10 } as const
 
 /** The documented close codes, and those of the protocol itself. */
 const codes = new Set([1000, 1001, 1002, 1003, 1005, 1007, 1008, 1009, 1013, 4400, 4401, 4403, 4408, 4429])
-const types = new Set(['subscribed', 'unsubscribed', 'published', 'message', 'gap', 'heartbeat', 'error'])
+const types = new Set(['subscribed', 'unsubscribed', 'published', 'message', 'gap', 'caught_up', 'heartbeat', 'error'])
 
 const ids = ['1', '"a"', '0', '-1', '1.5', 'null', '"\\u0000"', `"${'x'.repeat(300)}"`, '9007199254740993', '{}']
 const channels = ['"a"', '"b"', '"é"', '""', '"\\u0007"', '7', '"__proto__"', `"${'x'.repeat(300)}"`]
