@@ -1,7 +1,9 @@
+import { randomUUID } from 'node:crypto'
 import { test } from 'tap'
 import { limitsFor } from '../../src/config/limits.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import { Channels } from '../../src/core/channels/channels.js'
+import { costs } from '../../src/core/channels/usage.js'
 import { Engine } from '../../src/core/engine.js'
 import { JetStreamLog } from '../../src/core/jetstream/jetstream-log.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
@@ -10,6 +12,7 @@ import { entryOf, OriginLog } from '../../src/core/log/record-store.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { fitToMemory } from '../../src/node/memory-budget.js'
+import { createClaim } from '../../src/protocols/publishing.js'
 import { readNewMessage } from '../../src/protocols/tryton/database-bridge.js'
 import { heapUsed } from '../support/fuzz.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
@@ -113,6 +116,27 @@ test('readers of one step share one copy of a long message', (t) => {
   lone.publish(message('all', space))
   t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
   t.ok(heapUsed() - before < (count * space.length) / 10)
+  t.end()
+})
+
+test('an idempotency key stays within its cost, also if three nodes publish in turn', (t) => {
+  const keys = 30_000
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c'], { retentionCount: 1 })
+  const publish = (rounds: number): void => {
+    for (let n = 0; n < rounds; n++) {
+      for (const node of nodes)
+        node.publish({ ...message('c', 'x'), claim: createClaim({ subject: '' }, randomUUID(), 1) })
+      if (n % 50 === 49) net.until(() => nodes.every(({ outcomes }) => outcomes.size === 50))
+      if (n % 50 === 49) for (const { outcomes } of nodes) outcomes.clear()
+    }
+  }
+  const measure = (): number => heapUsed() + process.memoryUsage().arrayBuffers
+  publish(1000)
+  const before = measure()
+  publish(keys / nodes.length)
+  const bytes = Math.round((measure() - before) / keys / nodes.length)
+  t.ok(bytes <= costs.key, `${bytes} bytes for each key at each of ${nodes.length} nodes`)
   t.end()
 })
 

@@ -36,7 +36,10 @@ export class CellIndex {
     return place < this.#end ? this.#cells[place] : undefined
   }
 
-  /** Returns the number that lies `count` places after `seq`, or Infinity. So at most `count` records are held up to there. */
+  /**
+   * Returns a record number such that at most `count` records are held between `seq` and that number, or Infinity if
+   * fewer than `count` places follow. Callers use it to split work into slices without visiting the records.
+   */
   limit(seq: number, count: number): number {
     const place = this.#skipRemoved(this.#search(seq + 1)) + count - 1
     return place < this.#end ? (this.#seqs[place] ?? 0) : Number.POSITIVE_INFINITY

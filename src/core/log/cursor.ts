@@ -1,6 +1,6 @@
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import type { Position } from './record.js'
-import { type Entry, PositionRun } from './record-store.js'
+import { type Entry, isRun } from './record-store.js'
 
 /**
  * A cursor is a position as text: `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
@@ -46,14 +46,23 @@ const writeDigits = (bits: number, from: number, count: number): number => {
   return from + count
 }
 
-/** Without `marks`, origins at 0 are left out. The number at `slot` is replaced by `seq`. */
-const format = (position: Omit<Position, 'time'> & Partial<Cursor>, time: number, slot = -1, seq = 0): string => {
-  const { origins, seqs, marks } = position
+/**
+ * Returns the text of a cursor. Without `marks`, origins at 0 are left out. The number of the origin at `slot` is
+ * replaced by `seq`. `seqs` ends with one number for each origin, so that a `PositionRun` can be passed without a copy.
+ */
+const format = (
+  { origins, marks }: Pick<Position, 'origins'> & Partial<Cursor>,
+  seqs: readonly unknown[],
+  time: number,
+  slot = -1,
+  seq = 0,
+): string => {
+  const first = seqs.length - origins.length
   scratch[0] = version.charCodeAt(0)
   scratch[1] = point
   let at = writeNumber(time, version.length)
   for (let i = 0; i < origins.length; i++) {
-    const number = i === slot ? seq : (seqs[i] ?? 0)
+    const number = i === slot ? seq : (seqs[first + i] as number)
     if (number <= 0 && !marks) continue
     scratch[at++] = point
     for (let mark = marks?.[i] ?? 0; mark > 0; mark--) scratch[at++] = tilde
@@ -67,10 +76,10 @@ const format = (position: Omit<Position, 'time'> & Partial<Cursor>, time: number
   return scratch.toString('latin1', 0, writeDigits(fold(hash), at + 1, checksumLength - 1))
 }
 
-export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.time)
+export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.seqs, cursor.time)
 
 /** Returns a position as text, which is a valid cursor. */
-export const formatPosition = ({ time, origins, seqs }: Position): string => format({ origins, seqs }, time)
+export const formatPosition = ({ time, origins, seqs }: Position): string => format({ origins }, seqs, time)
 
 /**
  * Returns the id of a message: its position. Ids are needed once or twice when the message is delivered, and rarely
@@ -80,10 +89,9 @@ export const idOf = (entry: Entry): string => {
   const { origin, seq, positionSource } = entry
   if (origin.namedSeq === seq) return origin.name
   if (positionSource === undefined) return ''
-  origin.name =
-    positionSource instanceof PositionRun
-      ? format(positionSource, entry.time, positionSource.slot, seq)
-      : formatPosition(positionSource)
+  origin.name = isRun(positionSource)
+    ? format({ origins: positionSource[0] }, positionSource, entry.time, positionSource[0].indexOf(origin.id), seq)
+    : formatPosition(positionSource)
   origin.namedSeq = seq
   return origin.name
 }
@@ -92,7 +100,13 @@ export const idOf = (entry: Entry): string => {
 export const idBefore = (entry: Entry, distance: number): string => {
   const { position, origin, seq } = entry
   if (!position || distance === 0) return idOf(entry)
-  return format(position, Math.max(0, position.time - distance), position.origins.indexOf(origin.id), seq - distance)
+  return format(
+    position,
+    position.seqs,
+    Math.max(0, position.time - distance),
+    position.origins.indexOf(origin.id),
+    seq - distance,
+  )
 }
 
 const tilde = 0x7e

@@ -1,7 +1,7 @@
 import type { LogEnd } from '../peer-messages.js'
 import type { NodeId } from './node-id.js'
 import type { Position } from './record.js'
-import { type Entry, OriginLog, PositionRun, type PositionSource, RecordStore } from './record-store.js'
+import { type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
 
 /**
  * The logs of all origins that this node knows, sorted by id, and how far each is committed. Origins come and go only
@@ -19,7 +19,7 @@ export class OrderedLog {
   readonly slabs = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
   /** The run that the next record of the same origin continues. */
-  #run: PositionRun | undefined
+  #run: { readonly origin: OriginLog; readonly positions: PositionRun } | undefined
 
   get(id: NodeId): OriginLog | undefined {
     return this.#byId.get(id)
@@ -125,8 +125,12 @@ export class OrderedLog {
   /** Returns the position of the record that was committed last. */
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
-    this.#run ??= new PositionRun(entry.origin, this.ids, this.committed.slice())
-    return this.#run
+    if (this.#run?.origin !== entry.origin) {
+      // Unlike a spread, `concat` reserves no spare capacity in the new array.
+      const positions = ([this.ids] as unknown[]).concat(this.committed) as unknown as PositionRun
+      this.#run = { origin: entry.origin, positions }
+    }
+    return this.#run.positions
   }
 
   /** Returns the position of a late record: for each origin, the records that are not after it. */

@@ -162,18 +162,13 @@ export class RecordStore {
 }
 
 /**
- * The positions of consecutive records of one origin. They differ only in the number of that origin, so the records can
- * share one vector.
+ * The positions of consecutive records of one origin: the list of all origins, followed by the committed number of each.
+ * These positions differ only in the number of their own origin, which each record supplies, so they share one vector.
+ * If nodes publish in turn, every record has a run of its own. A flat array takes a third less memory than an object.
  */
-export class PositionRun {
-  constructor(
-    readonly origin: OriginLog,
-    readonly origins: readonly NodeId[],
-    /** The number at `slot` is replaced by that of the record. */
-    readonly seqs: readonly number[],
-    readonly slot = origin.slot,
-  ) {}
-}
+export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
+
+export const isRun = (source: PositionSource | undefined): source is PositionRun => Array.isArray(source)
 
 /** A position, or the run that contains it. */
 export type PositionSource = Position | PositionRun
@@ -290,10 +285,10 @@ export class Entry {
   /** The position of the record in the order. Undefined before it is committed. */
   get position(): Position | undefined {
     const { positionSource } = this
-    if (!(positionSource instanceof PositionRun)) return positionSource
-    const seqs = positionSource.seqs.slice()
-    seqs[positionSource.slot] = this.seq
-    return { time: this.time, origins: positionSource.origins, seqs }
+    if (!isRun(positionSource)) return positionSource
+    const [origins, ...seqs] = positionSource
+    seqs[origins.indexOf(this.origin.id)] = this.seq
+    return { time: this.time, origins, seqs }
   }
 
   get attributes(): string | undefined {
