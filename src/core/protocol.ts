@@ -29,8 +29,6 @@ export interface Subscriber {
   subscription?: object | undefined
   /** Size of its request line and headers, which stay in memory while it waits. */
   readonly headBytes?: number
-  /** All subscribers of one subject share a part of the limits. */
-  readonly identity?: { readonly subject?: string | undefined } | undefined
   /** Whose budget pays for what the node keeps for it. Undefined for API keys, and without access control. */
   readonly payer?: string | undefined
 }

@@ -8,7 +8,6 @@ import type { ResultHandler } from '../core/bus.js'
 import { parseCursor } from '../core/log/cursor.js'
 import { coreDefaults } from '../core/options.js'
 import type { Answer, Effect, From, Poll } from '../core/protocol.js'
-import type { Identity } from './access/authenticator.js'
 import type { Authorized } from './bus-request.js'
 import { type ErrorResponse, errorResponseOf } from './errors.js'
 import type { HttpRequest } from './request.js'
@@ -31,7 +30,6 @@ class Part<Wanted extends Asked> implements ResultHandler {
   from: From
   /** Undefined until its rights are checked. */
   authorized: Authorized | undefined
-  readonly identity: Identity
   readonly payer: string | undefined
 
   constructor(
@@ -40,7 +38,6 @@ class Part<Wanted extends Asked> implements ResultHandler {
     readonly headBytes: number,
   ) {
     this.from = wanted.from
-    this.identity = poll.request.identity
     this.payer = poll.request.payer
   }
 

@@ -44,6 +44,7 @@ export const subscriptionsPerPayer = 250_000
 /** What one payer makes the node keep. */
 interface Account {
   bytes: number
+  subscribers: number
   subscriptions: number
   /** Its leases and patterns. They cause work for as long as they exist, so their number is limited, too. */
   standing?: Set<ChannelRef>
@@ -60,6 +61,9 @@ interface Counted {
 /** Heap of a subscriber without its subscriptions. Its cursor counts if it names other origins than this node knows. */
 const bytesOf = ({ subscriber, ahead }: Counted): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
+
+/** Returns how much more a tenant may take that holds `own`, if it is entitled to `share` of that and the free room together. */
+const shareRoom = (free: number, own: number, share: number): number => Math.ceil((own + free) * share) - own
 
 /**
  * A limit that several tenants share. Each may use a part of what the others leave. So there is always some room for
@@ -85,9 +89,7 @@ export class SharedLimit {
 
   /** Returns how much more this tenant may use. `outerRoom`: the same for the database in which a subject asks. */
   roomFor(tenant: string, outerRoom = Number.POSITIVE_INFINITY): number {
-    const own = this.#byTenant.get(tenant) ?? 0
-    const left = own + Math.min(this.max - this.used, outerRoom)
-    return Math.ceil(left * this.share) - own
+    return shareRoom(Math.min(this.max - this.used, outerRoom), this.usedBy(tenant), this.share)
   }
 
   /** True if less than the reserve would be left, in all or for this tenant, after it has taken this much more. */
@@ -153,8 +155,9 @@ export class Usage {
   /** Heap of kept messages, in bytes, and its limit. */
   messageHeap = 0
   readonly messageHeapMax: number
-  readonly #subscribers: Quota
-  readonly #subscriptions: Quota
+  readonly #subscribers: SharedLimit
+  /** The part of a database's room for subscribers that one payer may use, from 0 to 1. */
+  readonly #payerShare: number
   readonly #accounts = new Map<string, Account>()
 
   constructor(options: CoreOptions) {
@@ -163,11 +166,11 @@ export class Usage {
     const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
       new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((memoryBytes * claimShares[kind]) / costs.key)))
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
-    this.#subscribers = new Quota(options.subscribersMax, options)
-    this.#subscriptions = new Quota(options.subscriptionsMax, options)
+    this.#subscribers = new SharedLimit(options.subscribersMax, options.databaseShare / 100)
+    this.subscriptions = new SharedLimit(options.subscriptionsMax, options.databaseShare / 100)
+    this.#payerShare = options.subjectShare / 100
     this.memory = new SharedLimit(memoryBytes * (1 - messageShare), options.databaseShare / 100)
     this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
-    this.subscriptions = this.#subscriptions.byDatabase
   }
 
   /** Returns why this payer may not make the node keep this many more bytes, with this many new channels among them. */
@@ -183,32 +186,35 @@ export class Usage {
   }
 
   /** Returns why this subscriber may not wait on this many channels, if there is a reason. */
-  checkSubscriber({ identity, payer }: Subscriber, database: string, channels: number): Refusal | undefined {
-    const subject = identity?.subject
+  checkSubscriber({ payer }: Subscriber, database: string, channels: number): Refusal | undefined {
+    const { subscribers = 0, subscriptions = 0 } = (payer !== undefined && this.#accounts.get(payer)) || {}
+    const share = payer === undefined ? 1 : this.#payerShare
     const reason = 'too many polls and streams wait'
-    if (this.#subscribers.roomFor(database, subject) < 1) return overQuota('subscribers', reason)
-    if (this.#subscriptions.roomFor(database, subject) < channels) return overQuota('subscriptions', reason)
-    if (payer !== undefined && (this.#accounts.get(payer)?.subscriptions ?? 0) + channels > subscriptionsPerPayer)
+    if (shareRoom(this.#subscribers.roomFor(database), subscribers, share) < 1) return overQuota('subscribers', reason)
+    if (shareRoom(this.subscriptions.roomFor(database), subscriptions, share) < channels)
+      return overQuota('subscriptions', reason)
+    if (payer !== undefined && subscriptions + channels > subscriptionsPerPayer)
       return overBudget(`a subject follows at most ${subscriptionsPerPayer} channels at a node: give each user a sub`)
     return this.checkMemory(database, payer, costs.subscriber + channels * costs.subscription)
   }
 
   /** `count` is 1 for a subscriber that begins to wait, and -1 for one that ends. */
   countSubscriber(subscription: Counted, count: 1 | -1): void {
-    const { subscriber, channels, payer } = subscription
+    const { channels, payer } = subscription
     const database = channels[0]?.database ?? ''
     const bytes = bytesOf(subscription) + channels.length * costs.subscription
-    this.#subscribers.add(database, subscriber.identity?.subject, count)
-    this.#subscriptions.add(database, subscriber.identity?.subject, count * channels.length)
+    this.#subscribers.add(database, count)
+    this.subscriptions.add(database, count * channels.length)
     this.memory.add(database, count * bytes)
     // Its channels may exist only because it waits for them.
-    this.charge(payer, count * (bytes + channels.length * costs.channel), count * channels.length)
+    this.charge(payer, count * (bytes + channels.length * costs.channel), count, count * channels.length)
   }
 
   /** `bytes` is negative for what is given back. */
-  charge(payer: string | undefined, bytes: number, subscriptions = 0): void {
+  charge(payer: string | undefined, bytes: number, subscribers = 0, subscriptions = 0): void {
     if (payer === undefined) return
-    const account = this.#accounts.get(payer) ?? { bytes: 0, subscriptions: 0 }
+    const account = this.#accounts.get(payer) ?? { bytes: 0, subscribers: 0, subscriptions: 0 }
+    account.subscribers += subscribers
     account.subscriptions += subscriptions
     account.bytes += bytes
     if (account.bytes > 0) this.#accounts.set(payer, account)

@@ -116,7 +116,7 @@ test('databaseShare: one database always leaves room for the next', (t) => {
 test('subjectShare: one subject leaves room for others on the same database', (t) => {
   const lone = new SingleNode({ subscriptionsMax: 10, subjectShare: 50 })
   const poll = (subject: string): string | undefined => {
-    const subscriber = { identity: { subject } }
+    const subscriber = { payer: subject }
     const terms = { database: 'main', channels: ['a', 'b', 'c'], from: 'now', limit: 1, waitMs: 1000 } as const
     const [effect] = lone.step({ type: 'poll', subscriber, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined

@@ -1,7 +1,6 @@
 import { test } from 'tap'
 import { costs } from '../../../src/core/channels/usage.js'
 import { formatCursor } from '../../../src/core/log/cursor.js'
-import type { Subscriber } from '../../../src/core/protocol.js'
 import { message, nodeId, SingleNode } from '../../support/single-node.js'
 
 const memoryBytes = 400 * costs.message
@@ -33,7 +32,7 @@ test('a subject has a share of its own in each database', (t) => {
     const fill = (database: string, subject: string): number => {
       const before = node.gauge('subscribers')
       for (let i = 0; i < 20; i++)
-        node.poll('now', ['a'], { database, subscriber: { identity: { subject } } as Subscriber })
+        node.poll('now', ['a'], { database, subscriber: { payer: `${database} ${subject}` } })
       return node.gauge('subscribers') - before
     }
     fill('one', isBusyElsewhere ? 'alice' : 'bob')
