@@ -7,10 +7,10 @@ import { optionNames } from '../src/config/options.js'
 import { kebab, variableOf } from '../src/config/sources.js'
 import { type Calls, type Counts, type Offer, type Reply, slices } from './generators.js'
 import { histogram, pack, record } from './histogram.js'
-import { clock, createMessage, type Mark, noFaults, SequenceCheck } from './message.js'
+import { clock, createMessage, noFaults, SequenceCheck } from './message.js'
 import { createNetwork, type Trouble } from './network.js'
 import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
-import { MinimalSubscriber, type Subscriber, subscribeWith, tokenFor } from './subscriber.js'
+import { MinimalSubscriber, type Subscriber, type Subscription, subscribeWith, tokenFor } from './subscriber.js'
 
 const limits = {
   /** Subscribers that connect concurrently. An overflowing accept queue would delay each of them by a second. */
@@ -75,7 +75,7 @@ class LoadGenerator implements Calls {
     if (job.workload === 'catch-up') await this.#publishHistory()
     if (this.#isVisiting) return
     for (const id of upTo(job.subscribers).filter(isMine)) {
-      const subscriber = this.#subscribe(id, (mark) => this.#countDelivery(mark[2]))
+      const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[2], arrivedAt))
       this.#subscribers.push(subscriber)
       this.#track(subscriber.ready)
       if (this.#pending >= limits.openingMax) await this.#finishPending()
@@ -138,7 +138,7 @@ class LoadGenerator implements Calls {
     return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open)
   }
 
-  #subscribe(id: number, onMessage: (mark: Mark) => void): Subscriber {
+  #subscribe(id: number, onMessage: Subscription['onMessage']): Subscriber {
     const job = this.#job
     const { workload, urls, observers, database, transport, prefix } = job
     const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
@@ -188,14 +188,14 @@ class LoadGenerator implements Calls {
     this.#countLatency(plannedAt)
   }
 
-  #countDelivery(plannedAt: number): void {
+  #countDelivery(plannedAt: number, arrivedAt: number): void {
     this.#tally.counts.delivered++
-    this.#countLatency(plannedAt)
+    this.#countLatency(plannedAt, arrivedAt)
   }
 
-  #countLatency(plannedAt: number): void {
+  #countLatency(plannedAt: number, endedAt = clock()): void {
     const { offer, counts, latency } = this.#tally
-    counts.endedAt = clock()
+    counts.endedAt = endedAt
     const ms = counts.endedAt - plannedAt
     const slice = Math.min(slices - 1, Math.floor(((plannedAt - offer.startAt) / 1000 / offer.seconds) * slices))
     record(latency, ms)

@@ -18,12 +18,22 @@ export const createMessage = (mark: Mark, size: number): object => ({
   fill: 'x'.repeat(Math.max(0, size - `{"mark":[${mark[0]},${mark[1]},${mark[2]}],"fill":""}`.length)),
 })
 
-const markPattern = /mark":\[(\d+),(\d+),(\d+)\]/g
+const markStart = 'k":['
+const zero = 0x30
 
-/** Finds the marks in a response or a frame. This is several times cheaper than parsing the JSON around them. */
+/** Finds the marks in a response or a frame. Reading their digits in place is several times cheaper than parsing JSON. */
 export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
-  for (let found = markPattern.exec(text); found; found = markPattern.exec(text))
-    onMark([Number(found[1]), Number(found[2]), Number(found[3])])
+  let at = 0
+  const readNumber = (): number => {
+    let number = 0
+    for (let digit = text.charCodeAt(at++) - zero; digit >= 0 && digit <= 9; digit = text.charCodeAt(at++) - zero)
+      number = number * 10 + digit
+    return number
+  }
+  for (at = text.indexOf(markStart); at >= 0; at = text.indexOf(markStart, at)) {
+    at += markStart.length
+    onMark([readNumber(), readNumber(), readNumber()])
+  }
 }
 
 /** Deliveries that went wrong. */

@@ -5,7 +5,7 @@ import { sign } from '../src/auth/jwt.js'
 import type { Client } from '../src/client/client.js'
 import type { NetworkInput } from '../src/client/core/network.js'
 import type { Io, Open } from '../src/client/io.js'
-import { type Mark, type SequenceCheck, scanMarks } from './message.js'
+import { clock, type Mark, type SequenceCheck, scanMarks } from './message.js'
 import type { Transport } from './plan.js'
 
 export interface Subscriber {
@@ -20,7 +20,8 @@ export interface Subscriber {
 export interface Subscription {
   readonly channels: readonly string[]
   readonly check: SequenceCheck
-  onMessage(mark: Mark): void
+  /** `arrivedAt` is the time by `clock`. */
+  onMessage(mark: Mark, arrivedAt: number): void
 }
 
 /** Subscribes through the client library. */
@@ -29,7 +30,7 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Su
     if (!message) check.hasGap = true
     else {
       check.take(message.mark)
-      onMessage(message.mark)
+      onMessage(message.mark, clock())
     }
   })
   return { check, ready, close: () => void client.close() }
@@ -107,21 +108,27 @@ export class MinimalSubscriber implements Subscriber {
   }
 
   #receive(input: NetworkInput): void {
-    if (input.type === 'frames') this.#read(input.texts.join(''))
+    if (input.type === 'frames') this.#read(input.texts)
     else if (input.type === 'response' && input.reply.status === 200) {
-      this.#read(input.reply.text)
+      this.#read([input.reply.text])
       this.#connect()
     } else if (input.type !== 'opened') this.failOver()
   }
 
   /** Reads a response, or the events or frames of one read from the socket. All of them name a gap and a cursor in the same words. */
-  #read(text: string): void {
+  #read(texts: readonly string[]): void {
     const { check, onMessage } = this.subscription
-    if (/gap"[:,}]/.test(text)) check.hasGap = true
-    scanMarks(text, (mark) => {
+    const arrivedAt = clock()
+    const take = (mark: Mark): void => {
       check.take(mark)
-      onMessage(mark)
-    })
+      onMessage(mark, arrivedAt)
+    }
+    for (const text of texts) {
+      if (text.includes('gap"')) check.hasGap = true
+      scanMarks(text, take)
+    }
+    // An error may follow the last frame with a cursor.
+    const text = texts.slice(-2).join('')
     // The id of the last message is a cursor, unless a newer cursor follows it.
     const tail = text.slice(Math.max(0, text.lastIndexOf('"message_id"')))
     const cursor = /^"(?:cursor|message_id)":"([^"]+)"/.exec(tail.slice(Math.max(0, tail.lastIndexOf('"cursor"'))))?.[1]
