@@ -208,7 +208,8 @@ const checkClusters = (answers: Survey): readonly Finding[] => {
 
 /** Checks each node that some report names, by its own report if there is one. */
 const checkNodes = (reports: readonly Report[], answers: Survey): readonly Finding[] => {
-  // Of several accounts of a node, the first one counts. Gossip does not always carry the URL of a dead node.
+  // Several reports may describe the same node, and the first description counts. They are also matched by id, because
+  // gossip does not always carry the URL of a dead node.
   const all = reports.flatMap(nodesNamedBy)
   const nodes = all.filter(
     (node) => node === all.find(({ id, name, url }) => id === node.id || (name === node.name && url === node.url)),

@@ -135,12 +135,21 @@ test('a large node moves no faster than the others can take its clients', (t) =>
   t.end()
 })
 
-test('a client that carries many connections from node to node cannot keep the others moving', (t) => {
-  const crowd = new Crowd([1000, 1000, 1000], roundRobin())
-  let calls = 0
-  const hopping = (): number => (calls++ % 3 === Math.floor(calls / 120) % 3 ? 1500 : 0)
-  crowd.run(1200, hopping)
-  const moves = crowd.run(600, hopping)
-  t.ok(moves < 15_000, `${moves} in ten minutes`)
-  t.end()
-})
+const attacks = [
+  { proxy: 'least connections', route: leastConnections, connections: 3000, staySeconds: 15 },
+  { proxy: 'round robin', route: roundRobin(), connections: 1500, staySeconds: 40 },
+]
+
+for (const { proxy, route, connections, staySeconds } of attacks)
+  test(`a client that carries many connections from node to node cannot keep the others moving: ${proxy}`, (t) => {
+    const { shares, halfLifeMs } = balancerLimits.allowance
+    const crowd = new Crowd([1000, 1000, 1000], route)
+    let calls = 0
+    const hopping = (): number => (calls++ % 3 === Math.floor(calls / (3 * staySeconds)) % 3 ? connections : 0)
+    crowd.run(1200, hopping)
+    // A node that has spent its whole allowance regains it at a rate of ln 2 times the allowance in one half-life.
+    const regained = Math.LN2 * shares * (crowd.clients.length + connections)
+    const moves = crowd.run(halfLifeMs / 1000, hopping)
+    t.ok(moves <= regained, `${moves} moves in one half-life, of ${Math.round(regained)} that the allowance permits`)
+    t.end()
+  })

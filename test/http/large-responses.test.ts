@@ -1,5 +1,7 @@
+import { once } from 'node:events'
 import { test } from 'tap'
 import type { Answer } from '../../src/core/protocol.js'
+import { StreamingNode } from '../support/streaming-node.js'
 import { TestServer } from '../support/test-server.js'
 
 const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
@@ -32,4 +34,18 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
   connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes / 2)
   t.match(await stage.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
   t.equal(stage.bus.polls.length, 1)
+})
+
+test('a stream waits while its client leaves too much unread elsewhere, and then gets every message', async (t) => {
+  const stage = await StreamingNode.set(t)
+  const { connections, context } = stage.node.http.server
+  const socket = stage.socket('?channel=a')
+  await socket.frames.nth(0)
+  connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes)
+  for (const n of [1, 2]) await stage.publish('a', { n })
+  socket.ws.ping()
+  await once(socket.ws, 'pong')
+  t.equal(socket.frames.items.length, 1, 'nothing was written before the pong')
+  connections.unsent.add('127.0.0.1', -context.options.outboundTotalBytes)
+  t.match((await socket.frames.first(3)).slice(1), [{ message: { n: 1 } }, { message: { n: 2 } }])
 })

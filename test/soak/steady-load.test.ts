@@ -3,8 +3,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { build, type Histogram } from 'hdr-histogram-js'
 import tap, { test } from 'tap'
+import { createNetwork } from '../../bench/network.js'
+import { Client } from '../../src/client/client.js'
 import { outboxLimits } from '../../src/client/core/outbox.js'
-import { connect } from '../../src/client/index.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 
@@ -31,8 +32,10 @@ test('a steady load neither fills the memory nor loses a message', { timeout: du
   process.env['NODE_OPTIONS'] = '--max-old-space-size=512 --max-semi-space-size=2'
   const cluster = await TestProcesses.launch(3, ['--retention-seconds', `${periodMs / 1000}`])
   t.teardown(() => cluster.stop())
+  // With `ws` and `fetch`, 1,000 clients would fill the core of this process, and its delay would pass for that of the nodes.
+  const network = createNetwork(() => {})
   const open = () => {
-    const client = connect({ servers: cluster.urls })
+    const client = new Client({ servers: cluster.urls }, network)
     t.teardown(() => client.close())
     return client
   }

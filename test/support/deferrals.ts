@@ -4,21 +4,25 @@ import type { Effect, Input, Poll, Subscriber } from '../../src/core/protocol.js
 export class Deferrals {
   /** The poll with which each subscriber would continue. */
   readonly #polls = new WeakMap<Subscriber, Poll>()
+  readonly #subscribed = new WeakSet<Subscriber>()
 
   /** Watches a step, and returns the polls that must be sent again. */
   take(input: Input, effects: readonly Effect[]): Poll[] {
     if (input.type === 'poll') this.#polls.set(input.subscriber, input)
+    if (input.type === 'poll') this.#subscribed.delete(input.subscriber)
     if (input.type === 'cancel') this.#polls.delete(input.subscriber)
     for (const effect of effects) {
       if (effect.type === 'subscribed') this.#advance(effect.subscriber, effect.cursor)
+      if (effect.type === 'subscribed') this.#subscribed.add(effect.subscriber)
       if (effect.type === 'push') for (const each of effect.subscribers) this.#advance(each, effect.answer.cursor)
     }
     return effects.flatMap((effect) =>
       effect.type !== 'deferred'
         ? []
         : effect.subscribers.flatMap((each) => {
-            // A stream continues from the last cursor that it has written.
-            if (!this.#polls.get(each)?.isStream) this.#advance(each, effect.cursor)
+            // As in `Stream.settle`, a stream takes this cursor only if it has been told that it is subscribed.
+            const isCurrent = this.#subscribed.delete(each)
+            if (isCurrent || !this.#polls.get(each)?.isStream) this.#advance(each, effect.cursor)
             return this.#polls.get(each) ?? []
           }),
     )

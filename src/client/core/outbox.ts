@@ -46,7 +46,7 @@ export interface Publish {
 
 interface Item {
   readonly publish: Publish
-  /** The key of the application, or one that names the number of a former producer. */
+  /** The application's idempotency key, or the key that `#retireProducer` has made of the message's sequence number. */
   key: string | undefined
   /** Its number among the messages of the current producer, once it was sent. */
   number: number | undefined

@@ -1,0 +1,61 @@
+// A large site with default options: the budgets that restrain a hostile subject must refuse none of its ordinary users.
+import { setTimeout as sleep } from 'node:timers/promises'
+import tap, { test } from 'tap'
+import { signToken } from '../../src/auth/sign-token.js'
+import { connect } from '../../src/client/index.js'
+import { TestProcesses } from '../support/node-processes.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(900_000)
+
+const secret = 'a secret that signs the tokens of this test'
+const users = 10_000
+const subscriptionsPerUser = 20
+const roomsPerUser = 5
+const usersPerRoom = 5
+/** Users that log in at the same moment. */
+const wave = 50
+
+test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', { timeout: 890_000 }, async (t) => {
+  // All users of this test share one address, as they would behind a proxy.
+  const flags = ['--auth', 'jwt', '--trust-proxy', '127.0.0.0/8']
+  const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret })
+  t.teardown(() => cluster.stop())
+  const errors: string[] = []
+  const open = (token: string, server: number) => {
+    const servers = [cluster.urls[server % cluster.urls.length] ?? '']
+    const client = connect({ servers, token, discover: false, onError: (error) => errors.push(error.message) })
+    t.teardown(() => client.close())
+    return client
+  }
+
+  let received = 0
+  const logIn = async (user: number): Promise<unknown> => {
+    const sub = `user${user}`
+    const client = open(
+      await signToken({ sub, subscribe: [`${sub}:*`, 'presence:*'], publish: ['presence:*'] }, secret),
+      user,
+    )
+    const subscriptions = Array.from({ length: subscriptionsPerUser }, (_, i) =>
+      client.subscribe(`${sub}:${i}`, () => received++),
+    )
+    const rooms = Array.from({ length: roomsPerUser }, (_, i) =>
+      client.presence(`room${i}:${Math.floor(user / usersPerRoom)}`, { member: sub }),
+    )
+    return Promise.all([...subscriptions, ...rooms].map(({ ready }) => ready))
+  }
+  for (let first = 0; first < users; first += wave)
+    await Promise.all(Array.from({ length: wave }, (_, i) => logIn(first + i)))
+
+  // Long enough for the nodes to renew every lease.
+  await sleep(30_000)
+  const backend = open(await signToken({ sub: 'backend', publish: ['*'] }, secret), 0)
+  await Promise.all(Array.from({ length: users }, (_, user) => backend.publish(`user${user}:0`, {})))
+  await until('every user has a message', () => received >= users, 60_000)
+  t.same([errors.slice(0, 3), received], [[], users])
+  for (const node of cluster.nodes) {
+    const { counters = {}, gauges = {} } = (await node.status()) ?? {}
+    const reached = Object.entries(counters).filter(([name, count]) => name.startsWith('limit_') && count > 0)
+    t.same(reached, [], `${node.name} has reached no limit, with ${(gauges['resident_bytes'] ?? 0) >> 20} MiB`)
+  }
+})
