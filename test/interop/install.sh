@@ -40,7 +40,7 @@ if [ ${#names[@]} -gt 0 ]; then
   [ ${#names[@]} -eq 0 ] || fail "still missing: ${names[*]}"
 fi
 
-# Debian 12 has an old Caddy and no Traefik. The copy of the list tells which versions are installed.
+# Debian 12 has an old Caddy, no Traefik and only one Python. The copy of the list tells which versions are installed.
 if ! cmp -s conda-packages conda/installed; then
   mapfile -t names < <(grep '^[a-z]' conda-packages)
   command -v micromamba >/dev/null || fail "install micromamba, which fetches ${names[*]} from conda-forge"

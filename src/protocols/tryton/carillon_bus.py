@@ -1,6 +1,7 @@
 """trytond's bus on a cluster of Carillon nodes.
 
-In trytond.conf, with this file and the module `carillon` on PYTHONPATH:
+In trytond.conf, with this file, the package `carillon` and urllib3 on
+PYTHONPATH:
 
     [bus]
     class = carillon_bus.CarillonBus

@@ -21,7 +21,7 @@ const allowed = [
   /^dist\/page\/report\.css$/,
   /^src\/protocols\/tryton\/carillon_bus\.py$/,
   /^src\/python\/pyproject\.toml$/,
-  /^src\/python\/carillon\/__init__\.py$/,
+  /^src\/python\/carillon\/\w+\.py$/,
   /^src\/python\/carillon\/py\.typed$/,
   /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,

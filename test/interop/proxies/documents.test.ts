@@ -21,7 +21,7 @@ test('the documents show the proxies as they are tested', (t) => {
 
 test('the document names the versions that are tested', (t) => {
   const text = readText('docs/proxies.md').toLowerCase()
-  for (const [line, name, version] of readText('test/interop/conda-packages').matchAll(/^(\w+)=(.+)$/gm))
+  for (const [line, name, version] of readText('test/interop/conda-packages').matchAll(/^(caddy|traefik)=(.+)$/gm))
     t.ok(text.includes(`${name} ${version}`), line)
   t.end()
 })

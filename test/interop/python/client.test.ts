@@ -1,14 +1,21 @@
-import { test } from 'tap'
+import tap, { test } from 'tap'
 import { Authority } from '../../support/certificates.js'
-import { runCases, startSite } from './python.js'
+import { clients, pythons, runCases, startSite } from './python.js'
 
-test('the Python client with real nodes', async (t) => {
-  const { cluster, env } = await startSite(t, ['--retention-count', '5', '--presence-grace', '1'])
-  await runCases(t, 'with_nodes.py', { ...env, PIDS: cluster.nodes.map(({ pid }) => pid).join(',') })
-})
+// The cases spend most of their time waiting.
+tap.jobs = 3
 
-test('the Python client with servers that misbehave', async (t) => {
-  const authority = new Authority(t.testdir({}), 'ca')
-  const { cert, key } = authority.issue('node', ['127.0.0.1'])
-  await runCases(t, 'with_fakes.py', { CA: authority.file, CERT: cert, KEY: key })
-})
+for (const [origin, findPython] of Object.entries(pythons))
+  for (const CLIENT of clients) {
+    test(`the ${CLIENT} client with real nodes, on the Python of ${origin}`, async (t) => {
+      const { cluster, env } = await startSite(t, ['--retention-count', '5', '--presence-grace', '1'])
+      const PIDS = cluster.nodes.map(({ pid }) => pid).join(',')
+      await runCases(t, findPython(), 'with_nodes.py', { ...env, PIDS, CLIENT })
+    })
+
+    test(`the ${CLIENT} client with servers that misbehave, on the Python of ${origin}`, async (t) => {
+      const authority = new Authority(t.testdir({}), 'ca')
+      const { cert, key } = authority.issue('node', ['127.0.0.1'])
+      await runCases(t, findPython(), 'with_fakes.py', { CA: authority.file, CERT: cert, KEY: key, CLIENT })
+    })
+  }

@@ -6,6 +6,7 @@ import sys
 import threading
 
 import carillon
+from either import Client
 
 calls = itertools.count(1)
 
@@ -39,5 +40,5 @@ def subscribe(start, count='0'):
     say({'cursor': subscription.cursor})
 
 
-client = carillon.Client(os.environ['SERVERS'], token=token, poll_wait=1)
+client = Client(os.environ['SERVERS'], token=token, poll_wait=1)
 {'publish': publish, 'subscribe': subscribe}[sys.argv[1]](*sys.argv[2:])

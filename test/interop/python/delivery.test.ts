@@ -1,7 +1,7 @@
-import { test } from 'tap'
+import tap, { type Test, test } from 'tap'
 import { until } from '../../support/until.js'
 import type { PythonScript } from '../tryton/python-script.js'
-import { startScript, startSite } from './python.js'
+import { clients, startScript, startSite } from './python.js'
 
 /** The events that a subscriber has printed: the lines between `subscribed` and its cursor. */
 const eventsOf = ({ lines }: PythonScript): unknown[] => lines.slice(1, -1)
@@ -9,12 +9,12 @@ const eventsOf = ({ lines }: PythonScript): unknown[] => lines.slice(1, -1)
 const failuresAt = ({ stderr }: PythonScript, url: string): number =>
   stderr.split('\n').filter((line) => line.includes(`${url} failed: no response in time`)).length
 
-test('subscribers get every message once and in order while nodes fail and tokens expire', async (t) => {
+const checkDelivery = async (t: Test, CLIENT: string): Promise<void> => {
   const { cluster, env } = await startSite(t)
   const [first, second, third] = cluster.nodes
   if (!first || !second || !third) throw new Error('three nodes are needed')
   const start = (args: readonly string[], urls = cluster.urls): PythonScript =>
-    startScript(t, 'delivery.py', args, { ...env, SERVERS: urls.join(',') })
+    startScript(t, 'delivery.py', args, { ...env, CLIENT, SERVERS: urls.join(',') })
 
   // Each subscriber starts at another node.
   const subscribers = cluster.urls.map((_, i, urls) =>
@@ -59,4 +59,10 @@ test('subscribers get every message once and in order while nodes fail and token
   const resumed = start(['subscribe', cursor, `${total - 25}`], [third.url])
   await resumed.says(total - 25 + 2)
   t.same([...eventsOf(stopsEarly), ...eventsOf(resumed)], ids, 'a new process resumes from a cursor at another node')
-})
+}
+
+tap.jobs = 2
+
+for (const client of clients)
+  test(`${client}: each message comes once and in order while nodes fail and tokens expire`, (t) =>
+    checkDelivery(t, client))

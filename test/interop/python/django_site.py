@@ -1,6 +1,7 @@
 """Uses the two Django recipes of docs/python.md, which the test saves as views.py and publishing.py."""
 import contextlib
 import types
+import uuid
 
 import django
 from django.conf import settings
@@ -35,7 +36,8 @@ with contextlib.suppress(KeyError), transaction.atomic():
     raise KeyError
 with transaction.atomic():
     publish_on_commit('', {'text': 'refused'})
-    publish_on_commit('user:7', {'text': 'after the commit'})
+    publish_on_commit('user:7', {'text': object()})
+    publish_on_commit('user:7', {'text': 'after the commit', 'id': uuid.uuid4()})
     bus.publish('user:7', {'text': 'before the commit'})
 for _ in range(2):
     print(next(subscription).message['text'])

@@ -15,6 +15,7 @@ const files = [
   'publish.py',
   'again.py',
   'subscribe.py',
+  'keep_alive.py',
   'history.py',
   'presence.py',
   'signed.py',
@@ -42,7 +43,7 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     // pip writes into the folder that it builds.
     cpSync(source, join(folder, 'src/python'), { recursive: true })
     const command = readFileSync(join(folder, 'install.sh'), 'utf8').trim()
-    await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --target installed`], options)
+    await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --no-deps --target installed`], options)
     const { version } = JSON.parse(readText('package.json'))
     t.same(
       readdirSync(installed).sort(),
@@ -50,10 +51,15 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
       'with the version of the nodes',
     )
     t.ok(readdirSync(join(installed, 'carillon')).includes('py.typed'))
+    const metadata = readFileSync(join(installed, `carillon-${version}.dist-info/METADATA`), 'utf8')
+    t.match(metadata, /^Requires-Dist: urllib3.*\n(.*\n)*Requires-Dist: aiohttp.*extra == .asyncio/m)
+    const imports = 'import carillon, sys; print("aiohttp" in sys.modules)'
+    t.match(await run(requirePackage('python3'), ['-c', imports], options), { stdout: 'False' }, 'aiohttp is optional')
   })
 
   await t.test('the module and a program that uses it pass mypy --strict', async (t) => {
     const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'history.py', 'presence.py', 'signed.py']
+    programs.push('keep_alive.py', 'with_asyncio.py')
     const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
     t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })
@@ -81,6 +87,7 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     t.match(await subscribe(19), /^(orders 18\n)?orders 19\n$/)
   })
 
+  t.equal((await python('keep_alive.py')).stdout, 'nothing yet\n')
   t.equal((await python('history.py')).stdout, 'sensor:1 21\n')
   t.equal((await python('presence.py')).stdout, '0 {}\n')
   await t.resolves(python('signed.py'), 'a backend signs its own token')

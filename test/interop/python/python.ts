@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
-import { requirePackage } from '../debian.js'
+import { requireConda, requirePackage } from '../debian.js'
 import { PythonScript } from '../tryton/python-script.js'
 
 export const run = promisify(execFile)
@@ -42,10 +42,16 @@ export const startScript = (t: Test, name: string, args: readonly string[], env:
   return script
 }
 
+/** Debian has Python 3.11, urllib3 1.26 and aiohttp 3.8. The other one is Python 3.8, urllib3 2 and aiohttp 3.10. */
+export const pythons = { Debian: () => requirePackage('python3'), 'conda-forge': () => requireConda('python') }
+
+/** The values of the variable `CLIENT`, by which `either.py` chooses what the scripts test. */
+export const clients = ['blocking', 'asyncio'] as const
+
 /** Runs a file of `unittest` cases, and reports each case. */
-export const runCases = async (t: Test, name: string, env: NodeJS.ProcessEnv): Promise<void> => {
+export const runCases = async (t: Test, python: string, name: string, env: NodeJS.ProcessEnv): Promise<void> => {
   const args = ['-B', '-Wignore', fromRoot('test/interop/python', name), '--verbose']
-  const { stderr } = await run(requirePackage('python3'), args, { env: { ...process.env, ...env, PYTHONPATH: source } })
+  const { stderr } = await run(python, args, { env: { ...process.env, ...env, PYTHONPATH: source }, timeout: 150_000 })
   for (const [, title = '', result] of stderr.matchAll(/^test_(\w+) .* \.\.\. (.*)$/gm))
     t.equal(result, 'ok', title.replaceAll('_', ' '))
   t.match(stderr, /^Ran [1-9]\d* tests/m)

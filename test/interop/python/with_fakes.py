@@ -5,6 +5,7 @@ import http.server
 import json
 import logging
 import os
+import select
 import socket
 import ssl
 import threading
@@ -13,6 +14,7 @@ import unittest
 from unittest import mock
 
 import carillon
+from either import IS_ASYNC, Client, only
 
 logging.getLogger('carillon').addHandler(logging.NullHandler())
 
@@ -43,7 +45,12 @@ def drip(handler):
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         server = self.server
-        server.requests.append(json.loads(self.rfile.read(int(self.headers['Content-Length']))))
+        body, size = b'', int(self.headers['Content-Length'])
+        while len(body) < size and (piece := self.rfile.read(min(size - len(body), 4000))):
+            body += piece
+            time.sleep(server.read_pause)
+        server.requests.append(json.loads(body))
+        server.handlers.append(self)
         response = server.responses[min(len(server.requests), len(server.responses)) - 1]
         if callable(response):
             return response(self)
@@ -54,23 +61,42 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body.encode())
 
+    def do_CONNECT(self):
+        self.server.handlers.append(self)
+        host, port = self.path.split(':')
+        with socket.create_connection((host, port)) as target, contextlib.suppress(OSError):
+            self.wfile.write(b'HTTP/1.1 200 OK\r\n\r\n')
+            ends = {self.connection: target, target: self.connection}
+            while data := (source := select.select(ends, [], [])[0][0]).recv(65536):
+                ends[source].sendall(data)
+
 
 class Server(http.server.ThreadingHTTPServer):
     """Gives these responses one after the other, and then repeats the last."""
 
-    def __init__(self, *responses, tls=None):
+    def __init__(self, *responses, tls=None, read_pause=0):
         super().__init__(('127.0.0.1', 0), Handler)
-        self.responses, self.requests = responses, []
+        self.responses, self.requests, self.handlers, self.read_pause = responses, [], [], read_pause
         self.url = f'{"https" if tls else "http"}://127.0.0.1:{self.server_port}'
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
+    def handle_error(self, request, address):
+        """A client that has gone away is no error here."""
+
+
+def create_tls():
+    """Returns the context of a server, and that of a client which trusts it."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(os.environ['CERT'], os.environ['KEY'])
+    return tls, ssl.create_default_context(cafile=os.environ['CA'])
+
 
 def connect(*servers, **options):
     """The first publish tries the servers in the given order."""
     with mock.patch('random.shuffle', lambda urls: urls.insert(0, urls.pop())):
-        return carillon.Client([server.url for server in servers], **options)
+        return Client([server.url for server in servers], **options)
 
 
 def attempts(*servers):
@@ -89,7 +115,7 @@ class Failover(unittest.TestCase):
     def test_new_clients_begin_at_different_servers(self):
         servers = Server(STORED), Server(STORED)
         for _ in range(40):
-            carillon.Client([server.url for server in servers]).publish('a', {})
+            Client([server.url for server in servers]).publish('a', {})
         self.assertNotIn(0, attempts(*servers))
 
     def test_responses_that_are_not_from_a_node_lead_to_the_next_server(self):
@@ -138,8 +164,9 @@ class Failover(unittest.TestCase):
         with socket.socket() as unused:
             unused.bind(('127.0.0.1', 0))
             down = f'http://127.0.0.1:{unused.getsockname()[1]}'
-            client = carillon.Client([down, Server(error(503, 'draining')).url])
-            self.assertRaisesRegex(carillon.UnreachableError, '(?=.*refused)(?=.*the text)', client.publish, 'a', {}, timeout=0)
+            client = Client([down, Server(error(503, 'draining')).url])
+            self.assertRaisesRegex(carillon.UnreachableError, '(?=.*Errno 111|.*Connect call)(?=.*the text)',
+                                   client.publish, 'a', {}, timeout=0)
 
     def test_retry_after_holds_for_one_node_and_a_rate_limit_for_all(self):
         busy, node = Server(error(503, 'overloaded', ('Retry-After', '60'))), Server(cut, cut, STORED)
@@ -150,13 +177,92 @@ class Failover(unittest.TestCase):
         self.assertEqual(attempts(limited, node), [1, 0])
 
     def test_tls_checks_the_certificate(self):
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(os.environ['CERT'], os.environ['KEY'])
+        tls, trusting = create_tls()
         node = Server(STORED, tls=tls)
         self.assertRaisesRegex(carillon.UnreachableError, 'certificate', connect(node).publish, 'a', {}, timeout=0)
-        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        trusting.load_verify_locations(os.environ['CA'])
         connect(node, ssl_context=trusting).publish('a', {'text': 'x' * 900_000})
+        misnamed = Client(node.url.replace('127.0.0.1', 'localhost'), ssl_context=trusting)
+        self.assertRaisesRegex(carillon.UnreachableError, 'certificate', misnamed.publish, 'a', {}, timeout=0)
+
+
+class Lines(unittest.TestCase):
+    def test_a_large_message_goes_up_a_slow_line_in_one_attempt(self):
+        node = Server(STORED, read_pause=0.025)
+        connect(node, attempt_timeout=1).publish('a', {'text': 'x' * 400_000})
+        self.assertEqual(attempts(node), [1])
+
+    def test_a_large_message_comes_down_a_slow_line_despite_short_time_limits(self):
+        message = {'channel': 'a', 'message': {'message_id': 'd', 'text': 'x' * 400_000}}
+        frames = [{'type': 'message', 'subscription': 0, **message}, {'type': 'heartbeat', 'subscription': 0, 'cursor': 'd'}]
+        page = json.dumps({'frames': frames} if IS_ASYNC else {'messages': [message], 'cursor': 'd'}).encode()
+
+        def slowly(handler):
+            handler.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n')
+            for start in range(0, len(page), 4000):
+                handler.wfile.write(page[start:start + 4000])
+                time.sleep(0.025)
+
+        event = None
+        with connect(Server(EMPTY, slowly, hang), attempt_timeout=1, poll_wait=0.1).subscribe('a') as subscription:
+            for _ in range(200):
+                with contextlib.suppress(TimeoutError):
+                    event = event or subscription.get(0.1)
+        self.assertEqual(event.id, 'd')
+
+    def test_a_silent_address_gives_way_to_the_next_one_of_its_name(self):
+        node, resolve = Server(STORED), socket.getaddrinfo
+        # A listener whose queue is full drops further attempts to connect.
+        with socket.create_server(('127.0.0.2', node.server_port), backlog=0) as silent, \
+                socket.create_connection(silent.getsockname()):
+            for addresses, options, timeout in (['127.0.0.2', '127.0.0.1'], {'attempt_timeout': 0.5}, 20), \
+                                               (['127.0.0.2', '127.0.0.1'], {}, 3), (['127.0.0.2'], {}, 1):
+                def fake(host, *args, **more):
+                    return [each for address in addresses for each in resolve(address, *args, **more)]
+
+                with mock.patch('socket.getaddrinfo', fake):
+                    client = Client(f'http://bus.test:{node.server_port}', **options)
+                    if len(addresses) == 1:
+                        self.assertRaises(carillon.UnreachableError, client.publish, 'a', {}, timeout=timeout)
+                    else:
+                        client.publish('a', {}, timeout=timeout)
+
+    def test_a_handshake_that_hangs_has_sent_nothing(self):
+        with socket.create_server(('127.0.0.1', 0)) as mute:
+            client = Client(f'https://127.0.0.1:{mute.getsockname()[1]}')
+            self.assertRaises(carillon.UnreachableError, client.publish, 'a', {}, timeout=0.5)
+
+    def test_publishes_share_a_connection(self):
+        def keep_alive(handler):
+            handler.close_connection = False
+            handler.wfile.write(f'HTTP/1.1 200 OK\r\nContent-Length: {len(STORED[1])}\r\n\r\n{STORED[1]}'.encode())
+
+        node = Server(keep_alive)
+        client = connect(node)
+        for _ in range(50):
+            client.publish('a', {})
+        self.assertEqual(len(set(node.handlers)), 1)
+        client.close()
+        client.publish('a', {})
+        self.assertEqual(len(set(node.handlers)), 2)
+
+    def test_a_permanent_redirect_is_a_refusal_that_names_the_new_url(self):
+        client = connect(Server((308, '', ('Location', 'https://bus.test/main/bus/publish'))))
+        self.assertRaisesRegex(carillon.RefusedError, 'https://bus.test', client.publish, 'a', {})
+        client = connect(Server((302, '', ('Location', '/login'))))
+        self.assertRaisesRegex(carillon.UnreachableError, '/login', client.publish, 'a', {}, timeout=0)
+
+    def test_the_environment_names_a_proxy_and_its_exceptions(self):
+        tls, trusting = create_tls()
+        proxy, node, secure = Server(STORED), Server(STORED), Server(STORED, tls=tls)
+        address = proxy.url.replace('//', '//ann:p%40ss@')
+        with mock.patch.dict(os.environ, HTTP_PROXY=address, HTTPS_PROXY=address):
+            connect(node).publish('a', {})
+            connect(secure, ssl_context=trusting).publish('a', {})
+            with mock.patch.dict(os.environ, NO_PROXY='127.0.0.1'):
+                connect(node).publish('a', {})
+        self.assertEqual([(each.path, each.headers['Proxy-Authorization']) for each in proxy.handlers],
+                         [(path, 'Basic YW5uOnBAc3M=') for path in (f'{node.url}/main/bus/publish', secure.url[8:])])
+        self.assertEqual(attempts(node, secure), [1, 1])
 
 
 class Arguments(unittest.TestCase):
@@ -167,9 +273,18 @@ class Arguments(unittest.TestCase):
         self.assertEqual(connect(node).publish_batch([]), [])
         self.assertEqual(node.requests, [])
 
+    def test_the_encoder_also_writes_the_info_of_a_member(self):
+        node = Server(EMPTY, hang)
+        connect(node, dumps=lambda value: json.dumps(value, default=list)).presence('a', 'ann', {'tags': {1}}).close()
+        self.assertEqual(node.requests[0]['info'], {'tags': [1]})
+
     def test_servers_are_urls(self):
         for servers in [], '', 'localhost:7400', ['http://a:port']:
-            self.assertRaises(ValueError, carillon.Client, servers)
+            self.assertRaises(ValueError, Client, servers)
+
+    def test_a_password_in_a_url_is_refused_and_not_repeated(self):
+        for url in 'http://ann:hunter2@a:7400', 'http://ann:hunter2/x@a', 'http://ann:hunter2,x@a':
+            self.assertRaisesRegex(ValueError, '^(?!.*hunter2).*password', Client, url)
 
 
 class Tokens(unittest.TestCase):
@@ -196,6 +311,7 @@ class Subscriptions(unittest.TestCase):
             threading.Timer(0.2, subscription.close).start()
             self.assertEqual((list(subscription), subscription.cursor), ([], 'c'))
 
+    @only('blocking')
     def test_retries_are_logged_and_keep_the_cursor(self):
         page = '{"messages":[{"channel":"a","message":{"message_id":"d","n":%s}}],"cursor":"d"}' % ('9' * 5000)
         node = Server(EMPTY, (502, ''), (200, page[:50]), (200, page))
@@ -204,6 +320,19 @@ class Subscriptions(unittest.TestCase):
         self.assertEqual(len(logs.output), 2)
         self.assertEqual([request['cursor'] for request in node.requests], ['now', 'c', 'c', 'c'])
 
+    @only('asyncio')
+    def test_a_node_that_drains_hands_the_shared_poll_to_the_next_server(self):
+        def frames(*each):
+            return 200, json.dumps({'frames': [{'subscription': 0, **frame} for frame in each]})
+
+        message = {'type': 'message', 'channel': 'a', 'message': {'message_id': 'd'}}
+        node = Server(frames(message, {'type': 'heartbeat', 'cursor': 'd'}), hang)
+        draining = Server(EMPTY, frames({'type': 'error', 'error': {'code': 'draining'}}))
+        with connect(node, draining).subscribe('a') as subscription:
+            self.assertEqual(next(subscription).id, 'd')
+        self.assertEqual(node.requests[0]['subscriptions'], [{'channels': ['a'], 'subscription': 0, 'from': 'c'}])
+
+    @only('blocking')
     def test_presence_compares_lists_and_starts_again_after_a_gap(self):
         def page(count, *ids):
             room = {'count': count, **({'members': [{'id': each} for each in ids]} if ids else {})}

@@ -1,5 +1,8 @@
 """The module with three real nodes that keep five messages of a channel."""
+import asyncio
 import base64
+import datetime
+import functools
 import json
 import logging
 import os
@@ -8,10 +11,13 @@ import signal
 import threading
 import time
 import unittest
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
 import carillon
+from carillon.aio import AsyncClient
+from either import Client, only
 
 SERVERS = os.environ['SERVERS'].split(',')
 PIDS = [int(pid) for pid in os.environ['PIDS'].split(',')]
@@ -26,7 +32,7 @@ def numbers(subscription, count):
     return [event.message['n'] for event in islice(subscription, count)]
 
 
-client = carillon.Client(SERVERS, token=sign())
+client = Client(SERVERS, token=sign())
 
 
 class Publish(unittest.TestCase):
@@ -41,8 +47,8 @@ class Publish(unittest.TestCase):
 
     def test_a_refusal_has_the_code_and_text_of_the_node(self):
         client.publish('refused', {'n': 1}, key='used')
-        narrow = carillon.Client(SERVERS, token=sign(['other']))
-        forged = carillon.Client(SERVERS, token=carillon.sign_token({}, 'another secret'))
+        narrow = Client(SERVERS, token=sign(['other']))
+        forged = Client(SERVERS, token=carillon.sign_token({}, 'another secret'))
         for call, code, status, text in [
             (lambda: client.publish('', {}), 'bad_channel', 400, 'channel'),
             (lambda: client.publish('refused', {'n': 2}, key='used'), 'key_conflict', 409, 'key'),
@@ -53,8 +59,22 @@ class Publish(unittest.TestCase):
         ]:
             with self.assertRaisesRegex(carillon.RefusedError, f'refused: .*{text}') as caught:
                 call()
-            error = pickle.loads(pickle.dumps(caught.exception))
-            self.assertEqual((error.code, error.status), (code, status))
+            # Celery's JSON results keep only the class of an error and its `args`.
+            from_json = carillon.RefusedError(*json.loads(json.dumps(caught.exception.args)))
+            for error in pickle.loads(pickle.dumps(caught.exception)), from_json:
+                self.assertEqual((error.code, error.status, error.key, str(error)),
+                                 (code, status, caught.exception.key, str(caught.exception)))
+
+    def test_the_program_gives_its_encoder_and_a_traceparent(self):
+        message = {'id': uuid.UUID(int=1), 'day': datetime.date(2026, 1, 2)}
+        trace = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
+        as_text = functools.partial(json.dumps, default=str, indent=2)
+        subscription = client.subscribe('encoded')
+        for dumps in as_text, lambda value: as_text(value).encode():
+            Client(SERVERS, token=sign(), dumps=dumps).publish('encoded', message, traceparent=trace)
+            event = next(subscription)
+            self.assertEqual((event.message['id'], event.message['day'], event.traceparent),
+                             (str(message['id']), '2026-01-02', trace))
 
     def test_too_few_copies_means_not_stored(self):
         with self.assertRaises(carillon.UnreachableError) as caught:
@@ -66,7 +86,7 @@ class Publish(unittest.TestCase):
         os.kill(PIDS[0], signal.SIGSTOP)
         try:
             with self.assertRaises(carillon.UnknownOutcomeError) as caught:
-                carillon.Client(SERVERS[0], token=sign()).publish('unknown', {'n': 1}, timeout=0.5)
+                Client(SERVERS[0], token=sign()).publish('unknown', {'n': 1}, timeout=0.5)
         finally:
             os.kill(PIDS[0], signal.SIGCONT)
         client.publish('unknown', {'n': 1}, key=caught.exception.key)
@@ -75,11 +95,12 @@ class Publish(unittest.TestCase):
 
     def test_threads_share_one_token(self):
         tokens = []
-        shared = carillon.Client(SERVERS, token=lambda: tokens.append(sign()) or tokens[-1])
+        shared = Client(SERVERS, token=lambda: tokens.append(sign()) or tokens[-1])
         with ThreadPoolExecutor(8) as pool:
             ids = set(pool.map(lambda n: shared.publish('threads', {'n': n}).message_id, range(80)))
         self.assertEqual((len(ids), len(tokens)), (80, 1))
 
+    @only('blocking')
     def test_a_fork_does_not_wait_for_a_thread_of_its_parent(self):
         parent, entered, release = os.getpid(), threading.Event(), threading.Event()
 
@@ -89,7 +110,7 @@ class Publish(unittest.TestCase):
                 release.wait()
             return sign()
 
-        shared = carillon.Client(SERVERS, token=token)
+        shared = Client(SERVERS, token=token)
         with ThreadPoolExecutor() as pool:
             pool.submit(shared.publish, 'fork', {})
             entered.wait()
@@ -127,14 +148,38 @@ class Subscribe(unittest.TestCase):
                 1 / (event.message['n'] - 2)
         self.assertEqual(numbers(client.subscribe('failed', subscription.cursor), 2), [2, 3])
 
+    def test_time_limits_that_pass_lose_and_repeat_nothing(self):
+        subscription = client.subscribe('limits')
+        for timeout in 0, 0.05, 0.05:
+            self.assertRaises(TimeoutError, subscription.get, timeout)
+        client.publish_batch(('limits', {'n': n}) for n in range(3))
+        self.assertEqual([subscription.get(30).message['n'], *numbers(subscription, 2)], [0, 1, 2])
+        self.assertRaises(TimeoutError, subscription.get, 0.3)
+        subscription.close()
+        self.assertIsNone(subscription.get(30))
+
+    @only('blocking')
+    def test_a_second_thread_gets_an_error_and_no_copy_of_the_messages(self):
+        async def main():
+            def take():
+                return asyncio.get_running_loop().run_in_executor(None, next, subscription, None)
+
+            with client.subscribe('two threads') as subscription:
+                with self.assertRaises(asyncio.TimeoutError):
+                    await asyncio.wait_for(take(), 0.5)
+                with self.assertRaisesRegex(RuntimeError, 'get.timeout'):
+                    await asyncio.wait_for(take(), 10)
+
+        asyncio.run(main())
+
     def test_a_subscription_raises_when_its_fixed_token_expires(self):
-        subscription = carillon.Client(SERVERS, token=sign(expires_in=3)).subscribe('quiet')
+        subscription = Client(SERVERS, token=sign(expires_in=3)).subscribe('quiet')
         for _ in range(2):
             self.assertRaisesRegex(carillon.RefusedError, 'expired', next, subscription)
 
 
 class Patterns(unittest.TestCase):
-    wide = carillon.Client(SERVERS, token=sign(patterns=True))
+    wide = Client(SERVERS, token=sign(patterns=True))
 
     def test_a_pattern_gives_several_pages_then_one_mark_then_new_channels(self):
         for first in (0, 600):
@@ -143,7 +188,7 @@ class Patterns(unittest.TestCase):
 
         def on_caught_up():
             seen.append('caught up')
-            client.publish('wide.new', {'n': 1200})
+            carillon.Client(SERVERS, token=sign()).publish('wide.new', {'n': 1200})
 
         for event in islice(self.wide.subscribe(patterns='wide.*', start='earliest', on_caught_up=on_caught_up), 1201):
             seen.append(event.message['n'])
@@ -174,7 +219,7 @@ class Presence(unittest.TestCase):
     def test_a_member_is_present_while_its_loop_runs(self):
         watcher = client.presence('room')
         self.assertEqual((next(watcher), watcher.count), (carillon.Change([], []), 0))
-        ann = carillon.Client(SERVERS[1], token=sign(sub='ann', info={'name': 'Ann'}))
+        ann = Client(SERVERS[1], token=sign(sub='ann', info={'name': 'Ann'}))
         with ThreadPoolExecutor() as pool, ann.presence('room', 'ann') as member:
             changes = pool.submit(list, member)
             self.assertEqual((next(watcher), watcher.members), (carillon.Change(['ann'], []), {'ann': {'name': 'Ann'}}))
@@ -191,13 +236,102 @@ class Tokens(unittest.TestCase):
         self.assertEqual(claims['exp'] - claims['iat'], 60)
         self.assertRaises(ValueError, carillon.sign_token, {}, b' \n')
 
+    def test_a_byte_order_mark_is_no_part_of_a_secret_or_a_token(self):
+        for secret in '\ufeff' + os.environ['SECRET'].strip(), b'\xef\xbb\xbf' + os.environ['SECRET'].encode():
+            Client(SERVERS, token='\ufeff' + carillon.sign_token({'publish': ['*']}, secret)).publish('mark', {})
+
+    def test_a_forbidden_channel_does_not_cost_a_good_token_while_its_issuer_is_down(self):
+        tokens = [sign(['allowed'])]
+        narrow = Client(SERVERS, token=tokens.pop)
+        self.assertRaises(carillon.RefusedError, narrow.subscribe, 'other')
+        narrow.publish('allowed', {})
+
     def test_a_refused_token_is_fetched_once_again(self):
         tokens = [sign(expires_in=-5), sign()]
-        carillon.Client(SERVERS, token=lambda: tokens.pop(0)).publish('tokens', {})
+        Client(SERVERS, token=lambda: tokens.pop(0)).publish('tokens', {})
         tokens = [sign(expires_in=-5)] * 3
         with self.assertRaisesRegex(carillon.RefusedError, 'expired'):
-            carillon.Client(SERVERS, token=lambda: tokens.pop(0)).publish('tokens', {})
+            Client(SERVERS, token=lambda: tokens.pop(0)).publish('tokens', {})
         self.assertEqual(len(tokens), 1)
+
+
+@only('asyncio')
+class Asyncio(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+        self.rights = ['*']
+
+        async def token():
+            return sign(self.rights, expires_in=3)
+
+        self.bus = AsyncClient(SERVERS, token=token)
+        self.addAsyncCleanup(self.bus.close)
+
+    async def test_many_subscriptions_share_few_connections_and_leave_room_for_publishes(self):
+        before = len(os.listdir('/proc/self/fd')), threading.active_count()
+        subscriptions = await asyncio.gather(*(self.bus.subscribe(f'many.{n}') for n in range(1100)))
+        waiting = asyncio.gather(*(each.get() for each in subscriptions))
+        await asyncio.gather(*(self.bus.publish(f'many.{n}', {'n': n}) for n in range(1100)))
+        self.assertEqual([event.message['n'] for event in await waiting], [*range(1100)])
+        self.assertLessEqual(len(os.listdir('/proc/self/fd')), before[0] + 3 * (16 + 2))
+        self.assertLessEqual(threading.active_count(), before[1])
+
+    async def test_cancelled_waits_lose_and_repeat_nothing(self):
+        async with self.bus.subscribe('cancelled') as subscription:
+            for n in range(40):
+                waiting = asyncio.ensure_future(subscription.__anext__())
+                publishing = asyncio.ensure_future(self.bus.publish('cancelled', {'n': n}))
+                await asyncio.sleep(n / 5000)
+                event = await (subscription.get() if waiting.cancel() else waiting)
+                self.assertEqual(event.message['n'], n)
+                await publishing
+
+    async def test_a_cancelled_publish_does_not_turn_the_next_one_into_a_duplicate(self):
+        for n in range(20):
+            cancelled = asyncio.ensure_future(self.bus.publish('abandoned', {}))
+            await asyncio.sleep(n / 5000)
+            cancelled.cancel()
+            await self.bus.publish(f'kept.{n}', {'n': n})
+        history = await self.bus.history([f'kept.{n}' for n in range(20)])
+        self.assertEqual([each.message['n'] for each in history.messages], [*range(20)])
+
+    async def test_a_subscription_that_loses_its_right_ends_alone(self):
+        kept, revoked = await self.bus.subscribe('kept'), await self.bus.subscribe('revoked')
+        self.rights = ['kept']
+        with self.assertRaisesRegex(carillon.RefusedError, 'revoked'):
+            await revoked.get()
+        await self.bus.publish('kept', {'n': 1})
+        self.assertEqual((await kept.get()).message['n'], 1)
+
+    async def test_a_subscription_that_nobody_reads_stops_growing_and_reports_its_gap(self):
+        idle, busy = await self.bus.subscribe('unread'), await self.bus.subscribe('unread')
+        for n in range(60):
+            await self.bus.publish('unread', {'n': n})
+            self.assertEqual((await busy.get()).message['n'], n)
+        events = [await idle.get() for _ in range(32 + 1 + 5)]
+        self.assertEqual([each.message['n'] if isinstance(each, carillon.Message) else 'gap' for each in events],
+                         [*range(32), 'gap', *range(55, 60)])
+
+    async def test_large_messages_reach_every_subscription(self):
+        subscriptions = [await self.bus.subscribe('large') for _ in range(6)]
+        await self.bus.publish('large', {'text': 'x' * 600_000})
+        for each in subscriptions:
+            self.assertEqual(len((await each.get()).message['text']), 600_000)
+
+    async def test_closing_the_client_ends_its_loops_and_its_tasks(self):
+        async def read():
+            return [event async for event in subscription]
+
+        before, subscription = asyncio.all_tasks(), await self.bus.subscribe('quiet')
+        reading = asyncio.ensure_future(read())
+        await asyncio.sleep(0.1)
+        await self.bus.close()
+        self.assertEqual((await reading, asyncio.all_tasks() - before), ([], set()))
+
+    async def test_a_token_function_that_hangs_cannot_outlast_the_time_limit(self):
+        async with AsyncClient(SERVERS, token=asyncio.Event().wait) as bus:
+            with self.assertRaisesRegex(carillon.UnreachableError, 'token'):
+                await bus.publish('a', {}, timeout=0.3)
 
 
 unittest.main()

@@ -1,0 +1,184 @@
+"""The blocking client, for programs with threads, processes or gevent."""
+from __future__ import annotations
+
+import math
+import socket
+import threading
+import time
+from typing import Any, Callable, Iterable, Sequence, TypeVar
+
+from ._base import BaseClient, BatchItem, Names, describe_channels, identify_process
+from ._failover import Call
+from ._json import JsonObject, encode
+from ._pools import STEP_SECONDS, Pools
+from ._readers import Event, EventReader, Item, Reader, RoomReader, read_history
+from ._types import Change, History, Published
+
+_Self = TypeVar('_Self', bound='_Iterator[Any]')
+
+
+class Client(BaseClient):
+    """A client for all threads of a process. It also works after a fork."""
+
+    def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_copies: int = 1,
+                *, ttl: float | None = None, traceparent: str | None = None) -> Published:
+        """Publish a message to at least `min_copies` nodes. It is delivered once, also with the same `key` again.
+
+        A message on several channels reaches each subscription once. Nobody receives it after `ttl`.
+        Raises RefusedError, UnreachableError or UnknownOutcomeError, or TypeError or ValueError if it is not JSON.
+        """
+        return self.publish_batch([(channel, message, key)], timeout, min_copies, ttl=ttl, traceparent=traceparent)[0]
+
+    def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
+                      ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
+        """Publish up to 1,000 `(channel, message)` or `(channel, message, key)`, all or none. Raises like publish()."""
+        call, read_results = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
+        return read_results(self._run(call)) if call else []
+
+    def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
+                  on_caught_up: Callable[[], object] | None = None) -> Subscription:
+        """Subscribe from `now`, `earliest`, `last`, `last:N` or a cursor. Returns when a node has confirmed that.
+
+        In `patterns`, `*` matches any characters. The loop calls `on_caught_up` once, after the events from the past.
+        Raises RefusedError, or UnreachableError after `timeout`. Later polls have no time limit.
+        """
+        return Subscription(describe_channels(channels, patterns), start, on_caught_up)._open(self, timeout)
+
+    def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
+                patterns: Names = ()) -> History:
+        """Return the kept messages up to now. Raises like subscribe(), and `timeout` applies to each page."""
+        interest = describe_channels(channels, patterns)
+        pages = [self._run(self._prepare_poll(interest, start, timeout))]
+        while pages[-1].get('more'):
+            pages.append(self._run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
+        return read_history(pages)
+
+    def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> Presence:
+        """Watch who is in a room, and be there as `member`. Returns with the first list. Raises like subscribe()."""
+        return Presence(self._describe_room(room, member, info))._open(self, timeout)
+
+    def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
+        """POST `body` to `/{database}/bus{path}` until a server responds with the members in `expect`.
+
+        A `timeout` of 0 tries each server once. A node may hold the request for `wait`.
+        """
+        self._servers.rotate()
+        return self._run(self._call(path, encode(body), expect, timeout, wait=wait))
+
+    def close(self) -> None:
+        """Close the idle connections. A later call opens new ones."""
+        self._resources.clear()
+
+    def _run(self, call: Call) -> JsonObject:
+        # A child must not share sockets with its parent, or wait for a lock that one of the parent's threads held.
+        # Once gevent has replaced the socket class, older sockets and locks would block all greenlets.
+        owner = identify_process(), socket.socket
+        pools: Pools
+        pools, token_lock = self._resources.get(owner) or self._resources.setdefault(
+            owner, (Pools(self._servers.proxies, self._ssl_context), threading.Lock()))
+        while (pause := call.plan()) is not None:
+            resume_at = time.monotonic() + pause
+            while (step := min(STEP_SECONDS, call.time_left(), resume_at - time.monotonic())) > 0:
+                time.sleep(step)
+            try:
+                self._renew_token(call, token_lock)
+            except Exception as error:
+                call.fail(error)
+                continue
+            if (response := pools.attempt(call)) is not None:
+                return response
+        raise call.error()
+
+    def _renew_token(self, call: Call, lock: threading.Lock) -> None:
+        """Call the token function if that is due. Threads that need a token meanwhile wait for the same result."""
+        while not lock.acquire(timeout=min(STEP_SECONDS, call.time_left())):
+            if not call.time_left():
+                raise TimeoutError
+        try:
+            if self._tokens.is_due():
+                self._tokens.store(self._tokens.fetch())
+        except Exception as error:
+            self._tokens.fall_back(error)
+        finally:
+            lock.release()
+
+
+class _Iterator(Reader[Item]):
+    """Polls whenever the program asks for an item that has not been received yet."""
+
+    def _open(self: _Self, client: Client, timeout: float) -> _Self:
+        self._client, self._in_use = client, threading.Lock()
+        # The thread of a poll that get() has left running, and the page or the error that a poll has produced.
+        self._poller: threading.Thread | None = None
+        self._outcome: JsonObject | Exception | None = None
+        self._receive(client._run(client._prepare_poll(self._interest, self._position, timeout)))
+        return self
+
+    def get(self, timeout: float | None = None) -> Item | None:
+        """Return the next item, or None after close(). Raises TimeoutError after `timeout`, which loses nothing."""
+        # Waiting for the lock would lose messages: they would go to threads that the program has given up on.
+        if not self._in_use.acquire(blocking=False):
+            raise RuntimeError('another thread is already waiting for this subscription. For a time limit, use '
+                               'get(timeout), and with asyncio, use carillon.aio.AsyncClient')
+        try:
+            end = math.inf if timeout is None else time.monotonic() + timeout
+            while (item := self._take()) is None and not self._closed:
+                self._advance(end)
+            return item
+        finally:
+            self._in_use.release()
+
+    def _advance(self, end: float) -> None:
+        """Take one step towards the next page: start a poll, wait for it, or use its outcome."""
+        if self._poller and self._poller.is_alive():
+            if time.monotonic() >= end:
+                raise TimeoutError('nothing has arrived within the timeout')
+            self._poller.join(min(STEP_SECONDS, end - time.monotonic()))
+        elif self._outcome is not None:
+            outcome, self._outcome = self._outcome, None
+            if isinstance(outcome, Exception):
+                raise outcome
+            self._receive(outcome)
+        elif end == math.inf:
+            self._poll()
+        else:
+            # The poll outlives the time limit. If it were aborted, short limits would never let a response through.
+            self._poller = threading.Thread(target=self._poll, name='carillon-poll', daemon=True)
+            self._poller.start()
+
+    def _poll(self) -> None:
+        wait = 0 if self._is_behind else self._client._poll_wait
+        call = self._client._prepare_poll(self._interest, self._position, math.inf, wait, is_closed=lambda: self._closed)
+        try:
+            self._outcome = self._client._run(call)
+        except Exception as error:
+            self._outcome = error
+
+    def close(self) -> None:
+        """End the iteration. Any thread or signal handler may call this."""
+        self._closed = True
+
+    def __next__(self) -> Item:
+        if (item := self.get()) is None:
+            raise StopIteration
+        return item
+
+    def __iter__(self: _Self) -> _Self:
+        return self
+
+    def __enter__(self: _Self) -> _Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+
+class Subscription(EventReader, _Iterator[Event]):
+    """An iterator of Message and Gap for one thread. Only close() ends it. It raises RefusedError if access ends."""
+
+
+class Presence(RoomReader, _Iterator[Change]):
+    """An iterator of Change for one thread, from the first list on. It ends and raises like a Subscription.
+
+    A member is present while the loop runs, and leaves if one change takes longer than 40 seconds to process.
+    """

@@ -1,0 +1,192 @@
+"""Decides where and when a request is attempted, how long an attempt may take, and which failure is final.
+
+Nothing here waits or touches the network, so the blocking client and the asyncio client share these decisions.
+"""
+from __future__ import annotations
+
+import logging
+import math
+import random
+import re
+import time
+import urllib.request
+from dataclasses import dataclass
+from typing import Callable, Iterable, Mapping, Sequence
+from urllib.parse import urlsplit
+
+from ._json import JsonObject, decode
+from ._tokens import Tokens, read_expiry
+from ._types import CarillonError, RefusedError, UnknownOutcomeError, UnreachableError
+
+logger = logging.getLogger('carillon')
+
+# Error codes that every node would repeat, and codes with which one node says that it has stored nothing.
+_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
+             'not_found', 'key_conflict', 'too_large', 'headers_too_large', 'wrong_host')
+_UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
+# Statuses with which a proxy rejects or permanently redirects a request. They are final if every server gives one.
+_REJECTIONS = (301, 308, 400, 413, 431)
+# A server that has failed is tried last for this long, because a frozen one costs a whole attempt each time.
+_AVOID_SECONDS = 60
+# The slowest lines that are not mistaken for a silent server, in bytes a second. The progress of a download is
+# visible. That of an upload is not, because buffers swallow it, so its time has to be granted in advance.
+_SLOWEST_UPLOAD, _SLOWEST_DOWNLOAD = 10_000, 500
+
+
+class Call:
+    """One request with all its attempts. A client repeats these steps while `plan()` returns a pause:
+
+    wait, get a token, `start()`, connect, `sending()`, `received()` for each piece of the response, and `finish()`.
+    If a step raises, or if `time_left()` reaches 0, it calls `fail()`. When no attempt is left, it raises `error()`.
+    """
+
+    def __init__(self, servers: Servers, tokens: Tokens, path: str, body: bytes, expect: Sequence[str], timeout: float,
+                 wait: float = 0, keys: Sequence[str] = (), is_closed: Callable[[], bool] = lambda: False) -> None:
+        self.path, self.body, self.wait = path, body, wait
+        self._servers, self._tokens, self._expect, self._keys, self.is_closed = servers, tokens, expect, keys, is_closed
+        self._end = self._limit = time.monotonic() + (timeout or math.inf)
+        # A retry at the last moment would only make a known outcome unknown. A timeout of 0 allows no retry at all.
+        self._last_retry = self._end - 0.25 if timeout else -math.inf
+        self._retry_at = dict.fromkeys(servers.urls, -math.inf)
+        self._failures: dict[str, _Failure] = {}
+        self._in_doubt = self._was_denied = self._is_refused = False
+        self._backoff = 0.1
+
+    def time_left(self) -> float:
+        """Return the seconds until the current attempt is given up. Between attempts, only the call's limit counts."""
+        return 0 if self.is_closed() else max(0, min(self._limit, self._end) - time.monotonic())
+
+    def plan(self) -> float | None:
+        """Return the seconds to wait before the next attempt, or None if there is no further attempt."""
+        self._limit, self.is_sent, self.url = self._end, False, ''
+        retry_at = min(self._retry_at.values())
+        if self._is_refused or not self.time_left() or retry_at > self._last_retry:
+            return None
+        return max(0, retry_at - time.monotonic())
+
+    def start(self) -> dict[str, str]:
+        """Choose the server, which becomes `url`, and return the headers of the request."""
+        self.url = min(self._servers.rank(), key=self._retry_at.__getitem__)
+        self._token, self._started_at = self._tokens.current, time.time()
+        # If the first address of a name is silent, there must be time left for the second.
+        self.connect_timeout = max(0.001, min(self._servers.attempt_timeout, self.time_left() / 2))
+        headers = {'Content-Type': 'application/json', 'Content-Length': str(len(self.body))}
+        return {**headers, 'Authorization': f'Bearer {self._token}'} if self._token else headers
+
+    def sending(self) -> None:
+        """Note that the connection is open. From here on, a failure leaves the outcome of a publish unknown."""
+        if not self.time_left():
+            raise TimeoutError
+        # The upload gets at most half of the remaining time, so that a frozen server leaves some for the next one.
+        upload = min(len(self.body) / _SLOWEST_UPLOAD, self.time_left() / 2)
+        self.is_sent, self._limit = True, time.monotonic() + self._servers.attempt_timeout + self.wait + upload
+
+    def received(self, size: int) -> None:
+        """Extend the attempt, because `size` more bytes of the response have arrived."""
+        silent_at = time.monotonic() + self._servers.attempt_timeout
+        self._limit = max(self._limit, min(silent_at, self._limit + size / _SLOWEST_DOWNLOAD))
+
+    def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
+        """Return the body of a node's successful response. Any other response counts as a failed attempt."""
+        body = decode(data)
+        # A node that cannot serve a poll of many subscriptions says so in their frames.
+        for frame in body.get('frames', ()):
+            if frame.get('error', {}).get('code') in ('not_ready', 'draining'):
+                status, body = 503, frame
+        if status == 200 and all(name in body for name in self._expect):
+            self._servers.avoid_until[self.url] = -math.inf
+            return body
+        details = body['error'] if isinstance(body.get('error'), dict) else {}
+        code, delay = str(details.get('code', '')), headers.get('Retry-After', '')
+        why = details.get('message', 'the response is not from a node')
+        if 300 <= status < 400:  # Following a redirect could hand the token to another host.
+            why = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
+        self._in_doubt |= body.get('outcome') == 'unknown' or not (300 <= status < 500 or code in _UNAVAILABLE)
+        retry_after = int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0
+        self._record(_Failure(f'{why} (status {status})', status, code), retry_after)
+        return None
+
+    def fail(self, error: Exception) -> None:
+        """Count an attempt that got no response, or that did not start because there was no token."""
+        self._in_doubt |= self.is_sent
+        if not self.url:
+            self.url = self._servers.urls[0]
+            why = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
+            self._record(_Failure(why, code='no_token'))
+        else:  # The text of an error may quote the URL of a proxy, with its password.
+            why = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
+            self._record(_Failure(why))
+
+    def _record(self, failure: _Failure, retry_after: int = 0) -> None:
+        """Decide what follows a failure: a new token, the end of the call, or a pause for one server or for all."""
+        self._failures[self.url] = self._last = failure
+        if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._was_denied:
+            # A token that expired on its way says nothing about the next one.
+            self._was_denied = not self._started_at < read_expiry(self._token) <= time.time()
+            self._tokens.renew(self._token, failure.code == 'unauthorized')
+            return
+        rejections = sum(each.status in _REJECTIONS for each in self._failures.values())
+        self._is_refused = failure.code in _REFUSALS or rejections == len(self._retry_at)
+        if self._is_refused or self.is_closed():
+            return
+        logger.warning('an attempt at %s failed: %s', self.url, failure.why)
+        resume_at = time.monotonic() + retry_after + self._backoff * random.uniform(0.5, 1)
+        self._backoff = min(self._backoff * 1.5, 3)
+        if failure.code in ('too_many_requests', 'no_token'):  # Another server would not help.
+            self._retry_at = {url: max(at, resume_at) for url, at in self._retry_at.items()}
+        else:
+            self._retry_at[self.url] = resume_at
+            self._servers.avoid_until[self.url] = time.monotonic() + _AVOID_SECONDS
+
+    def error(self) -> CarillonError:
+        why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
+        status = self._last.status if self._is_refused else 0
+        if self._in_doubt and self._keys:
+            return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys)
+        if self._is_refused:
+            url = next(url for url, failure in self._failures.items() if failure is self._last)
+            return RefusedError(f'{url} refused: {self._last.why}', self._last.code or 'refused', status, self._keys)
+        lacks_copies = any(each.code == 'too_few_copies' for each in self._failures.values())
+        code = 'too_few_copies' if lacks_copies else 'unreachable'
+        return UnreachableError(f'no node took the request: {why}', code, keys=self._keys)
+
+
+@dataclass
+class _Failure:
+    """`status` is 0 if there was no response."""
+    why: str
+    status: int = 0
+    code: str = ''
+
+
+class Servers:
+    """The URLs of a client, in the order in which its calls try them, and the proxy through which each is reached."""
+
+    def __init__(self, given: str | Iterable[str], attempt_timeout: float) -> None:
+        self.urls = [url.strip().rstrip('/') for url in (given.split(',') if isinstance(given, str) else given)]
+        if any('@' in url for url in self.urls):
+            raise ValueError('the URL of a server must not contain a user name or a password: pass `token` instead')
+        parts = [urlsplit(url) for url in self.urls]
+        if not parts or not all(url.scheme in ('http', 'https') and url.hostname and url.port != 0 for url in parts):
+            raise ValueError('servers must be URLs like http://127.0.0.1:7400')
+        self.proxies = {url: _find_proxy(part.scheme, part.netloc) for url, part in zip(self.urls, parts)}
+        self.attempt_timeout, self.avoid_until = attempt_timeout, dict.fromkeys(self.urls, -math.inf)
+        random.shuffle(self.urls)
+
+    def rank(self) -> list[str]:
+        """Return the URLs, with those that have failed lately at the end."""
+        now = time.monotonic()
+        self.urls = sorted(self.urls, key=lambda url: max(now, self.avoid_until[url]))
+        return self.urls
+
+    def rotate(self) -> None:
+        first, *others = self.urls
+        self.urls = [*others, first]
+
+
+def _find_proxy(scheme: str, host: str) -> str | None:
+    """Return the proxy that HTTP_PROXY or HTTPS_PROXY names, unless NO_PROXY exempts the host."""
+    proxy = urllib.request.getproxies().get(scheme)
+    if not proxy or urllib.request.proxy_bypass(host):
+        return None
+    return proxy if '://' in proxy else f'http://{proxy}'

@@ -1,0 +1,35 @@
+"""Writes the JSON of requests, and reads the JSON of responses."""
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+from typing import Any, Callable, Dict, Union
+
+JsonObject = Dict[str, Any]
+Dumps = Callable[[Any], Union[str, bytes]]
+
+default_dumps: Dumps = functools.partial(json.dumps, allow_nan=False, ensure_ascii=False, separators=(',', ':'))
+
+
+def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
+    """Return `value` as a JSON object in UTF-8. Raises TypeError or ValueError if it is anything else."""
+    text = dumps(value)
+    # UTF-8 has no lone surrogates, but JSON has escapes for them.
+    data = text.encode(errors='backslashreplace') if isinstance(text, str) else text
+    if not data.lstrip().startswith(b'{'):
+        raise TypeError(f'expected a dict (a JSON object), not {type(value).__name__}')
+    return data
+
+
+def decode(data: bytes) -> JsonObject:
+    """Return the JSON object in `data`, or an empty dict if `data` is anything else."""
+    with contextlib.suppress(ValueError):
+        # int() refuses longer numbers, so one such message would block a subscription.
+        value = json.loads(data, parse_int=lambda digits: int(digits) if len(digits) <= 4300 else float(digits))
+        return value if isinstance(value, dict) else {}
+    return {}
+
+
+def omit_none(**members: object) -> JsonObject:
+    return {name: value for name, value in members.items() if value is not None}

@@ -1,0 +1,141 @@
+"""Sends one attempt of the blocking client through urllib3.
+
+A timeout of urllib3 starts again with every byte, and no other thread can interrupt it. So the connections here wait
+in short steps, and ask their call after each step whether it still has time.
+"""
+# urllib3 has type hints only from version 2 on.
+# mypy: disable-error-code="import, misc, assignment", no-warn-unused-ignores
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import http.client
+import io
+import socket
+import ssl
+from typing import Any, Callable
+from urllib.parse import unquote, urlsplit
+
+import urllib3
+
+from ._failover import Call
+from ._json import JsonObject
+
+# How soon a wait notices that its subscription was closed.
+STEP_SECONDS = 0.2
+# The idle connections that are kept for each server. More threads than this open and close their own.
+_IDLE_CONNECTIONS = 64
+
+_current_call: contextvars.ContextVar[Call] = contextvars.ContextVar('carillon_call')
+
+
+class Pools:
+    """The connections of one client in one process."""
+
+    def __init__(self, proxies: dict[str, str | None], tls: ssl.SSLContext | None) -> None:
+        self._proxies, self._tls = proxies, tls
+        self._managers: dict[str, urllib3.PoolManager] = {}
+        # gevent replaces SSLContext by a subclass. A context from before that could no longer wrap any socket.
+        if tls and type(tls) in ssl.SSLContext.__bases__:
+            tls.__class__ = ssl.SSLContext
+
+    def attempt(self, call: Call) -> JsonObject | None:
+        """Return the body of the response, or None if the attempt has failed."""
+        headers, previous = call.start(), _current_call.set(call)
+        try:
+            manager = self._managers.get(call.url) or self._managers.setdefault(call.url, self._open(call.url))
+            response = manager.urlopen('POST', call.url + call.path, body=call.body, headers=headers, retries=False,
+                                       redirect=False, timeout=call.connect_timeout)
+        except (urllib3.exceptions.HTTPError, http.client.HTTPException, OSError) as error:
+            # The server's idle connections are probably dead too, and each would cost another attempt.
+            if not call.is_closed():
+                self._managers.pop(call.url, None)
+            call.fail(error)
+            return None
+        finally:
+            _current_call.reset(previous)
+        return call.finish(response.status, response.headers, response.data)
+
+    def _open(self, url: str) -> urllib3.PoolManager:
+        options: dict[str, Any] = {'maxsize': _IDLE_CONNECTIONS}
+        if url.lower().startswith('https:'):
+            self._tls = self._tls or ssl.create_default_context()
+            options['ssl_context'] = _ContextForHost(self._tls, urlsplit(url).hostname)
+            options['assert_hostname'] = None if self._tls.check_hostname else False
+        if proxy := self._proxies[url]:
+            login = unquote(urllib3.util.parse_url(proxy).auth or '') or None
+            options['proxy_headers'] = urllib3.make_headers(proxy_basic_auth=login)
+        manager = urllib3.ProxyManager(proxy, **options) if proxy else urllib3.PoolManager(**options)
+        pool = manager.connection_from_url(url)
+        pool.ConnectionCls = _TlsConnection if pool.scheme == 'https' else _Connection
+        return manager
+
+
+class _ContextForHost:
+    """An SSLContext that knows its host. urllib3 1.26 withholds IP addresses, which the context needs for its check."""
+
+    def __init__(self, context: ssl.SSLContext, host: str | None) -> None:
+        self._context, self._host = context, host
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._context, name)
+
+    def wrap_socket(self, sock: socket.socket, server_hostname: str | None = None) -> ssl.SSLSocket:
+        return self._context.wrap_socket(sock, server_hostname=server_hostname or self._host)
+
+
+class _Response(http.client.HTTPResponse):
+    def __init__(self, sock: socket.socket, *args: Any, **kwargs: Any) -> None:
+        super().__init__(sock, *args, **kwargs)
+        if _current_call.get().is_sent:  # Before that, the response is a proxy's answer to CONNECT.
+            self.fp = io.BufferedReader(_Input(sock, self.fp))
+
+
+class _Connection(urllib3.connection.HTTPConnection):
+    response_class = _Response
+
+    def request(self, *args: Any, **kwargs: Any) -> None:
+        if self.sock is None:
+            self.connect()
+        _current_call.get().sending()
+        super().request(*args, **kwargs)
+
+    def send(self, data: Any) -> None:
+        if not _current_call.get().is_sent:
+            super().send(data)
+            return
+        rest = memoryview(data)
+        with contextlib.suppress(OSError):  # A server may refuse a large body before it has read all of it.
+            while rest:
+                rest = rest[_transfer(self.sock, self.sock.send, rest):]
+
+
+class _TlsConnection(_Connection, urllib3.connection.HTTPSConnection):
+    pass
+
+
+class _Input(io.RawIOBase):
+    """Reads a response. `file` is the socket's own reader, which keeps the socket open until it is closed."""
+
+    def __init__(self, sock: socket.socket, file: io.BufferedReader) -> None:
+        self._sock, self._file = sock, file
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        size = _transfer(self._sock, self._sock.recv_into, buffer)
+        _current_call.get().received(size)
+        return size
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
+
+
+def _transfer(sock: socket.socket, operation: Callable[[Any], int], buffer: Any) -> int:
+    while seconds := _current_call.get().time_left():
+        sock.settimeout(min(seconds, STEP_SECONDS))
+        with contextlib.suppress(socket.timeout):
+            return operation(buffer)
+    raise socket.timeout

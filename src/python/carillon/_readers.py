@@ -1,0 +1,114 @@
+"""Turns the responses to polls, called pages, into the events of a subscription or the changes of a room.
+
+A reader knows from which cursor its next poll starts. How that poll is sent and awaited is up to each client.
+"""
+from __future__ import annotations
+
+import collections
+from typing import Any, Callable, Generic, TypeVar, Union
+
+from ._json import JsonObject
+from ._types import Change, Gap, History, Message
+
+Event = Union[Message, Gap]
+Item = TypeVar('Item')
+
+
+class Reader(Generic[Item]):
+    def __init__(self, interest: JsonObject, start: str) -> None:
+        # `_position` is the cursor after everything that was received. While `_is_behind`, a poll must not wait.
+        self._interest, self._position, self._is_behind, self._closed = interest, start, True, False
+        # How many pages with events have arrived since the program last took everything.
+        self._pages_ahead = 0
+
+    def _receive(self, page: JsonObject) -> None:
+        raise NotImplementedError
+
+    def _take(self) -> Item | None:
+        """Return the next item for the program, or None if the reader is closed or needs another page."""
+        raise NotImplementedError
+
+
+class EventReader(Reader[Event]):
+    """`cursor` is the position after the last processed event. An event is processed when you ask for the next one."""
+
+    def __init__(self, interest: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
+        super().__init__(interest, start)
+        self.cursor, self._on_caught_up, self._has_started = start, on_caught_up, False
+        # The events that were received, and between them the cursors that they lead to. None marks the present.
+        self._queue: collections.deque[Event | str | None] = collections.deque()
+
+    def _receive(self, page: JsonObject) -> None:
+        entries: list[Event | str] = [Gap(page['reason'])] if page.get('gap') else []
+        for message in read_messages(page):
+            entries += [message, message.id]
+        if not self._has_started and (self._position == 'now' or not entries):
+            # No event lies before this cursor, so the program can save it before it has asked for any.
+            self.cursor, entries = page['cursor'], []
+        if not entries and self._queue and isinstance(self._queue[-1], str):
+            self._queue.pop()  # Otherwise the cursors of a quiet subscription that nobody reads would pile up.
+        self._queue.extend([*entries, page['cursor']])
+        self._position, self._is_behind, self._has_started = page['cursor'], page.get('more', False), True
+        self._pages_ahead += bool(entries)
+        if self._on_caught_up and not self._is_behind and None not in self._queue:
+            self._queue.append(None)
+
+    def _take(self) -> Event | None:
+        while self._queue and (isinstance(self._queue[0], str) or not self._closed):
+            entry = self._queue.popleft()
+            if isinstance(entry, str):
+                self.cursor = entry
+            elif entry:
+                return entry
+            elif self._on_caught_up:
+                on_caught_up, self._on_caught_up = self._on_caught_up, None
+                on_caught_up()
+        self._pages_ahead = 0
+        return None
+
+
+class RoomReader(Reader[Change]):
+    """`members` maps the id of each member to its info or None. It is empty if `count` is above `--presence-members`."""
+
+    def __init__(self, interest: JsonObject) -> None:
+        super().__init__(interest, 'last')
+        self.count = 0
+        self.members: dict[str, dict[str, Any] | None] = {}
+        # The members of the last list that named them, and the newest list, which the program may not have seen yet.
+        self._known = self.members
+        self._newest: JsonObject | None = None
+        # The first list is shown immediately, and its change waits here for the loop.
+        self._first: Change | None = None
+
+    def _receive(self, page: JsonObject) -> None:
+        is_first, is_fresh = self._newest is None, self._position == 'last'
+        # After a gap the room is read afresh, because the missing list may have been the last one of an empty room.
+        self._is_behind = bool(page.get('gap')) and not is_fresh
+        self._position = 'last' if self._is_behind else page['cursor']
+        if not self._is_behind and (page['messages'] or is_fresh):
+            self._newest = page['messages'][-1]['message'] if page['messages'] else {'count': 0, 'members': []}
+        if is_first:
+            self._first = self._take() or Change([], [])
+
+    def _take(self) -> Change | None:
+        first, self._first, room = self._first, None, self._newest
+        if self._closed or first or not room:
+            return None if self._closed else first
+        members = {each['id']: each.get('info') for each in room.get('members', ())}
+        if (room['count'], members) == (self.count, self.members):
+            return None
+        self.count, self.members, before = room['count'], members, self._known
+        if 'members' in room:
+            self._known = members
+        return Change([each for each in self._known if each not in before],
+                      [each for each in before if each not in self._known])
+
+
+def read_history(pages: list[JsonObject]) -> History:
+    gap = next((Gap(page['reason']) for page in pages if page.get('gap')), None)
+    return History([message for page in pages for message in read_messages(page)], pages[-1]['cursor'], gap)
+
+
+def read_messages(page: JsonObject) -> list[Message]:
+    return [Message(each['channel'], each['message'], each['message']['message_id'], each.get('late', False),
+                    tuple(each.get('channels', ())), each.get('traceparent')) for each in page['messages']]

@@ -1,0 +1,60 @@
+"""Gives the scripts the client that the variable CLIENT names. The asyncio client gets a blocking interface."""
+import asyncio
+import inspect
+import os
+import threading
+
+import carillon
+from carillon.aio import AsyncClient, AsyncPresence, AsyncSubscription
+
+IS_ASYNC = os.environ['CLIENT'] == 'asyncio'
+
+# The scripts do not close their clients, and aiohttp would complain about each one that is collected.
+clients = []
+loop = asyncio.new_event_loop()
+if IS_ASYNC:
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+
+
+def only(client):
+    """Removes a test unless it is meant for this client. The runner would count a skipped test as failed."""
+    return lambda test: test if os.environ['CLIENT'] == client else None
+
+
+class Blocking:
+    """Runs each method of an object in the event loop, and waits for its result."""
+
+    def __init__(self, inner):
+        self.inner = inner
+
+    def __getattr__(self, name):
+        member = getattr(self.inner, name)
+
+        async def call(*args, **options):
+            result = member(*args, **options)
+            result = await result if inspect.isawaitable(result) else result
+            return Blocking(result) if isinstance(result, (AsyncSubscription, AsyncPresence)) else result
+
+        def wait(*args, **options):
+            return asyncio.run_coroutine_threadsafe(call(*args, **options), loop).result()
+
+        return wait if callable(member) else member
+
+    def __next__(self):
+        if (item := self.get()) is None:
+            raise StopIteration
+        return item
+
+    def __iter__(self):
+        return self
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        self.close()
+
+
+def Client(*args, **options):
+    clients.append(Blocking(AsyncClient(*args, **options)) if IS_ASYNC else carillon.Client(*args, **options))
+    return clients[-1]
