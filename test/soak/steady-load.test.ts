@@ -81,6 +81,7 @@ test('a steady load neither fills the memory nor loses a message', { timeout: du
   const residentAt = async (node: TestProcess): Promise<number> => (await node.status())?.gauges['resident_bytes'] ?? 0
   for (; elapsedMs() < restartAtMs && faults.length === 0; await sleep(1000))
     windowAt(elapsedMs())?.residentBytes.push(Math.max(...(await Promise.all(cluster.nodes.map(residentAt)))))
+  if (!t.same(faults.slice(0, 5), [], `no fault in ${Math.round(elapsedMs() / 1000)} s before the restart`)) return
   for (const node of cluster.nodes) {
     const counters = Object.entries((await node.status())?.counters ?? {})
     t.same(
