@@ -1,114 +1,141 @@
-import { type IncomingMessage, request, type Server, type ServerResponse } from 'node:http'
+// Serves the routes of the client port below a path of a program's own HTTP server.
+//
+// The program's server keeps its connections and parses their requests. Each request for the node is passed on with its
+// parsed head to an `HttpSession`, which then treats it like any other. A WebSocket is handed over with its socket.
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import type { HttpServer } from './server.js'
+import type { HttpSession } from './session.js'
 
-/** One end of a connection in memory, with what the client port uses of a socket. */
-class MemorySocket extends Duplex {
-  other: MemorySocket = this
-  /** Lets the other end write again. */
-  #taken: (() => void) | undefined
+/** Headers about one connection (RFC 9110, section 7.6.1). The program's server writes its own. */
+const hopByHop = new Set(['Connection', 'Keep-Alive'])
 
-  constructor(readonly remoteAddress?: string) {
-    super()
+/**
+ * Takes the place of a socket for the client port. It reads the head of each response that the node writes, and sends
+ * that response through the `ServerResponse` of the program's server. It serves one request at a time.
+ */
+class ResponseRelay extends Duplex {
+  /** Undefined if the port has refused the connection. */
+  session: HttpSession | undefined
+  /** The response to the open request, until it is complete. */
+  response: ServerResponse | undefined
+
+  constructor() {
+    super({ decodeStrings: false })
   }
 
-  override _read(): void {
-    const taken = this.#taken
-    this.#taken = undefined
-    taken?.()
+  get isIdle(): boolean {
+    return !this.response && this.session?.isIdle === true && !this.session.connection.ended
   }
 
-  override _write(bytes: Buffer, _encoding: string, done: () => void): void {
-    // A socket never delivers during a write. Otherwise the program could run inside a step of the core.
-    queueMicrotask(() => {
-      if (this.other.destroyed || this.other.push(bytes)) done()
-      else this.other.#taken = done
-    })
+  override _read(): void {}
+
+  override _write(chunk: string | Buffer, _encoding: string, done: () => void): void {
+    const { response } = this
+    const hasRoom = !response || chunk.length === 0 || this.#relay(response, chunk)
+    if (hasRoom) done()
+    else response.once(response.writableEnded ? 'finish' : 'drain', done)
   }
 
+  /** Returns false if the client has not read enough yet. The node writes a complete response in one piece. */
+  #relay(response: ServerResponse, chunk: string | Buffer): boolean {
+    if (response.headersSent) return response.write(chunk, 'latin1')
+    const end = chunk.indexOf('\r\n\r\n')
+    const [statusLine = '', ...lines] = chunk.slice(0, end).toString('latin1').split('\r\n')
+    const headers: string[] = []
+    for (const line of lines) {
+      const name = line.slice(0, line.indexOf(':'))
+      if (!hopByHop.has(name)) headers.push(name, line.slice(name.length + 2))
+    }
+    // Like the node's own port, send no chunks to a client that wants its connection closed. Vite's proxy is one, and
+    // would not tell its own client that a chunked response has broken off.
+    if (!response.shouldKeepAlive) response.useChunkedEncodingByDefault = false
+    response.writeHead(Number(statusLine.split(' ')[1]), headers)
+    const body = chunk.slice(end + 4)
+    if (response.statusCode === 200 && !headers.includes('Content-Length')) {
+      response.flushHeaders()
+      return response.write(body, 'latin1')
+    }
+    this.response = undefined
+    response.end(body, 'latin1')
+    return response.writableLength < response.writableHighWaterMark
+  }
+
+  /** An event stream breaks off after its last event. Its client must get that event, and then notice the break. */
   override _final(done: () => void): void {
-    this.other.push(null)
+    this.response?.req.socket.destroySoon()
+    this.response = undefined
     done()
+    this.destroy()
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    queueMicrotask(() => this.other.push(null))
-    this._read()
+    this.response?.req.socket.destroy()
     done(error)
   }
 
   destroySoon(): void {
-    this.end(() => this.destroy())
+    this.end()
   }
 }
 
 const isEncrypted = ({ socket }: IncomingMessage): boolean => 'encrypted' in socket
 
-/** Returns the headers that a proxy would pass on. With `Via`, the node reveals no addresses of other nodes. */
-const forwarded = (incoming: IncomingMessage): IncomingMessage['headers'] => ({
-  ...(isEncrypted(incoming) && { 'x-forwarded-proto': 'https' }),
-  ...incoming.headers,
-  via: '1.1 carillon',
-})
+/** A client on a Unix socket or a named pipe has no IP address. It runs on this machine, and is usually a proxy. */
+const addressOf = ({ remoteAddress, destroyed }: Socket): string | undefined =>
+  remoteAddress ?? (destroyed ? undefined : '127.0.0.1')
 
-/** Passes one request to the client port, and its response back. The connection stays with the program's server. */
-const forward = (port: HttpServer, incoming: IncomingMessage, response: ServerResponse, path: string): void => {
-  const [near, far] = [new MemorySocket(), new MemorySocket(incoming.socket.remoteAddress)]
-  near.other = far
-  far.other = near
-  port.adopt(far as Duplex as Socket)
-  // node:http throws if a request names trailers and has no chunks.
-  const { expect: _, trailer: _names, ...given } = forwarded(incoming)
-  const headers = { ...given, connection: 'keep-alive' }
-  const outgoing = request({ createConnection: () => near, method: incoming.method, path, headers, setHost: false })
-  // An event stream breaks off after its last event. Its client must get that event, and then notice the break.
-  const breakOff = (): void => void (response.writableEnded || response.socket?.destroySoon())
-  outgoing.on('error', breakOff).on('response', (reply) => {
-    const { connection: _own, 'keep-alive': _limit, 'transfer-encoding': _framing, ...passed } = reply.headers
-    response.writeHead(reply.statusCode ?? 500, passed).flushHeaders()
-    reply.on('error', breakOff).pipe(response)
-  })
-  response.on('close', () => far.destroy())
-  incoming.pipe(outgoing)
-}
-
-/** Puts a head back before the input of a socket, so that another server can read it. */
-const unread = (socket: Socket, line: string, headers: IncomingMessage['headers'], rest: Buffer): void => {
+/** Puts a head back before the input of its socket, so that another server can read it. */
+const unread = ({ socket, method, url, httpVersion, headers }: IncomingMessage, rest: Buffer): void => {
   const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
-  socket.unshift(Buffer.concat([Buffer.from(`${line}\r\n${lines.join('')}\r\n`, 'latin1'), rest]))
+  const head = `${method} ${url} HTTP/${httpVersion}\r\n${lines.join('')}\r\n`
+  socket.unshift(Buffer.concat([Buffer.from(head, 'latin1'), rest]))
 }
 
-/** Several nodes or paths may be attached to one server. */
-const ownListeners = new WeakSet<object>()
+/** Serves one request whose path has lost its prefix. `output` is its response, or its socket for a WebSocket. */
+type Serve = (incoming: IncomingMessage, output: ServerResponse | Socket, rest?: Buffer) => void
 
-/**
- * Serves the routes of the client port below a path of another server, until the returned function is called. The
- * listeners of that server never see these requests, whenever they are added. Closing the server ends them.
- */
-export const attach = (port: HttpServer, server: Server, prefix: string): (() => void) => {
-  let isAttached = true
-  const pathOf = ({ url = '' }: IncomingMessage): string | undefined =>
-    isAttached && url.startsWith(`${prefix}/`) ? url.slice(prefix.length) : undefined
+const servePort = (port: HttpServer): Serve => {
+  /** The relays of each connection of the program. Only pipelined requests need more than one. */
+  const relaysBySocket = new WeakMap<Socket, Set<ResponseRelay>>()
+  const openRelay = (socket: Socket, response: ServerResponse): ResponseRelay => {
+    const relays = relaysBySocket.get(socket) ?? new Set()
+    for (const relay of relays) if (relay.isIdle) return Object.assign(relay, { response })
+    if (!relaysBySocket.has(socket)) socket.once('close', () => relays.forEach((each) => void each.destroy()))
+    const relay = Object.assign(new ResponseRelay(), { response })
+    relaysBySocket.set(socket, relays.add(relay.once('close', () => relays.delete(relay))))
+    relay.session = port.adopt(relay as Duplex as Socket, addressOf(socket))
+    return relay
+  }
+  return (incoming, output, rest) => {
+    const { socket, headers } = incoming
+    // These are the headers that a proxy would add. With `Via`, the node reveals no addresses of other nodes.
+    headers.via = '1.1 carillon'
+    if (isEncrypted(incoming)) headers['x-forwarded-proto'] ??= 'https'
+    if (rest) {
+      unread(incoming, rest)
+      port.adopt(socket, addressOf(socket))
+    } else openRelay(socket, output as ServerResponse).session?.take(incoming)
+  }
+}
 
+/** The events by which node:http passes on a request. It emits the last two only if the program listens to them. */
+const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpectation'])
+
+/** Makes a server pass requests to the entries of the returned map, by the prefix of their path. */
+const intercept = (server: Server): Map<string, Serve> => {
+  const mounts = new Map<string, Serve>()
   /** Treats an upgrade as an ordinary request, like a server without a listener for upgrades. */
   const ignoreUpgrade = (incoming: IncomingMessage, socket: Socket, rest: Buffer): void => {
-    const { upgrade: _, ...headers } = incoming.headers
-    unread(socket, `${incoming.method} ${incoming.url} HTTP/${incoming.httpVersion}`, headers, rest)
+    delete incoming.headers.upgrade
+    unread(incoming, rest)
     server.emit(isEncrypted(incoming) ? 'secureConnection' : 'connection', socket)
   }
-  const upgrade = (incoming: IncomingMessage, socket: Socket, rest: Buffer, path: string): void => {
-    if (/^websocket$/i.test(incoming.headers.upgrade ?? '')) {
-      unread(socket, `${incoming.method} ${path} HTTP/${incoming.httpVersion}`, forwarded(incoming), rest)
-      port.adopt(socket)
-    } else ignoreUpgrade(incoming, socket, rest)
-  }
   // node:http reports upgrades only if they have a listener.
-  const listener: typeof ignoreUpgrade = (...given) => {
-    const all = server.listeners('upgrade')
-    if (all[0] === listener && all.every((each) => ownListeners.has(each))) ignoreUpgrade(...given)
-  }
-  ownListeners.add(listener)
+  server.on('upgrade', (incoming, socket, rest) => {
+    if (server.listenerCount('upgrade') === 1) ignoreUpgrade(incoming, socket as Socket, rest)
+  })
   // A closing server waits for its connections, and a subscriber never leaves by itself.
   const outputs = new Map<Socket, Socket | ServerResponse>()
   let wasClosed = false
@@ -119,20 +146,38 @@ export const attach = (port: HttpServer, server: Server, prefix: string): (() =>
     return close(callback)
   }
   const emit: (event: string, ...given: unknown[]) => boolean = server.emit.bind(server)
-  server.on('upgrade', listener).emit = (event: string, ...given: unknown[]): boolean => {
-    const incoming = given[0] as IncomingMessage
-    const path = event === 'request' || event === 'upgrade' ? pathOf(incoming) : undefined
-    if (path === undefined) return emit(event, ...given)
+  server.emit = (event: string, ...given: unknown[]): boolean => {
+    const [incoming, output, rest] = given as [IncomingMessage, ServerResponse | Socket, Buffer?]
+    const url = requestEvents.has(event) ? (incoming.url ?? '') : ''
+    const prefix = url && [...mounts.keys()].findLast((each) => url.startsWith(`${each}/`))
+    if (!prefix) return emit(event, ...given)
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))
-    outputs.set(socket, given[1] as Socket | ServerResponse)
+    outputs.set(socket, output)
+    // The program's limit for idle sockets would end long polls and quiet streams. The node has limits of its own.
+    if (socket.timeout) socket.setTimeout(0)
+    if (event === 'checkContinue') (output as ServerResponse).writeContinue()
     if (wasClosed && !server.listening) socket.destroy()
-    else if (event === 'request') forward(port, incoming, given[1] as ServerResponse, path)
-    else upgrade(incoming, given[1] as Socket, given[2] as Buffer, path)
+    else if (rest && !/^websocket$/i.test(incoming.headers.upgrade ?? '')) ignoreUpgrade(incoming, socket, rest)
+    else mounts.get(prefix)?.(Object.assign(incoming, { url: url.slice(prefix.length) }), output, rest)
     return true
   }
-  return () => {
-    isAttached = false
-    server.off('upgrade', listener)
-  }
+  return mounts
+}
+
+/** A bundler may load this module more than once, so the state of a server is kept on the server. */
+const mountsKey = Symbol.for('carillon.mounts')
+
+/**
+ * Serves the routes of the client port below a path of another server. The listeners of that server never see these
+ * requests, whenever they are added. Closing the server ends them. A closed node keeps its path and answers 503 there,
+ * until another node is attached at the same path.
+ */
+export const attach = (
+  port: HttpServer,
+  server: Server & { [mountsKey]?: Map<string, Serve> },
+  prefix: string,
+): void => {
+  server[mountsKey] ??= intercept(server)
+  server[mountsKey].set(prefix, servePort(port))
 }

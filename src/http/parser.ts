@@ -21,7 +21,7 @@ export interface RequestHead {
 /** Heap of each name and value in a head, beside its text. */
 const textBytes = 32
 
-const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion }: IncomingMessage): RequestHead => {
+export const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion }: IncomingMessage): RequestHead => {
   const { connection = '', upgrade = '', 'transfer-encoding': encoding, 'content-length': length = 0 } = headers
   const isHttp10 = httpVersion !== '1.1'
   const staysOpen = isHttp10 ? /\bkeep-alive\b/i.test(connection) && !encoding : !/\bclose\b/i.test(connection)
@@ -43,7 +43,7 @@ const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion }: Inc
 const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{database}/bus/poll or over a WebSocket'
 
 /** Checks what node:http leaves open. */
-const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
+export const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
   const { rawHeaders, headers, url = '', httpVersion } = request
   if (rawHeaders.length / 2 > headersMax) return new BusError('headers_too_large', `at most ${headersMax} header lines`)
   if (url.length > urlBytes) {

@@ -14,7 +14,7 @@ import { TrustedProxies } from './access/client-address.js'
 import { Cors } from './access/cors.js'
 import { PublishRate } from './access/publish-rate.js'
 import { Inbound } from './connections/body.js'
-import { Connections } from './connections/connection.js'
+import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { Counters } from './counters.js'
 import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
@@ -127,30 +127,34 @@ export class HttpServer {
     for (const server of [this.#server, ...this.#otherServers]) server.close()
   }
 
-  /** Serves a connection that another server has accepted. That server has dealt with TLS. */
-  adopt(socket: Socket): void {
-    this.#accept(socket, undefined)
+  /**
+   * Serves a connection that another server has accepted, and whose TLS that server has dealt with. Returns its session,
+   * or undefined if a limit refuses it.
+   */
+  adopt(socket: Socket, address = socket.remoteAddress): HttpSession | undefined {
+    return this.#accept(socket, undefined, address)
   }
 
   /** A connection counts from here on: one that never ends its TLS handshake takes as much memory as any other. */
-  #accept(socket: Socket, handshakes: Handshakes | undefined): void {
+  #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
-    const { remoteAddress } = socket
     // Without an address, the client has closed the connection already.
     if (remoteAddress === undefined) return void socket.destroy()
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
     if (limit) this.#refuse(socket, address, tooMany(limit), handshakes)
-    else if (!handshakes) this.#open(socket, address)
+    else if (!handshakes) return this.#open(socket, address)
     else {
-      const secured = (secure: Socket): void => this.#open(secure, address)
+      const secured = (secure: Socket): void => void this.#open(secure, address)
       handshakes.add({ socket, address, secured, abandoned: () => connections.release(address) })
     }
+    return undefined
   }
 
-  #open(socket: Socket, address: string): void {
-    this.connections.open(socket, address, (connection) => new HttpSession(this.#sessions, connection))
+  #open(socket: Socket, address: string): HttpSession {
+    const create = (connection: Connection): HttpSession => new HttpSession(this.#sessions, connection)
+    return this.connections.open(socket, address, create).protocol as HttpSession
   }
 
   #refuse(socket: Socket, address: string, refusal: ErrorResponse, handshakes: Handshakes | undefined): void {

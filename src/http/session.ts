@@ -1,11 +1,11 @@
-import type { Server } from 'node:http'
+import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Identity } from './access/authenticator.js'
 import { isForwarded } from './access/client-address.js'
 import type { Connection, Protocol } from './connections/connection.js'
 import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
-import { carriageReturn, lineFeed, notHttp, type RequestHead, RequestParser } from './parser.js'
+import { carriageReturn, faultOf, headOf, lineFeed, notHttp, type RequestHead, RequestParser } from './parser.js'
 import { HttpRequest, type RequestContext } from './request.js'
 
 /** What all sessions of a port share. */
@@ -108,6 +108,22 @@ export class HttpSession implements Protocol {
     this.#lastIdentity = request.identity
     request.receive(bytes, at + head.size, Math.min(end, size))
     return Math.min(end, size)
+  }
+
+  /**
+   * Handles a request that another server has parsed, while this session is idle. That server also frames the response
+   * and keeps the connection. So the request counts as HTTP/1.0, which gets neither chunks nor `100 Continue`.
+   */
+  take(incoming: IncomingMessage): void {
+    const request = this.#open({ ...headOf(incoming), isHttp10: true, isLast: false }, false)
+    const fault = faultOf(incoming, request.context.options)
+    this.#sinceMs = Math.ceil(performance.now())
+    if (fault) request.breakOff(errorResponseFor(fault))
+    else request.begin()
+    if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
+    const end = (): void => Object.assign(request, { missingBytes: 0 }).receive(Buffer.alloc(0), 0, 0)
+    if (request.head.length === 0) end()
+    else if (request.head.length === Number.POSITIVE_INFINITY) incoming.on('end', end)
   }
 
   #beginToParse(bytes: Buffer, at: number, size: number): number {

@@ -55,7 +55,8 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
   off<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this
   /**
    * Serves clients on a server of `node:http` or `node:https`, below `path`. Default: `/push`. Throws BusError
-   * `bad_option` unless the node has `authenticate`, `auth` or `insecure`.
+   * `bad_option` unless the node has `authenticate`, `auth` or `insecure`, and TypeError for any other kind of server.
+   * After `close`, the node answers 503 on that path, until another node is attached there.
    */
   attach(server: Server, options?: { readonly path?: string | undefined }): void
   /** Closes the subscriptions of the program, ends those of clients, and leaves the cluster. Await publishes first. */
@@ -72,7 +73,6 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   readonly #inner: InnerNode
   readonly #events = new EventEmitter().setMaxListeners(0)
   readonly #timer = setInterval(() => this.#watch(), watchMs).unref()
-  readonly #detachers: (() => void)[] = []
   /** Names by id. A node that restarts keeps its name and gets a new id. */
   #members = new Map<string, string>()
   #isReady = false
@@ -129,13 +129,15 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   attach(server: Server, { path = '/push' }: { readonly path?: string | undefined } = {}): void {
     const { http, configuration } = this.#inner
     if (this.#closing) throw new ClosedError('the node is closed')
+    if ('updateSettings' in Object(server))
+      throw new TypeError('attach does not work with a server of node:http2: give the node `listen`, or use HTTP/1.1')
     if (typeof server?.closeAllConnections !== 'function')
       throw new TypeError('attach needs the HTTP server: the result of app.listen(), or fastify.server')
     if (!/^(\/[\w.~-]+)+\/?$/.test(path)) refuse('path must be a path such as /push')
     if (!http.server.context.authenticator && !configuration.options.insecure)
       refuse('everyone who reaches the server could publish and read: give the node authenticate, auth or insecure')
     http.isReachable = true
-    this.#detachers.push(attach(http.server, server, path.replace(/\/$/, '')))
+    attach(http.server, server, path.replace(/\/$/, ''))
   }
 
   override close(): Promise<void> {
@@ -147,7 +149,6 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     clearInterval(this.#timer)
     await super.close()
     await this.#inner.close()
-    for (const detach of this.#detachers) detach()
   }
 
   /** Emits the changes since the last call. */

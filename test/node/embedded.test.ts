@@ -152,7 +152,7 @@ test('an attached node shares connections and upgrades with the program', async 
   const [[code]] = await Promise.all([once(socket, 'close'), node.close(), broken])
   t.equal(code, 1001)
   t.match(streamed, /event: end/)
-  t.equal(await get('/live/livez'), 'the program')
+  t.match(await get('/live/readyz'), /draining/, 'a closed node keeps its path')
 })
 
 test('a client that leaves an attached node ends its subscription', async (t) => {

@@ -322,12 +322,13 @@ export class Connections {
   }
 
   /** Begins to read an admitted socket, and releases it when it closes. */
-  open(socket: Socket, address: string, createProtocol: (connection: Connection) => Protocol): void {
+  open(socket: Socket, address: string, createProtocol: (connection: Connection) => Protocol): Connection {
     const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
     this.#all.set(socket, connection)
     socket.on('error', error).on('end', end).on('drain', drain).on('close', close)
     readFrom(socket, connection)
+    return connection
   }
 
   /**
