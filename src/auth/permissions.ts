@@ -52,6 +52,11 @@ export const idOf = (claims: Claims, name: 'sub' | 'jti'): string | undefined =>
   throw invalidToken(`the claim ${name} must be a string or a whole number`)
 }
 
+/** Throws BusError for a user who would share quotas, idempotency keys and a name in the log with an API key. */
+export const checkUserSubject = (claims: Claims): void => {
+  if (/^api-key(:|$)/.test(idOf(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
+}
+
 const quoted = (channel: string): string => JSON.stringify(channel)
 
 /** What one token or API key permits. */

@@ -4,8 +4,10 @@ import type { Report } from '../core/protocol.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
 import { messageOf } from '../runtime/error-message.js'
 import { bearerOf, foreignCookie, invalidToken, tokenNeeded, withOwnCookies } from './bearer.js'
-import { Permissions } from './permissions.js'
+import { timeOf } from './jwt.js'
+import { type Claims, checkUserSubject, Permissions } from './permissions.js'
 import type { TokenClaims } from './sign-token.js'
+import { clockMs } from './tickets.js'
 
 /** What the program knows of a client when it looks up its session. */
 export interface SessionRequest {
@@ -15,7 +17,10 @@ export interface SessionRequest {
   readonly address: string
 }
 
-/** Returns the subject and the rights of a client, or nothing to refuse it. If it fails, the client tries again later. */
+/**
+ * Returns the claims of a client, which are read like those of a token, or nothing to refuse the client. If the function
+ * throws or returns invalid claims, the node logs `authenticate_failed`, and the client tries again later.
+ */
 export type Authenticate = (
   request: SessionRequest,
 ) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
@@ -24,15 +29,32 @@ export type Authenticate = (
 const waitMinMs = 1000
 
 class Session extends Permissions {
+  readonly untilMs: number
+  /** The claims without those that a program may renew at each call. If this text changes, the rights have changed. */
   readonly text: string
 
+  /** Throws BusError for invalid claims. */
   constructor(
-    claims: TokenClaims,
+    claims: Claims,
     readonly waitMaxMs: number,
   ) {
     super(claims)
-    this.text = JSON.stringify(claims)
+    checkUserSubject(claims)
+    this.untilMs = clockMs(timeOf(claims, 'exp') ?? Number.POSITIVE_INFINITY)
+    this.text = JSON.stringify({ ...claims, exp: undefined, iat: undefined, nbf: undefined, jti: undefined })
   }
+}
+
+/** Returns the claims as a token would carry them: a copy by way of JSON, in which an ObjectId has become text. */
+const copyClaims = (result: unknown): Claims => {
+  const claims = JSON.parse(
+    JSON.stringify(result, (name, value) => {
+      if (typeof value === 'bigint') throw new TypeError(`the claim ${name} is a BigInt: convert it to a string`)
+      return value
+    }) ?? 'null',
+  )
+  if (claims?.constructor === Object) return claims
+  throw new TypeError('authenticate must return an object with claims, or nothing to refuse the client')
 }
 
 /** Asks the program about each request, and about each open stream and poll after `authCache` seconds. */
@@ -67,9 +89,8 @@ export class SessionAuthenticator implements Authenticator {
     const headers = withOwnCookies(caller, this.#isTls)
     const token = headers.authorization === undefined && bearerOf(headers)
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
-    const claims = await this.#ask({ headers: shown, address: caller.clientAddress })
-    if (!claims) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
-    const session = new Session(claims, Math.max(this.validMs, waitMinMs))
+    const session = await this.#ask({ headers: shown, address: caller.clientAddress })
+    if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
     // The client connects again, and then gets the channels that it may still have.
     if (caller.known instanceof Session && caller.known.text !== session.text)
       throw invalidToken('the rights of the session have changed')
@@ -77,14 +98,20 @@ export class SessionAuthenticator implements Authenticator {
     return session
   }
 
-  async #ask(request: SessionRequest): Promise<TokenClaims | undefined | null> {
+  /** Returns undefined for a client without a valid session. A mistake in the result is logged like an exception. */
+  async #ask(request: SessionRequest): Promise<Session | undefined> {
     let timer: NodeJS.Timeout | undefined
     // Without a limit, a stream would outlive its session, and a connection its client.
     const late = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()
     })
     try {
-      return await Promise.race([this.authenticate(request), late])
+      const result = await Promise.race([this.authenticate(request), late])
+      if (!result) return undefined
+      const claims = copyClaims(result)
+      const session = new Session(claims, Math.max(this.validMs, waitMinMs))
+      const isValidNow = clockMs(timeOf(claims, 'nbf') ?? 0) <= performance.now() && performance.now() < session.untilMs
+      return isValidNow ? session : undefined
     } catch (error) {
       this.report({ event: 'authenticate_failed', detail: { reason: messageOf(error) } })
       throw new BusError('auth_unavailable', 'the session could not be checked')

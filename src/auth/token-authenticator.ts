@@ -16,7 +16,7 @@ import {
 } from './bearer.js'
 import { headerOf, timeOf, Verifier, wrongAlgorithm } from './jwt.js'
 import { fingerprintOf, KeysUnavailable } from './keys.js'
-import { idOf, TokenPermissions } from './permissions.js'
+import { checkUserSubject, idOf, TokenPermissions } from './permissions.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
 import { clockMs, type TicketOptions, Tickets } from './tickets.js'
@@ -225,8 +225,7 @@ export class TokenAuthenticator implements Authenticator {
   #verify(token: string, { alg, kid }: TokenHeader, keys: readonly Key[]): TokenPermissions {
     this.#reportAvailable()
     const { claims, key } = this.#verifier.verify(token, keys)
-    // Such a token would share quotas, idempotency keys and its name in the log with an API key.
-    if (/^api-key(:|$)/.test(idOf(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
+    checkUserSubject(claims)
     const source = { alg, kid, key: fingerprintOf(key), jti: idOf(claims, 'jti'), iat: timeOf(claims, 'iat') }
     const expires = timeOf(claims, 'exp') ?? 0
     const untilMs = clockMs(expires + this.options.jwtLeeway)

@@ -132,14 +132,14 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Continues with another token of the same subject, if it permits these channels. Otherwise it rejects with a
-   * BusError, and nothing changes.
+   * Admits the client anew, with another token or else with the credentials that it has. The subject must stay the
+   * same, and must still have a right to `wanted`. Otherwise this rejects with a BusError, and nothing changes.
    */
-  async replaceToken(right: Right, token: string, wanted: Authorized): Promise<void> {
+  async readmit(right: Right, token: string | undefined, wanted: Authorized): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
     const { database, clientAddress, connection } = this
-    const headers = { authorization: `Bearer ${token}` }
+    const headers = token === undefined ? this.headers : { ...this.headers, authorization: `Bearer ${token}` }
     try {
       const identity = await authenticator.admit({
         right,

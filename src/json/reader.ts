@@ -211,6 +211,18 @@ export class JsonReader {
     this.#isFirst = false
   }
 
+  /** Reads the next value with `read`. If that throws, `recover` reads the same value again from its start. */
+  attempt<Value>(read: () => Value, recover: (error: unknown) => Value): Value {
+    const [at, depth] = [this.at, this.#depth]
+    try {
+      return read()
+    } catch (error) {
+      this.at = at
+      this.#depth = depth
+      return recover(error)
+    }
+  }
+
   /** Checks that only white space is left, and that the text is valid UTF-8. */
   end(): void {
     this.#skipSpace()

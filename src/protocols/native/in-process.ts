@@ -8,7 +8,7 @@ import type { HttpServer } from '../../http/server.js'
 import { Stream, type StreamTransport } from '../../http/stream.js'
 import { JsonReader } from '../../json/reader.js'
 import type { Body } from '../../runtime/rope.js'
-import { Frames, Subscriptions, toWanted, wantedFields } from './subscriptions.js'
+import { Frames, readWanted, Subscriptions } from './subscriptions.js'
 
 // The client library reaches a node in its own process through the handlers of the client port, without HTTP or sockets.
 // Requests wait for the next turn of the event loop, so that a loop of publishes does not block timers and sockets.
@@ -109,7 +109,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
     const { type, subscription } = JSON.parse(text)
     const reader = new JsonReader(Buffer.from(text), context.options)
     try {
-      if (type === 'subscribe') subscriptions.add(toWanted(wantedFields.readBody(reader, undefined)))
+      if (type === 'subscribe') subscriptions.add(readWanted(reader))
       else subscriptions.remove(subscription)
     } catch (error) {
       stream.write(frames.one('error', subscription, request.refusalOf(error).body))

@@ -34,6 +34,8 @@ export interface Wanted extends Interest {
   /** Not checked yet, so that an invalid name refuses only its own subscription. */
   readonly channels: readonly string[]
   readonly from: From
+  /** Why its fields could not be read. Only this subscription is refused for that. */
+  readonly fault?: unknown
 }
 
 export const wantedFields = new Fields({
@@ -43,17 +45,19 @@ export const wantedFields = new Fields({
   ...interestReaders,
 })
 
-export const toWanted = ({
-  subscription,
-  channels = [],
-  from = 'now',
-  patterns,
-  member,
-  info,
-}: Partial<Wanted>): Wanted =>
+const toWanted = ({ subscription, channels = [], from = 'now', patterns, member, info }: Partial<Wanted>): Wanted =>
   subscription === undefined
     ? refuse('each of subscriptions needs its number, subscription')
     : { subscription, channels, from, patterns, member, info }
+
+const numberField = new Fields({ subscription: subscriptionIdOf })
+
+/** Reads one subscription. Throws BusError only if the text is not JSON or lacks the subscription's number. */
+export const readWanted = (reader: JsonReader): Wanted =>
+  reader.attempt(
+    () => toWanted(wantedFields.read(reader, 'a subscription', undefined)),
+    (fault) => ({ ...toWanted(numberField.read(reader, 'a subscription', undefined)), fault }),
+  )
 
 const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
   new BusError(
@@ -63,7 +67,7 @@ const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: cha
 
 /** Reads the member `subscriptions` of a poll or an event stream. */
 export const subscriptionsOf = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
-  const all = listOf(reader, 'subscriptions', () => toWanted(wantedFields.read(reader, 'a subscription', undefined)))
+  const all = listOf(reader, 'subscriptions', () => readWanted(reader))
   // A few more get an error each, so that the others go on.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must hold at least one')
@@ -80,6 +84,7 @@ class Allowance {
   take(wanted: Wanted): Authorized {
     const { channels: names, patterns = [] } = wanted
     const { options } = this.request.context
+    if (wanted.fault) throw wanted.fault
     if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     const isFull = this.#subscriptions >= options.subscriptionsPerConnection
     if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
@@ -182,8 +187,11 @@ export class Subscriptions {
     this.#allowance = new Allowance(parent.request)
   }
 
-  /** Starts a subscription, in place of an earlier one with its number. A refusal becomes a frame. */
-  add(wanted: Wanted): void {
+  /**
+   * Starts a subscription, in place of an earlier one with its number. A refusal becomes a frame, except that a missing
+   * right calls `onForbidden` if that is given.
+   */
+  add(wanted: Wanted, onForbidden?: () => void): void {
     const { streams, parent } = this
     const { subscription } = wanted
     if (parent.isClosed) return
@@ -195,7 +203,9 @@ export class Subscriptions {
       streams.add(stream)
       stream.follow(authorized, wanted.from)
     } catch (error) {
-      this.#refuse(subscription, parent.request.refusalOf(error))
+      const refusal = parent.request.refusalOf(error)
+      if (refusal.code === 'forbidden' && onForbidden) onForbidden()
+      else this.#refuse(subscription, refusal)
     }
   }
 

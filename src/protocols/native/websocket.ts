@@ -4,7 +4,7 @@ import { isPatternName, plainName } from '../../core/channels/names.js'
 import { BusError, type Code } from '../../core/errors.js'
 import { isSameOrigin } from '../../http/access/cors.js'
 import { BusRequest } from '../../http/bus-request.js'
-import { type ErrorResponse, errorResponseFor } from '../../http/errors.js'
+import { type ErrorResponse, errorResponseFor, errorResponseOf } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { type End, Stream, type Streams, type StreamTransport, type TransportCounts } from '../../http/stream.js'
@@ -14,7 +14,7 @@ import { JsonReader } from '../../json/reader.js'
 import { authorize } from '../subscribing.js'
 import { readQuery, type StreamQuery } from './poll.js'
 import { publish } from './publish.js'
-import { promisesToResume, Subscriptions, subscriptionIdOf, toWanted, wantedFields } from './subscriptions.js'
+import { promisesToResume, readWanted, Subscriptions, subscriptionIdOf, type Wanted } from './subscriptions.js'
 import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
@@ -124,6 +124,8 @@ class WebSocketPublish extends BusRequest {
     this.session.notPublished(this.id, response)
   }
 }
+
+const sessionChanged = errorResponseOf('unauthorized', 'the rights of the session have changed')
 
 /** The format of the channels in the URL of a socket. */
 const ownFormat = frames.formatOf(undefined)
@@ -249,7 +251,27 @@ class WebSocketSession implements StreamTransport, FrameListener {
 
   #addSubscription(data: Buffer): void {
     this.#subscriptions ??= new Subscriptions(this.streams, this.#stream, frames)
-    this.#subscriptions.add(toWanted(wantedFields.readBody(this.#read(data), undefined)))
+    const wanted = readWanted(this.#read(data))
+    // The rights in a token never change. Those of a session may have grown since the program was last asked.
+    const mayHaveGrown = Number.isFinite(this.request.context.authenticator?.validMs)
+    this.#subscriptions.add(wanted, mayHaveGrown ? () => void this.#addWithCurrentRights(wanted) : undefined)
+  }
+
+  /** Checks the client's session again before it refuses a subscription. Later frames wait for the result. */
+  async #addWithCurrentRights(wanted: Wanted): Promise<void> {
+    const { request } = this
+    request.connection.pause()
+    try {
+      await request.readmit('connect', undefined, this.#stream)
+      this.#subscriptions?.add(wanted)
+      await this.#subscriptions?.authorize()
+    } catch (error) {
+      // If the session now belongs to another user, the client must connect again, and must not give up.
+      const refusal = request.refusalOf(error)
+      if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal)
+    } finally {
+      request.connection.resume()
+    }
   }
 
   #removeSubscription(subscription: number): void {
@@ -263,7 +285,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
     request.connection.pause()
     try {
       const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
-      await request.replaceToken('connect', token, this.#stream)
+      await request.readmit('connect', token, this.#stream)
       this.#stream.write(jsonFrame({ type: 'authenticated', id }))
       await this.#subscriptions?.authorize()
     } catch (error) {
