@@ -506,9 +506,9 @@ export const mutants = {
     edits: [[' || entry.expiresMs <= nowMs) return false', ') return false']],
     caughtBy: 'signalExpires',
   },
-  /** The loss of a message with a time to live is no gap. */
+  /** A message whose time to live is over leaves no gap. */
   signalsLeaveNoFloor: {
-    edits: [['if (entry.ttlMs === undefined) channel.raise', 'channel.raise']],
+    edits: [['entry.expiresMs > this.#nowMs && !isReplaced', '!isReplaced']],
     caughtBy: 'signalExpires',
   },
   /** A replaced state is no gap. */

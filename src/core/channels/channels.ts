@@ -331,10 +331,15 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Removes a message from one ring, and remembers that it existed. The loss of one with a time to live is no gap. */
+  /**
+   * Removes a message from one ring, and raises the channel's floor so that subscribers who missed it get a gap. Nobody
+   * has missed a message whose time to live is over, nor a short-lived state or a lease that a newer one has replaced.
+   */
   #evictFrom(channel: Channel, entry: Entry): void {
     channel.ring.remove(entry)
-    if (entry.ttlMs === undefined) channel.raise(entry.origin, entry.seq, this.#nowMs)
+    const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
+    if (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced))
+      channel.raise(entry.origin, entry.seq, this.#nowMs)
     this.#changed(channel, true)
     const { channelRef } = entry
     if (channelRef instanceof SharedChannels) {

@@ -108,6 +108,8 @@ export const hasFeatures = (ground: Ground): void => {
     const node = await ground.alone(t, { retentionCount: 2 })
     const { cursor } = await poll(node, { channels: ['typing'] })
     await post(node, 'publish', { channel: 'typing', message: { n: 0 }, ttl: 0.05 })
+    // The third message pushes this one out. That would be a loss if its time were not over.
+    await sleep(100)
     await post(node, 'publish', { channel: 'typing', message: { n: 1 }, ttl: 600 })
     await post(node, 'publish', { channel: 'typing', message: { n: 2 }, ttl: 0.05 })
     await sleep(60)
