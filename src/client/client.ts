@@ -4,7 +4,7 @@ import type { Content, Event, Gap, Message } from './core/event.js'
 import type { Interest } from './core/feed.js'
 import { type Input, Machine } from './core/machine.js'
 import type { Effect } from './core/network.js'
-import { type ConnectOptions, checkTime, withDefaults } from './core/options.js'
+import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, jsonOf, type Publish, type Published, type PublishOptions } from './core/outbox.js'
 import type { Io, Open } from './io.js'
 import { Presence, type PresenceOptions } from './presence.js'
@@ -45,6 +45,13 @@ export interface History<Events = Event> {
 
 const historyConnectMs = 30_000
 
+const knownOptions = {
+  publish: ['key', 'traceparent', 'ack', 'minCopies', 'ttlMs', 'timeoutMs', 'signal'],
+  subscribe: ['from', 'store', 'signal', 'backlog', 'text', 'connectMs', 'onStatus', 'onCaughtUp', 'onError'],
+  history: ['from', 'text', 'connectMs', 'signal'],
+  selection: ['channels', 'patterns'],
+}
+
 const listOf = (what: string, given: unknown): readonly string[] => {
   const all: readonly unknown[] = Array.isArray(given) ? given : [given]
   if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
@@ -57,6 +64,7 @@ const listOf = (what: string, given: unknown): readonly string[] => {
 const interestOf = (given: Names<string> | Selection): Interest => {
   const { channels, patterns } = (given ?? {}) as Selection
   if (channels === undefined && patterns === undefined) return { channels: listOf('channel', given) }
+  checkOptions('a selection', given as Selection, knownOptions.selection)
   return {
     channels: listOf('channel', channels ?? []),
     patterns: patterns === undefined ? undefined : listOf('pattern', patterns),
@@ -68,11 +76,10 @@ const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
 /** `crypto.randomUUID` is missing on pages loaded by plain HTTP. */
 const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(hex).join('')
 
-/** In a page, a path such as `/push` is on the page's own host. */
-const absolute = (server: string): string => {
-  const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
-  return page !== undefined && /^\.{0,2}\//.test(server) ? new URL(server, page).href : server
-}
+const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
+
+/** Stands in for the page's address outside a page. A client with this address refuses to be used. */
+const noPage = 'http://no-page.invalid'
 
 /** Timers overflow after 24 days. */
 const timerMaxMs = 2 ** 31 - 1
@@ -85,6 +92,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #machine: Machine
   readonly #options: ConnectOptions
   readonly #openIo: Open
+  readonly #lacksPage: boolean
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
@@ -97,7 +105,11 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /** Use `connect` to create a client. Throws TypeError for invalid options. */
   constructor(given: ConnectOptions, open: Open) {
     const options = withDefaults(given)
-    const servers = options.servers.map(absolute)
+    // A path such as `/push` is on the page's own host. Frameworks also run the modules of a page on the server, to
+    // prerender it. There, creating the client must succeed, and only using it fails.
+    const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
+    const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
+    this.#lacksPage = page === undefined && options.servers.some(isPath)
     this.#machine = new Machine({ ...options, servers }, Math.random, randomText, given.onPublishTrouble)
     this.#options = given
     this.#openIo = open
@@ -140,9 +152,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     let cancel = (): void => {}
     const published = new Promise<Published>((resolve, reject) => {
       if (this.#state === 'closed') throw new ClosedError()
+      this.#checkPage()
       signal?.throwIfAborted()
-      checkTime('timeoutMs', options.timeoutMs)
-      checkTime('ttlMs', options.ttlMs)
+      checkOptions('publish', options, knownOptions.publish)
       const publish: Publish = { channel, json: json(), options, resolve, reject }
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
@@ -181,6 +193,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   ): Subscription<unknown> {
     const [handler, options = {}] =
       typeof first === 'function' ? [first as Handler<unknown>, second] : [undefined, first]
+    checkOptions('subscribe', options, knownOptions.subscribe)
     return this.#subscribe(interestOf(channels), handler, options)
   }
 
@@ -197,6 +210,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     options?: HistoryOptions,
   ): Promise<History<Event<Body>>>
   async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
+    checkOptions('history', options, knownOptions.history)
     const { from = 'earliest', connectMs = historyConnectMs, text, signal } = options
     const messages: Message[] = []
     let gap: Gap | undefined
@@ -244,9 +258,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     options: SubscribeOptions,
   ): Subscription<Events> {
     if (this.#state !== 'open') throw new ClosedError()
+    this.#checkPage()
     if (typeof (options.from ?? '') !== 'string')
       throw new TypeError("from must be 'now', 'earliest', 'last', 'last:N' or a cursor")
-    checkTime('connectMs', options.connectMs)
     const subscription = new Subscription(this.#owner, interest, options, handler)
     const forget = (): void => void this.#subscriptions.delete(subscription)
     this.#subscriptions.add(subscription)
@@ -268,6 +282,11 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  #checkPage(): void {
+    if (this.#lacksPage)
+      throw new TypeError('only a page may give a path as a server: use a URL like http://127.0.0.1:7400')
   }
 
   #step(input: Input): void {

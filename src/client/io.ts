@@ -40,6 +40,16 @@ const protocolsFor = (token: string): string[] => {
   return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
 }
 
+/** The close code for a frame that exceeds the limit of its receiver (RFC 6455, section 7.4.1). */
+const messageTooBig = 1009
+const tooLarge = {
+  why: 'the subscription is too large',
+  code: 'too_large',
+  status: 413,
+  isFromNode: true,
+  isRefusal: true,
+}
+
 const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Tell): Io => {
   let socket: Socket | undefined
   let isAborted = false
@@ -65,7 +75,8 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
     }
     // Browsers give no reason.
     socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
-    socket.onclose = ({ code, reason }: { code: number; reason: string }) => failed(reason || `closed with ${code}`)
+    socket.onclose = ({ code, reason }: { code: number; reason: string }) =>
+      code === messageTooBig ? tell({ type: 'failed', io, failure: tooLarge }) : failed(reason || `closed with ${code}`)
     if (isAborted) abort()
   }
   begin().catch(failed)
@@ -90,9 +101,17 @@ const responseTo = async ({ url, method, headers, body }: Fetch, signal: AbortSi
   return fetch(response.url, request)
 }
 
-export const replyOf = async (response: Response): Promise<HttpReply> => ({
+/** Passes on the text of a body in the parts in which it arrives, for as long as `take` returns true. */
+const readParts = async ({ body }: Response, take: (part: string) => boolean): Promise<void> => {
+  const reader = body?.getReader()
+  const decoder = new TextDecoder()
+  let chunk = await reader?.read()
+  while (chunk?.value && take(decoder.decode(chunk.value, { stream: true }))) chunk = await reader?.read()
+}
+
+export const replyOf = (response: Response, text: string): HttpReply => ({
   status: response.status,
-  text: await response.text(),
+  text,
   retryAfter: response.headers.get('retry-after'),
   upgrade: response.headers.get('upgrade'),
   redirectedTo: response.redirected ? response.url : undefined,
@@ -102,17 +121,16 @@ export const replyOf = async (response: Response): Promise<HttpReply> => ({
 const eventMax = 2 ** 25
 
 /** Passes on the data of the events in each chunk, until the stream ends. Nodes end lines with a line feed only. */
-const readEvents = async (body: ReadableStream<Uint8Array>, received: (texts: string[]) => void): Promise<void> => {
-  const reader = body.getReader()
-  const decoder = new TextDecoder()
+const readEvents = (response: Response, received: (texts: string[]) => void): Promise<void> => {
   let rest = ''
-  for (let chunk = await reader.read(); !chunk.done && rest.length < eventMax; chunk = await reader.read()) {
-    const events = (rest + decoder.decode(chunk.value, { stream: true })).split('\n\n')
+  return readParts(response, (part) => {
+    const events = (rest + part).split('\n\n')
     rest = events.pop() ?? ''
     const dataOf = (event: string): string[] =>
       event.split('\n').flatMap((line) => (line.startsWith('data: ') ? line.slice(6) : []))
     received(events.map((event) => dataOf(event).join('\n')).filter(Boolean))
-  }
+    return rest.length < eventMax
+  })
 }
 
 /** Sends a request. Unlike an EventSource, `fetch` can send a token and a body with a request for events. */
@@ -122,14 +140,19 @@ const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
   let isDone = false
   const run = async (): Promise<void> => {
     const response = await responseTo(effect, controller.signal)
-    const { ok, body, headers } = response
-    if (isStream && ok && body && /^text\/event-stream/i.test(headers.get('content-type') ?? '')) {
-      await readEvents(body, (texts) => tell({ type: 'frames', io, texts }))
+    const { ok, headers } = response
+    if (isStream && ok && /^text\/event-stream/i.test(headers.get('content-type') ?? '')) {
+      await readEvents(response, (texts) => tell({ type: 'frames', io, texts }))
       throw new Error('the stream ended')
     }
-    const reply = await replyOf(response)
+    let text = ''
+    await readParts(response, (part) => {
+      if (ok && text !== '') tell({ type: 'progress', io })
+      text += part
+      return text.length < 4 * eventMax
+    })
     isDone = true
-    tell({ type: 'response', io, reply })
+    tell({ type: 'response', io, reply: replyOf(response, text) })
   }
   run().catch((error) => tell({ type: 'failed', io, failure: platform.failureOf(url, error) }))
   return { abort: () => isDone || controller.abort() }

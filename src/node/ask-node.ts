@@ -43,7 +43,8 @@ export const askNode = async (server: string, question: Question): Promise<Answe
   const request = { method, headers, body: body ?? null, signal }
   let failure: Failure
   try {
-    const reply = await replyOf(await fetch(server + path, request))
+    const response = await fetch(server + path, request)
+    const reply = replyOf(response, await response.text())
     if (reply.status < 300 && isAnswer?.(parseJson(reply.text)) !== false) return { server, text: reply.text }
     failure = failureOfReply(path, reply)
   } catch (error) {

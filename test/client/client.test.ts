@@ -239,7 +239,7 @@ test('invalid options are explained at once', async (t) => {
     [undefined, /servers must be a list/],
     [{ servers: servers[0] }, /servers must be a list/],
     [{ servers: [] }, /at least one/],
-    [{ servers: ['/push'] }, /only a page/],
+    [{ servers: ['push'] }, /is not a URL/],
     [{ servers, transport: 'websocket' }, /auto, ws, sse or poll/],
     [{ servers, attemptMs: Number.NaN }, /attemptMs must be a number/],
     [{ servers, token: Promise.resolve('a') }, /or a function/],

@@ -11,16 +11,21 @@ test('publishes of one moment share a request, within its limits and terms', (t)
   for (const n of numbers(outboxLimits.batchCount + 2)) world.publish('a', n)
   world.publish('a', -1, { ack: 'local' })
   world.run(1000)
-  t.same(sizes(world), [outboxLimits.batchCount, 2, 1])
+  t.same(sizes(world), [582, 420, 1], 'the first request holds what a slow line carries in a second')
   t.same(
     world.log.map(({ n }) => n),
     [...numbers(outboxLimits.batchCount + 2), -1],
   )
   t.equal(world.machine.wakeAt, Number.POSITIVE_INFINITY, 'then the client is at rest')
 
+  for (const n of numbers(3 * outboxLimits.batchCount)) world.publish('a', n)
+  world.run(1000)
+  t.equal(Math.max(...sizes(world)), outboxLimits.batchCount, 'once the line is known, requests are full')
+  const before = sizes(world).length
+
   for (const n of numbers(3)) world.publish('a', n, { traceparent: 'x'.repeat(outboxLimits.batchSize / 2) })
   world.run(1000)
-  t.same([...new Set(sizes(world).slice(3))], [1], 'each large message has a request of its own')
+  t.same([...new Set(sizes(world).slice(before))], [1], 'each large message has a request of its own')
   t.same(
     world.log.slice(-3).map(({ n }) => n),
     numbers(3),

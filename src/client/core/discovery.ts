@@ -44,7 +44,7 @@ export class Discovery {
     const { network, feed } = this
     const { options, pool, now } = network
     this.#isIdle = feed.isEmpty && !isPublishing
-    for (const exchange of this.#open) exchange.limitMs = this.#isIdle ? idleTimeoutMs : timeoutMs
+    for (const exchange of this.#open) exchange.limitMs = this.#isIdle ? idleTimeoutMs : timeoutMs * feed.patience
     const isWanted = feed.isEmpty ? isPublishing && this.#checks === 0 : true
     if (!options.discover || !isWanted || this.#open.size > 0 || !network.isDue(this.#nextMs)) return
     const token = this.tokens.get()

@@ -11,7 +11,7 @@ const attemptMinMs = 50
  * subscriptions both follow these rules.
  * 1. After a failure, the other nodes are tried at once. When all have failed, the delay doubles.
  * 2. A refusal by a node is final. One by a proxy is final when all servers give it.
- * 3. A refused token is replaced once before its refusal is final.
+ * 3. An invalid token is replaced once before its refusal is final. A token that only lacks a right stays in use.
  */
 export class Failover {
   /** When the next attempt may begin. */
@@ -21,6 +21,8 @@ export class Failover {
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
   #hasRenewed = false
+  /** The call of the token function that the next attempt waits for. See `Tokens.askForNewer`. */
+  #awaitedCall = 0
 
   constructor(
     private readonly network: Network,
@@ -31,7 +33,19 @@ export class Failover {
   next(): Attempt | undefined {
     const { network } = this
     const token = network.isDue(this.retryMs) ? this.tokens.get() : undefined
-    return token === undefined ? undefined : { server: network.pool.pick(network.now.ms, this.#tried), token }
+    if (token === undefined || this.tokens.settled < this.#awaitedCall) return undefined
+    return { server: network.pool.pick(network.now.ms, this.#tried), token }
+  }
+
+  /**
+   * Returns true if a refusal may be due to a token that is older than a right of its user. The next attempt then waits
+   * for a newer token. That happens once for each of these publishes or subscriptions.
+   */
+  retriesWithNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): boolean {
+    if (code !== 'forbidden' || !this.tokens.canRenew || refused.every(({ hasRenewed }) => hasRenewed)) return false
+    for (const each of refused) each.hasRenewed = true
+    this.#awaitedCall = this.tokens.askForNewer()
+    return true
   }
 
   /** Forgets the failures so far. */
@@ -47,7 +61,7 @@ export class Failover {
     const { network, tokens } = this
     const { pool, now } = network
     const { why, code = 'refused', status = 0, hintMs = 0, isFromNode, isRefusal } = failure
-    const isAboutToken = status === 401 || code === 'unauthorized' || code === 'forbidden'
+    const isAboutToken = status === 401 || code === 'unauthorized'
     if (isAboutToken && tokens.canRenew && !(this.#hasRenewed && tokens.isLive(token))) {
       this.#hasRenewed = true
       tokens.refuse(token)
@@ -55,7 +69,7 @@ export class Failover {
     }
     this.#failures.set(server, failure)
     if (isRefusal && (isFromNode || pool.urls.every((url) => this.#failures.get(url)?.isRefusal))) {
-      const needsToken = code === 'unauthorized' && network.options.token === undefined
+      const needsToken = why.startsWith('a token is needed') && network.options.token === undefined
       return new RefusedError(code, needsToken ? 'a token is needed: pass `token` to connect()' : why, status, server)
     }
     // The node works, and the others would refuse, too.

@@ -7,6 +7,8 @@ export interface Failure {
   readonly isFromNode?: boolean
   /** True if the server refuses the request itself. */
   readonly isRefusal?: boolean
+  /** True if nothing has arrived within the time limit. */
+  readonly isTimeout?: boolean
   readonly code?: string
   readonly status?: number
   /** The delay that the server asked for. */
@@ -58,7 +60,7 @@ const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_
 export const failureOfFrame = (frame: ErrorBody): Failure => {
   const { code, message: why = 'the stream ended' } = frame.error ?? {}
   if (!isNodeCode(code)) return { why }
-  const status = code === 'unauthorized' ? { status: 401 } : {}
+  const status = code === 'unauthorized' ? { status: 401 } : /^(bad_|too_large)/.test(code) && { status: 400 }
   return { why, code, ...status, isFromNode: true, isRefusal: !passingCodes.test(code), hintMs: hintOf(frame) }
 }
 

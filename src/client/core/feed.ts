@@ -52,8 +52,12 @@ interface Entry {
   /** Set after a node had no room for it. */
   retryMs: number
   failures: number
-  /** True if it has caused the token to be replaced. */
+  /** True if it was refused for a missing right, and is being tried once more with newer credentials. */
   hasRenewed: boolean
+  /** How often the token function had been called when it was added. */
+  readonly callsBefore: number
+  /** The call of the token function that it waits for. See `Tokens.askForNewer`. */
+  awaitedCall: number
 }
 
 /** One WebSocket, event stream or poll. */
@@ -78,6 +82,8 @@ export const feedLimits = {
   upgrade: { firstMs: 30_000, maxMs: 600_000 },
   /** After working for this long, a connection's failure counts as the first. */
   steadyMs: 1000,
+  /** The largest factor by which time limits are extended on a slow line. See `Feed.patience`. */
+  patienceMax: 16,
 }
 
 const isMember = ({ subscriber }: Entry): boolean => subscriber.member !== undefined
@@ -94,6 +100,12 @@ const showsPresent = ({ type, more }: Frame, transport: TransportName, from: str
  * 3. A transport that does not open, with no word from a node, gives way to the next one at the same server.
  */
 export class Feed {
+  /**
+   * The factor for the time limits of a WebSocket. A large frame gives no sign of life until it is complete, and on a slow
+   * line it would exceed the same limit again and again. So the factor doubles when a working socket falls silent, and
+   * halves with each heartbeat, which shows that the line is free.
+   */
+  patience = 1
   readonly #entries = new Map<Subscriber, Entry>()
   readonly #failover: Failover
   readonly #transports: readonly TransportName[]
@@ -101,6 +113,8 @@ export class Feed {
   /** The server of the last connection, unless that failed. */
   #server: string | undefined
   #steadyFromMs = Number.POSITIVE_INFINITY
+  /** When bytes last arrived for any subscription. */
+  #heardMs = Number.NEGATIVE_INFINITY
   /** Indexes of the transport to try, and of the one that worked last. */
   #level = 0
   #workingLevel = 0
@@ -110,7 +124,9 @@ export class Feed {
   /** When the subscriptions need another look. Most steps only pass messages on. */
   #reviewMs = 0
   #token: string | undefined
-  #tokenWhy = ''
+  #settledCall = 0
+  /** How many subscriptions may be requested before a node has accepted them. See `#endRefused`. */
+  #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
 
   constructor(
@@ -132,8 +148,22 @@ export class Feed {
 
   add(subscriber: Subscriber): void {
     const connectByMs = this.network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
-    const unconnected = { server: undefined, number: undefined, retryMs: 0, failures: 0, hasRenewed: false }
-    this.#entries.set(subscriber, { subscriber, connectByMs, state: 'off', why: '', ...unconnected })
+    const unconnected = {
+      server: undefined,
+      number: undefined,
+      retryMs: 0,
+      failures: 0,
+      hasRenewed: false,
+      awaitedCall: 0,
+    }
+    this.#entries.set(subscriber, {
+      subscriber,
+      connectByMs,
+      callsBefore: this.tokens.calls,
+      state: 'off',
+      why: '',
+      ...unconnected,
+    })
     this.review()
   }
 
@@ -150,6 +180,8 @@ export class Feed {
   /** Leaves this server if it is in use: for an observer, or because of a failure. */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
+    // On a slow line, other requests wait behind the messages that are still arriving.
+    if (failure?.isTimeout && this.#heardMs > this.network.now.ms - feedLimits.steadyMs) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
   }
@@ -172,9 +204,9 @@ export class Feed {
     }
     if (network.isDue(this.#upgradeMs)) this.#upgrade()
     const token = this.tokens.get()
-    if (token !== this.#token || this.tokens.why !== this.#tokenWhy) this.review()
+    if (token !== this.#token || this.tokens.settled !== this.#settledCall) this.review()
     this.#token = token
-    this.#tokenWhy = this.tokens.why
+    this.#settledCall = this.tokens.settled
     if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
   }
 
@@ -197,13 +229,16 @@ export class Feed {
     const nowMs = this.network.now.ms
     const wanted = new Set<Entry>()
     this.#reviewMs = Number.POSITIVE_INFINITY
+    let unproven = 0
     for (const entry of this.#entries.values()) {
-      const { connectByMs, retryMs, subscriber } = entry
+      const { connectByMs, retryMs, awaitedCall, server, subscriber } = entry
+      const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settled && !subscriber.backlog.isFull
       if (connectByMs <= nowMs) this.#end(entry, this.#failover.timedOut(false))
-      else if (retryMs <= nowMs && !subscriber.backlog.isFull) wanted.add(entry)
+      else if (isReady && (server !== undefined || unproven++ < this.#unprovenMax)) wanted.add(entry)
       for (const ms of [connectByMs, retryMs])
         if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
     }
+    if (unproven === 0) this.#unprovenMax = Number.POSITIVE_INFINITY
     return wanted
   }
 
@@ -226,7 +261,7 @@ export class Feed {
     for (const entry of wanted) {
       if (entry.state !== 'off' || token === undefined) continue
       network.send(exchange, { type: 'subscribe', ...this.#request(connection, entry) })
-      if (exchange.limitMs > network.options.attemptMs) exchange.sinceMs = network.now.ms
+      if (exchange.limitMs > network.options.attemptMs * this.patience) exchange.sinceMs = network.now.ms
     }
     this.#limitSilence(connection)
   }
@@ -257,8 +292,8 @@ export class Feed {
     const { attemptMs, silenceMs } = this.network.options
     const states = [...entries.values()].map(({ state }) => state)
     if (transport === 'poll') return
-    if (states.includes('pending')) exchange.limitMs = attemptMs
-    else exchange.limitMs = states.includes('on') ? silenceMs : Number.POSITIVE_INFINITY
+    if (states.includes('pending')) exchange.limitMs = attemptMs * this.patience
+    else exchange.limitMs = states.includes('on') ? silenceMs * this.patience : Number.POSITIVE_INFINITY
   }
 
   #connect(wanted: ReadonlySet<Entry>): void {
@@ -290,7 +325,11 @@ export class Feed {
       const ms = isKnown && [...wanted].every(({ subscriber }) => subscriber.backlog.hasReachedPresent) ? waitMs : 0
       const body = JSON.stringify({ subscriptions, limit: feedLimits.pollLimit, timeout: ms / 1000 })
       const answered = (reply: HttpReply): void => this.#polled(connection, reply)
-      return network.fetch(attempt, { path, body }, ms + attemptMs, { answered, failed })
+      const progress = (): void => {
+        this.#heardMs = network.now.ms
+        for (const entry of wanted) entry.connectByMs = Math.max(entry.connectByMs, network.now.ms + attemptMs)
+      }
+      return network.fetch(attempt, { path, body }, ms + attemptMs, { answered, progress, failed })
     }
     const connection: Connection = { ...attempt, ...numbering, transport, exchange: open() }
     this.#connection = connection
@@ -316,6 +355,7 @@ export class Feed {
 
   #receive(connection: Connection, texts: readonly string[]): void {
     const fed = new Set<Entry>()
+    this.#heardMs = this.network.now.ms
     for (const text of texts) {
       if (this.#connection !== connection) break
       const frame = frameOf(text)
@@ -344,6 +384,7 @@ export class Feed {
       Object.assign(entry, { state: 'off', number: undefined })
       return false
     }
+    if (frame.type === 'heartbeat') this.patience = Math.max(1, this.patience / 2)
     if (showsPresent(frame, connection.transport, backlog.end)) backlog.reachPresent()
     if (event) backlog.add(event, cursor, text.length)
     else backlog.advance(cursor)
@@ -397,10 +438,12 @@ export class Feed {
     Object.assign(entry, { state: 'off', number: undefined, server: undefined })
     this.review()
     const isBusy = code === 'overloaded' || code === tooFast
-    if (code === 'forbidden' && tokens.canRenew && !entry.hasRenewed) {
-      // The user may have been given this channel after the token was made.
+    // A WebSocket keeps the cookies with which it was opened, although the user may have logged in since.
+    const hasOldCookies = connection.transport === 'ws' && connection.token === ''
+    if (code === 'forbidden' && (tokens.canRenew || hasOldCookies) && !entry.hasRenewed) {
       entry.hasRenewed = true
-      tokens.refuse(connection.token)
+      entry.awaitedCall = tokens.askForNewer(entry.callsBefore)
+      if (hasOldCookies) this.#disconnect(server)
     } else if (failure.isRefusal)
       this.#end(entry, new RefusedError(code, why, code === 'forbidden' ? 403 : 400, server))
     else if (isBusy && [...connection.entries.values()].some((other) => other.server === server)) {
@@ -451,9 +494,11 @@ export class Feed {
     this.#level = this.#workingLevel
     if (network.now.ms >= this.#steadyFromMs) failover.rounds = 0
     this.#steadyFromMs = Number.POSITIVE_INFINITY
+    if (failure.isTimeout && connection.isLive && connection.transport === 'ws')
+      this.patience = Math.min(feedLimits.patienceMax, 2 * this.patience)
     const refusal = failover.failed(connection, failure)
     if (refusal && !(refusal.status === 401 && tokens.canRenew)) {
-      this.#endAll(refusal)
+      if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(connection, refusal)
       return
     }
     if (refusal) {
@@ -467,11 +512,16 @@ export class Feed {
     for (const entry of this.#entries.values()) this.#wait(entry, server, failure.why, ms)
   }
 
-  /** A request that is too large or malformed is the fault of the new subscriptions, if there are any. */
-  #endAll(refusal: RefusedError): void {
-    const all = [...this.#entries.values()]
-    const fresh = [400, 413].includes(refusal.status) ? all.filter(({ server }) => server === undefined) : []
-    for (const entry of fresh.length > 0 ? fresh : all) this.#end(entry, refusal)
+  /**
+   * Ends the subscriptions that a refusal of their whole connection concerns. A request that is too large or malformed
+   * is the fault of one that no node has accepted yet. To find it, ever fewer of those are requested together.
+   */
+  #endRefused({ entries }: Connection, refusal: RefusedError): void {
+    const isAboutRequest = [400, 413].includes(refusal.status)
+    const suspects = isAboutRequest ? [...entries.values()].filter(({ server }) => server === undefined) : []
+    this.#unprovenMax = suspects.length > 1 ? suspects.length >> 1 : Number.POSITIVE_INFINITY
+    if (suspects.length > 1) return
+    for (const entry of suspects.length > 0 ? suspects : [...this.#entries.values()]) this.#end(entry, refusal)
   }
 
   /** Closes the connection. The next one goes to `server`, or to the one that the pool chooses. */

@@ -29,6 +29,8 @@ export type Effect =
 export type NetworkInput = { readonly io: number } & (
   | { readonly type: 'response'; readonly reply: HttpReply }
   | { readonly type: 'opened' }
+  /** A further part of a successful response has arrived. */
+  | { readonly type: 'progress' }
   /** JSON texts from a socket or an event stream. None is a sign of life. */
   | { readonly type: 'frames'; readonly texts: readonly string[] }
   | { readonly type: 'failed'; readonly failure: Failure }
@@ -57,6 +59,7 @@ export interface Listener {
   /** A response with status 2xx. */
   answered?(reply: HttpReply): void
   opened?(): void
+  progress?(): void
   frames?(texts: readonly string[]): void
   failed(failure: Failure): void
 }
@@ -69,7 +72,15 @@ export interface Exchange {
   /** It fails when nothing has arrived for `limitMs` after `sinceMs`. */
   sinceMs: number
   limitMs: number
+  /** Characters in the body of the request. */
+  readonly size: number
 }
+
+/**
+ * A program cannot see how much of a request has left its machine, so the client estimates the speed of its uplink from
+ * earlier requests. Until it knows better, it assumes this many characters in a millisecond: 400 kbit/s.
+ */
+export const assumedUploadRate = 50
 
 /** What all parts of the core share: the time, the effects of the current step, the nodes, and open exchanges. */
 export class Network {
@@ -77,6 +88,8 @@ export class Network {
   effects: Effect[] = []
   /** The earliest time that `isDue` was asked about, and that has not come. */
   wakeAt = Number.POSITIVE_INFINITY
+  /** The estimated speed of the uplink, in characters for each millisecond. */
+  uploadRate = assumedUploadRate
   readonly pool: Pool
   /** The path `/{database}/bus`. */
   readonly path: string
@@ -111,7 +124,10 @@ export class Network {
   fetch({ server, token }: Attempt, request: Request, limitMs: number, listener: Listener): Exchange {
     const { path, body } = request
     const method = body === undefined ? 'GET' : 'POST'
-    const exchange = this.#add(path, limitMs, listener)
+    const size = body?.length ?? 0
+    // Half of `attemptMs` is meant for sending. A body that needs longer extends the limit.
+    const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptMs / 2)
+    const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
       ...(token !== '' && { authorization: `Bearer ${token}` }),
       ...(body !== undefined && { 'content-type': 'application/json' }),
@@ -127,8 +143,8 @@ export class Network {
     return exchange
   }
 
-  #add(path: string, limitMs: number, listener: Listener): Exchange {
-    const exchange = { io: ++this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs }
+  #add(path: string, limitMs: number, listener: Listener, size = 0): Exchange {
+    const exchange = { io: ++this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs, size }
     this.#open.set(exchange.io, exchange)
     return exchange
   }
@@ -148,6 +164,7 @@ export class Network {
     const { listener } = exchange
     exchange.sinceMs = this.now.ms
     if (input.type === 'opened') listener.opened?.()
+    else if (input.type === 'progress') listener.progress?.()
     else if (input.type === 'frames') listener.frames?.(input.texts)
     else {
       this.abort(exchange)
@@ -157,12 +174,20 @@ export class Network {
     }
   }
 
+  /** Learns from a request that was answered within this time. A short request proves little, but resets the estimate. */
+  measureUpload({ size }: Exchange, elapsedMs: number): void {
+    this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
+  }
+
   /** Ends the exchanges that have exceeded their time limit. */
   expire(): void {
     for (const exchange of this.#open.values()) {
       if (exchange.sinceMs + exchange.limitMs > this.now.ms) continue
       this.abort(exchange)
-      exchange.listener.failed({ why: `no answer within ${exchange.limitMs / 1000} s`, inDoubt: true })
+      // If the line is slower than estimated, the same request would fail in the same way again.
+      if (exchange.size > this.uploadRate * (this.options.attemptMs / 10))
+        this.uploadRate = Math.max(1, Math.min(this.uploadRate, assumedUploadRate) / 2)
+      exchange.listener.failed({ why: `no answer within ${exchange.limitMs / 1000} s`, inDoubt: true, isTimeout: true })
     }
   }
 

@@ -27,7 +27,10 @@ export interface ConnectOptions {
   readonly token?: Token | undefined
   /** Finds the other nodes, to fail over to them and to move to them for an even load. Nodes behind a proxy name none. Default: true. */
   readonly discover?: boolean | undefined
-  /** Time limit for one node before another is tried, and for the token function. Default: 5 s. */
+  /**
+   * How long a node may be silent before another is tried, and the time limit of the token function. A large request
+   * gets additional time for its upload. Default: 5 s.
+   */
   readonly attemptMs?: number | undefined
   /** Time limit for a publish over all nodes. Default: 30 s. */
   readonly publishMs?: number | undefined
@@ -69,19 +72,32 @@ export const transportsFor: { readonly [choice in ClientOptions['transport']]: r
   poll: ['poll'],
 }
 
-/** Throws TypeError unless the value is missing or a time. `NaN` would switch a time limit off. */
-export const checkTime = (name: string, ms: unknown): void => {
-  if (ms !== undefined && !(typeof ms === 'number' && ms >= 0))
-    throw new TypeError(`${name} must be a number of milliseconds`)
+/**
+ * Throws TypeError for an option that the function `what` does not have, which would otherwise be ignored without a word.
+ * An option whose name ends with `Ms` must be a time, because `NaN` would switch a time limit off.
+ */
+export const checkOptions = (what: string, given: object, known: readonly string[]): void => {
+  if (typeof given !== 'object') throw new TypeError(`the options of ${what} must be an object`)
+  for (const name in given) {
+    const value: unknown = given[name as keyof object]
+    if (value === undefined) continue
+    if (!known.includes(name)) throw new TypeError(`${what} has no option ${name}: it has ${known.join(', ')}`)
+    if (name.endsWith('Ms') && !(typeof value === 'number' && value >= 0))
+      throw new TypeError(`${name} must be a number of milliseconds`)
+  }
 }
+
+const connectOptions = ['servers', 'token', ...Object.keys(defaults), 'onError', 'onPublishTrouble', 'signal']
 
 /** Fills in the defaults. An option that is `undefined` counts as missing. Throws TypeError for invalid ones. */
 export const withDefaults = (given: ConnectOptions): ClientOptions => {
   if (!Array.isArray(given?.servers))
     throw new TypeError("servers must be a list of URLs: connect({ servers: ['http://127.0.0.1:7400'] })")
+  checkOptions('connect', given, connectOptions)
+  checkOptions('backoff', given.backoff ?? {}, Object.keys(defaults.backoff))
   const entries = Object.entries(given).filter(([, value]) => value !== undefined)
-  for (const [name, value] of entries) if (name.endsWith('Ms')) checkTime(name, value)
-  const options = { ...defaults, ...Object.fromEntries(entries) } as ClientOptions
+  const backoff = { ...defaults.backoff, ...given.backoff }
+  const options = { ...defaults, ...Object.fromEntries(entries), backoff } as ClientOptions
   if (!Object.hasOwn(transportsFor, options.transport)) throw new TypeError('transport must be auto, ws, sse or poll')
   return options
 }

@@ -19,7 +19,7 @@ export interface PublishOptions {
   readonly ack?: 'all' | 'local' | undefined
   /** Refuses the message if the cluster has fewer nodes. */
   readonly minCopies?: number | undefined
-  /** Milliseconds after which nobody receives the message any more, from when a node accepts it. Its loss is no gap. */
+  /** Milliseconds after which nobody receives the message any more, from when a node accepts it. That is no gap. */
   readonly ttlMs?: number | undefined
   /** Time limit in milliseconds, from the call on. */
   readonly timeoutMs?: number | undefined
@@ -57,6 +57,8 @@ interface Item {
   readonly endMs: number
   /** True if an earlier attempt may have stored it. */
   inDoubt: boolean
+  /** True if it was refused for a missing right, and a newer token was asked for. */
+  hasRenewed: boolean
 }
 
 /** Characters of a message in a request beside its channel and content, if it has a short key. */
@@ -76,6 +78,8 @@ export const outboxLimits = {
   batchCount: 1000,
   /** Characters in one request. A longer message is sent alone. */
   batchSize: 2 ** 20,
+  /** A request also holds no more than the uplink is expected to carry in this time. */
+  batchMs: 1000,
   /** Waiting messages. */
   queueCount: 100_000,
 }
@@ -147,7 +151,7 @@ export class Outbox {
     const text = (traceparent ?? ttlMs) ? target + toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000 }) : target
     const terms = (ack ?? minCopies) === undefined ? '' : toMembers({ ack, min_copies: minCopies })
     const endMs = network.now.ms + timeoutMs
-    this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false })
+    this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false, hasRenewed: false })
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
 
@@ -198,9 +202,11 @@ export class Outbox {
     parts[0] = `{"messages":[${parts[0]?.slice(1)}`
     parts.push(`]${batch[0]?.terms}${numbering}}`)
     const body = parts.join('')
+    const sentMs = network.now.ms
     const failed = (failure: Failure): void => this.#failed(request, failure)
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
+      network.measureUpload(exchange, network.now.ms - sentMs)
       // A proxy may answer with a page of its own.
       if (typeof response?.message_ids?.[batch.length - 1] === 'string') this.#resolve(request, response)
       else failed(failureOfReply(path, reply))
@@ -221,6 +227,7 @@ export class Outbox {
   /** Returns the messages for a request, without the first `skip` ones. */
   #nextBatch(skip: number): readonly Item[] {
     const batch: Item[] = []
+    const sizeMax = Math.min(outboxLimits.batchSize, this.network.uploadRate * outboxLimits.batchMs)
     let size = 0
     let index = 0
     let expected: number | undefined
@@ -228,8 +235,7 @@ export class Outbox {
       if (index++ < skip) continue
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
-      if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > outboxLimits.batchSize))
-        break
+      if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
       // Numbers are consecutive within a request. A later request may have been confirmed before an earlier one.
       if (item.key === undefined) {
         const number = item.number ?? Math.max(this.#producer.next, expected ?? 0)
@@ -256,6 +262,7 @@ export class Outbox {
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
     const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
+    if (refusal && failover.retriesWithNewerToken(refusal, batch)) return
     if (refusal && batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
     else if (refusal) for (const item of batch) this.#reject(item, refusal)
     else if (failover.rounds > 0 && !this.#hasReported) {

@@ -66,8 +66,7 @@ export class Pool {
     this.#random = random
     for (const server of servers) {
       const url = normal(server)
-      if (url === undefined)
-        throw new TypeError(`"${server}" is not a URL like http://127.0.0.1:7400; only a page may give a path`)
+      if (url === undefined) throw new TypeError(`"${server}" is not a URL like http://127.0.0.1:7400`)
       this.#add(url, true)
     }
     if (this.#nodes.size === 0) throw new TypeError('servers must name at least one URL')

@@ -33,15 +33,19 @@ const lifeMsOf = (token: string, wallMs: number): number => {
 export class Tokens {
   /** Why there is no token, if the function has failed. */
   why = ''
+  /** The numbers of the last call of the token function, and of the last one that has returned or failed. */
+  calls = 0
+  settled = 0
   /** True if a function can replace a refused token. */
   readonly canRenew: boolean
   #token: string | undefined
   #refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
   #isRefused = false
-  /** Numbers of the last call, and of the call that gave the token. */
-  #calls = 0
+  /** The number of the call that gave the token. */
   #givenBy = 0
+  /** The number of the call that `askForNewer` has promised. */
+  #promised = 0
   /** Set while the last call has not returned. */
   #returnByMs: number | undefined
   #failures = 0
@@ -58,7 +62,8 @@ export class Tokens {
   /** Returns the token to use now, or undefined while there is none. It asks for the next one when that is due. */
   get(): string | undefined {
     const { network } = this
-    if (this.#token === undefined || network.isDue(this.#refreshMs)) this.#call()
+    if (this.#token === undefined || this.calls < this.#promised || network.isDue(this.#refreshMs)) this.#call()
+    else if (this.settled < this.#promised) this.#isCalling()
     return network.isDue(this.#expiresMs) ? undefined : this.#token
   }
 
@@ -74,17 +79,32 @@ export class Tokens {
     this.#isRefused = true
   }
 
+  /**
+   * Asks for a token from a later call than `after`, because the user may have been given a right since the current one was.
+   * The current token stays in use meanwhile. Returns the number that `settled` will reach, or 0 without a token function.
+   */
+  askForNewer(after = this.calls): number {
+    if (!this.canRenew || this.#promised > Math.max(after, this.settled)) return this.#promised
+    this.#isRefused = true
+    this.#promised = this.calls + 1
+    return this.#promised
+  }
+
+  /** True while a call is in progress. Fails a call that has exceeded its time limit. */
+  #isCalling(): boolean {
+    const { network } = this
+    if (this.#returnByMs !== undefined && network.isDue(this.#returnByMs))
+      this.failed(this.calls, `it has not returned within ${network.options.attemptMs / 1000} s`)
+    return this.#returnByMs !== undefined
+  }
+
   #call(): void {
     const { network } = this
     const { attemptMs } = network.options
-    if (this.#returnByMs !== undefined) {
-      if (!network.isDue(this.#returnByMs)) return
-      this.failed(this.#calls, `it has not returned within ${attemptMs / 1000} s`)
-    }
-    if (!network.isDue(this.#retryMs)) return
+    if (this.#isCalling() || !network.isDue(this.#retryMs)) return
     this.#returnByMs = network.now.ms + attemptMs
     network.isDue(this.#returnByMs)
-    network.effects.push({ type: 'getToken', call: ++this.#calls, isRefused: this.#isRefused })
+    network.effects.push({ type: 'getToken', call: ++this.calls, isRefused: this.#isRefused })
   }
 
   /** Takes the result of a call, also of one that was too slow. */
@@ -101,8 +121,9 @@ export class Tokens {
     this.#givenBy = call
     this.#expiresMs = ms + lifeMs
     this.#refreshMs = ms + Math.max(refreshMinMs, lifeMs - Math.min(marginMaxMs, lifeMs / 4))
-    this.#isRefused = false
-    this.#returnByMs = undefined
+    this.settled = Math.max(this.settled, call)
+    this.#isRefused = this.calls < this.#promised
+    if (call === this.calls || this.settled >= this.#promised) this.#returnByMs = undefined
     this.#failures = 0
     this.why = ''
   }
@@ -110,8 +131,9 @@ export class Tokens {
   /** Reports the first failure of a series. */
   failed(call: number, cause: unknown): void {
     const { network } = this
-    if (call !== this.#calls || this.#returnByMs === undefined) return
+    if (call !== this.calls || this.#returnByMs === undefined) return
     this.#returnByMs = undefined
+    this.settled = call
     this.why = `the token function failed: ${messageOf(cause)}`
     if (this.#failures === 0)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.why, { cause }) })
