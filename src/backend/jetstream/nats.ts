@@ -24,7 +24,9 @@ export const requestMs = 3000
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 
 /** Loads the packages. Tests pass their own `load`. */
-export const loadNats = async (load = (name: string): Promise<unknown> => import(name)): Promise<Nats> => {
+export const loadNats = async (
+  load = (name: string): Promise<unknown> => import(/* webpackIgnore: true */ name),
+): Promise<Nats> => {
   try {
     const [transport, jetstream] = await Promise.all(packages.map(load))
     return { transport, jetstream } as Nats

@@ -3,8 +3,13 @@ import type pg from 'pg'
 import { BusError } from '../../core/errors.js'
 import { messageOf } from '../../runtime/error-message.js'
 
-/** Loads the package `pg`. It is optional and needed only with `--tryton-listen`. Tests pass their own `load`. */
-export const loadPg = async (load = (): Promise<{ default: typeof pg }> => import('pg')): Promise<typeof pg> => {
+/**
+ * Loads the package `pg`. It is optional and needed only with `--tryton-listen`, so bundlers must not follow the import.
+ * Tests pass their own `load`.
+ */
+export const loadPg = async (
+  load = (): Promise<{ default: typeof pg }> => import(/* webpackIgnore: true */ 'pg'),
+): Promise<typeof pg> => {
   try {
     return (await load()).default
   } catch (error) {

@@ -1,0 +1,90 @@
+// Builds the recipe for Next.js with both of its bundlers, and opens its page in a browser.
+import { execFile, execFileSync, spawn } from 'node:child_process'
+import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import tap, { type Test, test } from 'tap'
+import { freePort } from '../../support/free-port.js'
+import { fromRoot } from '../../support/paths.js'
+import { until } from '../../support/until.js'
+import { launch, View } from '../browser/view.js'
+import { requireFile } from '../debian.js'
+import { emptyFolder } from '../packaging/installed.js'
+import { blockWith } from './markdown.js'
+
+tap.setTimeout(400_000)
+
+const recipe = (text: string): string => blockWith('docs/recipes.md', text)
+
+const layout = 'export default ({ children }) => <html lang="en"><body>{children}</body></html>'
+
+/** A route may also start a node of its own, although the recipe has no need for that. */
+const nodeRoute = `
+  import { createNode } from 'carillon'
+  export async function POST() {
+    const node = await createNode({ listen: '127.0.0.1:0' })
+    await node.publish('a', {})
+    return Response.json(await Promise.all(['/carillon.js', '/metrics'].map(async (path) => (await fetch(node.url + path)).status)))
+  }`
+
+/** Makes a project with real folders in `node_modules`, because Turbopack follows no link out of a project. */
+const createProject = (t: Test, port: number): string => {
+  const folder = emptyFolder(t)
+  const packages = fromRoot('test/interop/client-programs/node_modules')
+  requireFile(join(packages, 'next'), 'next')
+  const copy = (from: string, to: string): void => {
+    mkdirSync(dirname(join(folder, to)), { recursive: true })
+    cpSync(from, join(folder, to), { recursive: true, dereference: true, force: false })
+  }
+  const listed = execFileSync('npm', ['query', '#next, #next *'], { cwd: dirname(packages), encoding: 'utf8' })
+  const own = execFileSync('npm', ['query', ':root > .prod, :root > .prod *'], { cwd: fromRoot('.'), encoding: 'utf8' })
+  for (const { path, location, name } of [...JSON.parse(listed), ...JSON.parse(own)])
+    if (name !== 'pg') copy(path, location.slice(location.indexOf('node_modules')))
+  for (const path of ['package.json', 'dist/src', 'dist/client', 'dist/page'])
+    copy(fromRoot(path), `node_modules/carillon/${path}`)
+  const files = {
+    'package.json': '{"type":"module"}',
+    'server.js': recipe('getRequestHandler').replace('3000', `${port}`),
+    'app/layout.js': layout,
+    'app/page.js': recipe("'use client'"),
+    'app/news/route.js': recipe('globalThis.carillon.publish'),
+    'app/token/route.js': recipe('Take it from your session'),
+    'app/node/route.js': nodeRoute,
+  }
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(folder, name)), { recursive: true })
+    writeFileSync(join(folder, name), text)
+  }
+  return folder
+}
+
+test('the recipe for Next.js builds, and its page gets messages', { timeout: 390_000 }, async (t) => {
+  const port = await freePort()
+  const [cwd, url] = [createProject(t, port), `http://127.0.0.1:${port}`]
+  const env = {
+    PATH: process.env['PATH'],
+    NODE_ENV: 'production',
+    NEXT_TELEMETRY_DISABLED: '1',
+    CARILLON_JWT_SECRET: 'k'.repeat(32),
+  }
+  const browser = await launch(t)
+  for (const bundler of ['--turbopack', '--webpack']) {
+    await promisify(execFile)(process.execPath, ['node_modules/next/dist/bin/next', 'build', bundler], { cwd, env })
+    const server = spawn(process.execPath, ['server.js'], { cwd, env, stdio: ['ignore', 'ignore', 'inherit'] })
+    t.teardown(() => server.kill('SIGKILL'))
+    await until(
+      'the server',
+      async () => (await fetch(`${url}/push/readyz`).catch(() => undefined))?.ok === true,
+      60_000,
+    )
+    t.match(await (await fetch(url)).text(), 'Nothing new', `${bundler}: the page is prerendered`)
+    const view = await View.open(browser, url)
+    await fetch(`${url}/news`, { method: 'POST', body: JSON.stringify({ title: bundler }) })
+    await view.shows('h1', new RegExp(bundler))
+    t.same(view.errors, [])
+    t.same(await (await fetch(`${url}/node`, { method: 'POST' })).json(), [200, 200], `${bundler}: a route runs a node`)
+    await view.page.close()
+    server.kill('SIGKILL')
+    await new Promise((resolve) => server.once('exit', resolve))
+  }
+})
