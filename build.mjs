@@ -10,7 +10,6 @@ import { createRequire } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'esbuild'
-import { minify } from 'terser'
 
 process.chdir(fileURLToPath(new URL('.', import.meta.url)))
 
@@ -88,32 +87,9 @@ const bundleExecutable = async () => {
   )
 }
 
-/** Members that only the client's own code reads. Short names for them save 4 % of the bundle. */
-// biome-ignore format: a list of words reads better than a column
-const innerNames = [
-  'advance', 'answered', 'available', 'avoidUntilMs', 'backoffMs', 'batchCount', 'batchSize', 'better', 'canRenew',
-  'changed', 'closeMs', 'connectByMs', 'effects', 'endMs', 'evaluate', 'eventsMax', 'exchange', 'expire', 'failed',
-  'failure', 'failureOf', 'failures', 'feed', 'given', 'hasRenewed', 'hintMs', 'inDoubt', 'isDue', 'isEmpty',
-  'isFromNode', 'isFull', 'isLive', 'isOpen', 'isOverfull', 'isRefusal', 'isRefused', 'isStream', 'learn', 'leave',
-  'limitMs', 'listener', 'network', 'nodesMax', 'notify', 'number', 'numbers', 'observes', 'opened', 'openSocket',
-  'options', 'pick', 'pollLimit', 'pool', 'processed', 'promise', 'proven', 'queueCount', 'randomKey', 'receive',
-  'received', 'redirectedTo', 'refuse', 'reply', 'report', 'reset', 'retryAfter', 'retryMs', 'review', 'rounds',
-  'settle', 'sinceMs', 'steadyMs', 'step', 'subscriber', 'terms', 'texts', 'timedOut', 'tokens', 'tolerance', 'trust',
-  'upgrade', 'urls', 'wakeAt', 'wall', 'watch', 'withText', 'worked',
-]
-
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
-  const { outputFiles } = await build({
-    ...options,
-    entryPoints: ['src/client/browser.ts'],
-    format: 'esm',
-    write: false,
-    mangleProps: new RegExp(`^(${innerNames.join('|')})$`),
-    define: { 'Number.POSITIVE_INFINITY': 'Infinity' },
-  })
-  const { code } = await minify(outputFiles[0].text, { module: true, compress: { passes: 2 } })
-  replace('dist/client/carillon.js', code)
+  await emit({ ...options, entryPoints: ['src/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' })
   const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
   const entryPoints = [...names, 'report.css'].map((name) => join(pages, name))
   await emit({ ...options, entryPoints, loader: { '.html': 'copy' }, outdir: 'dist/page' })
@@ -123,6 +99,21 @@ const declareTypes = () => {
   const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
   const { status } = spawnSync(process.execPath, [tsc, '-p', 'tsconfig.build.json'], { stdio: 'inherit' })
   if (status !== 0) process.exit(status ?? 1)
+}
+
+/** Copies the help of each option of a node into its type declaration, so that an editor shows it for `createNode`. */
+const documentOptions = async () => {
+  const { optionNames, specOf } = await import('./dist/src/config/options.js')
+  const path = 'dist/src/config/options.d.ts'
+  const toCamelCase = (flag) => flag.slice(2).replace(/-(\w)/g, (_, letter) => letter.toUpperCase())
+  const document = (line, indent, name) => {
+    if (!optionNames.includes(name)) return line
+    const { help, kind, default: value } = specOf(name)
+    const text = help.replace(/--[a-z][\w-]*/g, (flag) => `\`${toCamelCase(flag)}\``).replaceAll('*/', '*\\/')
+    const unit = kind === 'seconds' || kind === 'bytes' ? ` In ${kind}.` : ''
+    return `${indent}/** ${text}${unit}${`${value}` === '' ? '' : ` Default: ${JSON.stringify(value)}.`} */\n${line}`
+  }
+  replace(path, readFileSync(path, 'utf8').replace(/^( +)(?:readonly )?(\w+): \{$/gm, document))
 }
 
 /** Makes dist/client a package of its own, for pages that need no server. */
@@ -143,6 +134,7 @@ const buildAll = async () => {
   await bundleExecutable()
   await bundleForBrowsers()
   declareTypes()
+  await documentOptions()
   packageClient()
 }
 

@@ -1,4 +1,10 @@
 #!/usr/bin/env node
-import { commands, main } from '../src/cli/program.js'
+// The executable is bundled. Source maps make its stack traces name the files in src/, but only for modules that are
+// loaded after this call. So everything else is imported dynamically.
+process.setSourceMapsEnabled(true)
+
+const { commands, main } = await import('../src/cli/program.js')
 
 await main({ ...commands, bench: () => import('../bench/command.js') })
+
+export {}

@@ -2,15 +2,34 @@
 //
 //   node test/run.mjs unit process        these suites
 //   node test/run.mjs test/core/log       the test files in these folders, or single files
+//   node test/run.mjs --watch test/json   the same again whenever a source file changes
 //
 // The runner of tap takes three times as long to start a file, so this one replaces it.
-import { spawn } from 'node:child_process'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { spawn, spawnSync } from 'node:child_process'
+import { readdirSync, readFileSync, statSync, watch, writeFileSync } from 'node:fs'
 import { posix, sep } from 'node:path'
 import { buildForTests } from '../build.mjs'
 
 /** A process that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
 const processMs = 20 * 60_000
+
+/** Runs the tests in a new process after each change, because a build error must not end the watch. Never returns. */
+const watchTests = async (names) => {
+  let wake = () => {}
+  for (const folder of ['src', 'bin', 'bench', 'test'])
+    for (const path of ['', ...readdirSync(folder, { recursive: true })].map((name) => posix.join(folder, name)))
+      if (!/node_modules|conda|\.\w+$/.test(path) && statSync(path).isDirectory())
+        watch(path, (_event, name) => name?.endsWith('.ts') && wake())
+  for (;;) {
+    spawnSync(process.execPath, [process.argv[1], ...names], { stdio: 'inherit' })
+    console.log('Waiting for a change. Press Ctrl-C to end.')
+    await new Promise((resolve) => {
+      wake = resolve
+    })
+  }
+}
+
+if (process.argv[2] === '--watch') await watchTests(process.argv.length > 3 ? process.argv.slice(3) : ['unit'])
 
 await buildForTests()
 

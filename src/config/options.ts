@@ -270,7 +270,7 @@ type Value<S extends Spec> = S extends { readonly choices: readonly (infer Choic
     : string
 
 /** All options of a node. Times are in seconds, sizes in bytes. For an empty string, the node computes the value. */
-export type Options = { readonly [Name in OptionName]: Value<(typeof table)[Name]> }
+export type Options = { readonly [Name in keyof typeof table]: Value<(typeof table)[Name]> }
 
 export const optionNames = Object.keys(table) as readonly OptionName[]
 

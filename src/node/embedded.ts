@@ -16,7 +16,20 @@ import { startWith } from './create-node.js'
 import type { ProgramLogger } from './logger.js'
 import type { Node as InnerNode } from './node.js'
 
-type GivenOptions = { readonly [Name in Exclude<keyof Options, 'workers'>]?: Options[Name] | undefined }
+/** Mapping over `keyof` keeps the documentation of each option. */
+type Optional<All> = { readonly [Name in keyof All]?: All[Name] | undefined }
+
+type GivenOptions = Optional<Omit<Options, 'workers' | 'listen' | 'peerListen' | 'logLevel'>> & EmbeddedDefaults
+
+/** The options whose defaults differ from those of `carillon start`. */
+interface EmbeddedDefaults {
+  /** Address and port for clients, such as `127.0.0.1:7400`; port 0 takes a free one. Default: no port. */
+  readonly listen?: string | undefined
+  /** Address and port for other nodes, which a member of a cluster needs. Default: no port. */
+  readonly peerListen?: string | undefined
+  /** Minimum level to log. Default: `warn`, or `info` with a `logger`. */
+  readonly logLevel?: Options['logLevel'] | undefined
+}
 
 /**
  * The options of `carillon start` in camel case, and those of a client that apply without a network. Times are in

@@ -1,4 +1,5 @@
 import tap, { test } from 'tap'
+import { play } from '../support/play.js'
 import {
   cutCable,
   dieOftenApart,
@@ -14,41 +15,41 @@ import {
 tap.setTimeout(180_000)
 
 test('one cut cable of three changes no view, whichever it is and however it is cut', (t) => {
-  t.equal(cutCable(), undefined)
+  play(t, cutCable)
   t.end()
 })
 
 test('a member that catches up stays in the view', (t) => {
-  t.equal(memberReturns(), undefined)
+  play(t, memberReturns)
   t.end()
 })
 
 test('a new node keeps the messages that it has confirmed', (t) => {
-  t.equal(memberDiesAtInstall(), undefined)
+  play(t, memberDiesAtInstall)
   t.end()
 })
 
 test('messages of a node that died on the other side of a long split are reported as a gap', (t) => {
-  t.equal(otherSideForgets(), undefined)
+  play(t, otherSideForgets)
   t.end()
 })
 
 test('every node accepts publishes, however often one of them restarted', (t) => {
-  t.equal(diesOften(), undefined)
+  play(t, diesOften)
   t.end()
 })
 
 test('a node that joins late tells no false gap when it forgets nodes that died before', (t) => {
-  t.equal(lateLifeMeetsCursor(), undefined)
+  play(t, lateLifeMeetsCursor)
   t.end()
 })
 
 test('nodes take the cursors that they give, however often nodes died on both sides of a split', (t) => {
-  t.equal(dieOftenApart(), undefined)
+  play(t, dieOftenApart)
   t.end()
 })
 
 test('a node that joins while a dead origin is forgotten gives messages the same ids as the members', (t) => {
-  t.equal(joinWhileForgetting(), undefined)
+  play(t, joinWhileForgetting)
   t.end()
 })

@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import { NameIndex } from '../../../src/core/channels/name-index.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { message, SingleNode } from '../../support/single-node.js'
@@ -9,7 +10,7 @@ const { readAll, ...scenarios } = all
 
 for (const [name, scenario] of Object.entries(scenarios))
   test(name, (t) => {
-    t.equal(scenario(), undefined)
+    play(t, scenario)
     t.end()
   })
 

@@ -15,7 +15,7 @@ export const readAll = (node: SingleNode, start: From, channels: readonly string
 }
 
 const expect = (got: string, wanted: string): string | undefined =>
-  got === wanted ? undefined : `got ${got}, not ${wanted}`
+  got === wanted ? undefined : `the subscriber read "${got}", and should have read "${wanted}"`
 
 const tipOf = (node: SingleNode): From => ({ cursor: node.poll('now', ['x'], { waitMs: 0 }).cursor })
 

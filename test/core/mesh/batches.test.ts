@@ -1,11 +1,12 @@
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import { message } from '../../support/single-node.js'
 import { killInBatch, sendHalf, size } from './batch-scenarios.js'
 
 const all = Array.from({ length: size }, (_, i) => i)
 
 test('a batch whose node dies while it is on its way is kept by none', (t) => {
-  t.equal(killInBatch(), undefined)
+  play(t, killInBatch)
   t.end()
 })
 

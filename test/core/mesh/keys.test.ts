@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Outcome } from '../../../src/core/protocol.js'
@@ -39,7 +40,7 @@ test('a key is free after the retention time, though nothing else is published',
 })
 
 test('a key that is used again is shown on a node with a longer retention time', (t) => {
-  t.equal(useKeyAgain(), undefined)
+  play(t, useKeyAgain)
   t.end()
 })
 

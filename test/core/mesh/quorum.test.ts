@@ -1,8 +1,9 @@
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import * as scenarios from './quorum-scenarios.js'
 
 for (const [name, scenario] of Object.entries(scenarios))
   test(name, (t) => {
-    t.equal(scenario(), undefined)
+    play(t, scenario)
     t.end()
   })

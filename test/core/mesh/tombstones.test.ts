@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import {
   machineSleeps,
   observerOutlivesMembers,
@@ -10,36 +11,36 @@ import {
 } from './scenarios.js'
 
 test('a forgotten node returns without a gap, and its messages are read once', (t) => {
-  t.equal(silentNodeReturns(), undefined)
+  play(t, silentNodeReturns)
   t.end()
 })
 
 test('an observer that has dropped the origins of dead members reports a gap', (t) => {
-  t.equal(observerOutlivesMembers(), undefined)
+  play(t, observerOutlivesMembers)
   t.end()
 })
 
 test('a subscriber that changes between the sides of a split hears of no false gap', (t) => {
-  t.equal(subscriberHops(), undefined)
+  play(t, subscriberHops)
   t.end()
 })
 
 test('after a suspended machine wakes old messages are not given twice', (t) => {
-  t.equal(machineSleeps(), undefined)
+  play(t, machineSleeps)
   t.end()
 })
 
 test('a subscriber that waits at a new node hears of no gap when the node joins others', (t) => {
-  t.equal(subscriberWaitsAhead(), undefined)
+  play(t, subscriberWaitsAhead)
   t.end()
 })
 
 test('a split that outlasts all messages leaves no gap to a subscriber that has read them', (t) => {
-  t.equal(splitOutlastsMessages(), undefined)
+  play(t, splitOutlastsMessages)
   t.end()
 })
 
 test('a node that dies without a message leaves no gap', (t) => {
-  t.equal(silentNodeDies(), undefined)
+  play(t, silentNodeDies)
   t.end()
 })

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import {
   firstNodeIsRefused,
   nodeIsHeardLate,
@@ -9,31 +10,31 @@ import {
 } from './scenarios.js'
 
 test('a new node whose clock is behind does not split the cluster', (t) => {
-  t.equal(oldestNodeJoins(), undefined)
+  play(t, oldestNodeJoins)
   t.end()
 })
 
 test('a node that started first stops serving when the others refuse it', (t) => {
-  t.equal(firstNodeIsRefused(), undefined)
+  play(t, firstNodeIsRefused)
   t.end()
 })
 
 test('a brief outage during a view change excludes no member', (t) => {
-  t.equal(outageMeetsViewChange(), undefined)
+  play(t, outageMeetsViewChange)
   t.end()
 })
 
 test('a node that joins with a clock hours ahead is not cut off, and moves no other clock', (t) => {
-  t.equal(wrongClock(), undefined)
+  play(t, wrongClock)
   t.end()
 })
 
 test('a node that another one refuses founds no cluster of its own', (t) => {
-  t.equal(nodeIsRefused(), undefined)
+  play(t, nodeIsRefused)
   t.end()
 })
 
 test('a node that hears the others late founds no cluster of its own', (t) => {
-  t.equal(nodeIsHeardLate(), undefined)
+  play(t, nodeIsHeardLate)
   t.end()
 })

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
 
@@ -6,7 +7,7 @@ const { enter, leastDuring, listOf, membership, room, ...scenarios } = all
 
 for (const [name, scenario] of Object.entries(scenarios))
   test(name, (t) => {
-    t.equal(scenario(), undefined)
+    play(t, scenario)
     t.end()
   })
 

@@ -3,6 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import tap, { test } from 'tap'
+import ts from 'typescript'
+import { optionNames } from '../../../src/config/options.js'
 import { Cli, run } from '../../support/cli.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { linksOf } from '../docs/markdown.js'
@@ -15,6 +17,7 @@ tap.setTimeout(180_000)
 const allowed = [
   /^dist\/(src|bin)\/[\w/-]+\.js$/,
   /^dist\/bench\/[\w-]+\.js$/,
+  /^dist\/(src|bin|bench)\/[\w/-]+\.js\.map$/,
   /^dist\/src\/[\w/-]+\.d\.ts$/,
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
@@ -76,6 +79,30 @@ test('the package, as it would be published', async (t) => {
       )
     const modules = files.filter((file) => /^dist\/(src|bin(?!\/parts))\/.*\.js$/.test(file))
     t.same(modules, sources.map((source) => `dist/${source}.js`).sort())
+    t.end()
+  })
+
+  await t.test('an editor shows a text for each option of createNode', (t) => {
+    const path = join(checkout, 'dist/src/node/embedded.d.ts')
+    const program = ts.createProgram([path], { module: ts.ModuleKind.NodeNext, types: [] })
+    const checker = program.getTypeChecker()
+    const module = checker.getSymbolAtLocation(program.getSourceFile(path) as ts.Node) as ts.Symbol
+    const type = checker.getDeclaredTypeOfSymbol(checker.tryGetMemberInModuleExports('NodeOptions', module) as ts.Symbol)
+    const texts = new Map(
+      type.getProperties().map((option) => [option.name, ts.displayPartsToString(option.getDocumentationComment(checker))]),
+    )
+    t.same(
+      [...texts.keys(), ...optionNames].filter((name) => name !== 'workers' && !texts.get(name)),
+      [],
+    )
+    t.match(texts.get('retentionSeconds'), /In seconds\. Default: 300\.$/)
+    t.end()
+  })
+
+  await t.test('a stack trace of the executable names the source files', (t) => {
+    const fault = 'data:text/javascript,process.stdout.write=()=>{throw%20new%20Error("planted")}'
+    const args = ['--import', fault, join(checkout, 'dist/bin/carillon.js'), 'completion', 'bash']
+    t.match(spawnSync(process.execPath, args, { encoding: 'utf8' }).stderr, /src\/cli\/completion\.ts:\d+/)
     t.end()
   })
 
