@@ -11,6 +11,17 @@ import type { HttpSession } from './session.js'
 /** Headers about one connection (RFC 9110, section 7.6.1). The program's server writes its own. */
 const hopByHop = new Set(['Connection', 'Keep-Alive'])
 
+let lastHead = { text: '', status: 0, headers: [] as string[] }
+
+/** Returns the status, and names and values of the headers in turn. Within a second, most responses have the same head. */
+const parseHead = (text: string): typeof lastHead => {
+  if (text === lastHead.text) return lastHead
+  const [statusLine = '', ...lines] = text.split('\r\n')
+  const fields = lines.map((line) => line.split(/: (.*)/, 2)).filter(([name = '']) => !hopByHop.has(name))
+  lastHead = { text, status: Number(statusLine.split(' ')[1]), headers: fields.flat() }
+  return lastHead
+}
+
 /**
  * Takes the place of a socket for the client port. It reads the head of each response that the node writes, and sends
  * that response through the `ServerResponse` of the program's server. It serves one request at a time.
@@ -42,18 +53,13 @@ class ResponseRelay extends Duplex {
   #relay(response: ServerResponse, chunk: string | Buffer): boolean {
     if (response.headersSent) return response.write(chunk, 'latin1')
     const end = chunk.indexOf('\r\n\r\n')
-    const [statusLine = '', ...lines] = chunk.slice(0, end).toString('latin1').split('\r\n')
-    const headers: string[] = []
-    for (const line of lines) {
-      const name = line.slice(0, line.indexOf(':'))
-      if (!hopByHop.has(name)) headers.push(name, line.slice(name.length + 2))
-    }
+    const { status, headers } = parseHead(chunk.slice(0, end).toString('latin1'))
     // Like the node's own port, send no chunks to a client that wants its connection closed. Vite's proxy is one, and
     // would not tell its own client that a chunked response has broken off.
     if (!response.shouldKeepAlive) response.useChunkedEncodingByDefault = false
-    response.writeHead(Number(statusLine.split(' ')[1]), headers)
+    response.writeHead(status, headers)
     const body = chunk.slice(end + 4)
-    if (response.statusCode === 200 && !headers.includes('Content-Length')) {
+    if (status === 200 && !headers.includes('Content-Length')) {
       response.flushHeaders()
       return response.write(body, 'latin1')
     }

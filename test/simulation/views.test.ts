@@ -1,5 +1,4 @@
 import tap, { test } from 'tap'
-import { play } from '../support/play.js'
 import {
   cutCable,
   dieOftenApart,
@@ -10,6 +9,7 @@ import {
   memberReturns,
   otherSideForgets,
 } from '../core/mesh/scenarios.js'
+import { play } from '../support/play.js'
 
 // These scenarios take seconds. The quick ones are in test/core/mesh.
 tap.setTimeout(180_000)

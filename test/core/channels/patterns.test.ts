@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { play } from '../../support/play.js'
 import { NameIndex } from '../../../src/core/channels/name-index.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
+import { play } from '../../support/play.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
 

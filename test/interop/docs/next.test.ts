@@ -1,6 +1,6 @@
 // Builds the recipe for Next.js with both of its bundlers, and opens its page in a browser.
-import { execFile, execFileSync, spawn } from 'node:child_process'
-import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
+import { execFile, spawn } from 'node:child_process'
+import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import tap, { type Test, test } from 'tap'
@@ -34,12 +34,19 @@ const createProject = (t: Test, port: number): string => {
   requireFile(join(packages, 'next'), 'next')
   const copy = (from: string, to: string): void => {
     mkdirSync(dirname(join(folder, to)), { recursive: true })
-    cpSync(from, join(folder, to), { recursive: true, dereference: true, force: false })
+    cpSync(from, join(folder, to), { recursive: true, dereference: true })
   }
-  const listed = execFileSync('npm', ['query', '#next, #next *'], { cwd: dirname(packages), encoding: 'utf8' })
-  const own = execFileSync('npm', ['query', ':root > .prod, :root > .prod *'], { cwd: fromRoot('.'), encoding: 'utf8' })
-  for (const { path, location, name } of [...JSON.parse(listed), ...JSON.parse(own)])
-    if (name !== 'pg') copy(path, location.slice(location.indexOf('node_modules')))
+  const copyDependencies = (modules: string, manifestPath: string): void => {
+    const { dependencies, optionalDependencies } = JSON.parse(readFileSync(manifestPath, 'utf8'))
+    for (const name of Object.keys({ ...dependencies, ...optionalDependencies })) copyPackage(modules, name)
+  }
+  const copyPackage = (modules: string, name: string): void => {
+    if (!existsSync(join(modules, name)) || existsSync(join(folder, 'node_modules', name))) return
+    copy(join(modules, name), `node_modules/${name}`)
+    copyDependencies(modules, join(modules, name, 'package.json'))
+  }
+  for (const name of ['next', 'react', 'react-dom']) copyPackage(packages, name)
+  copyDependencies(fromRoot('node_modules'), fromRoot('package.json'))
   for (const path of ['package.json', 'dist/src', 'dist/client', 'dist/page'])
     copy(fromRoot(path), `node_modules/carillon/${path}`)
   const files = {

@@ -87,9 +87,13 @@ test('the package, as it would be published', async (t) => {
     const program = ts.createProgram([path], { module: ts.ModuleKind.NodeNext, types: [] })
     const checker = program.getTypeChecker()
     const module = checker.getSymbolAtLocation(program.getSourceFile(path) as ts.Node) as ts.Symbol
-    const type = checker.getDeclaredTypeOfSymbol(checker.tryGetMemberInModuleExports('NodeOptions', module) as ts.Symbol)
+    const type = checker.getDeclaredTypeOfSymbol(
+      checker.tryGetMemberInModuleExports('NodeOptions', module) as ts.Symbol,
+    )
     const texts = new Map(
-      type.getProperties().map((option) => [option.name, ts.displayPartsToString(option.getDocumentationComment(checker))]),
+      type
+        .getProperties()
+        .map((option) => [option.name, ts.displayPartsToString(option.getDocumentationComment(checker))]),
     )
     t.same(
       [...texts.keys(), ...optionNames].filter((name) => name !== 'workers' && !texts.get(name)),
