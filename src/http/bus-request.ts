@@ -132,10 +132,10 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Admits the client anew, with another token or else with the credentials that it has. The subject must stay the
-   * same, and must still have a right to `wanted`. Otherwise this rejects with a BusError, and nothing changes.
+   * Admits the client anew, with another token or else with the credentials that it has. The subject and the
+   * `info` of a member must stay the same, and the client must still have a right to `wanted`. Otherwise this rejects with a BusError, and nothing changes.
    */
-  async readmit(right: Right, token: string | undefined, wanted: Authorized): Promise<void> {
+  async readmit(right: Right, token: string | undefined, wanted: Authorized & { hasMember: boolean }): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
     const { database, clientAddress, connection } = this
@@ -150,6 +150,9 @@ export abstract class BusRequest implements ResultHandler {
       })
       if (identity.subject !== this.identity.subject)
         throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
+      // Lists show the `info` with which a member has subscribed.
+      if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
+        throw new BusError('forbidden', 'this token has another claim info: open a new connection with it')
       checkAccess(identity, wanted)
       this.identity = identity
       Object.assign(this.headers, headers)

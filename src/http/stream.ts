@@ -139,6 +139,11 @@ export class Stream implements ResultHandler {
     return this.request.identity
   }
 
+  /** True if a subscription of this connection has made its client a member of a room. */
+  get hasMember(): boolean {
+    return this.probedMs !== undefined
+  }
+
   get payer(): string | undefined {
     return this.request.payer
   }

@@ -1,6 +1,6 @@
 // The trouble of one subscription or publish must not touch the others of its client, or a token that is still good.
 import { type Test, test } from 'tap'
-import { type Client, type ConnectOptions, connect, type Status } from '../../src/client/index.js'
+import { type Client, type ConnectOptions, connect, type Room, type Status } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
 import { Inbox } from '../support/stream-clients.js'
 import { startNode } from '../support/test-nodes.js'
@@ -119,3 +119,17 @@ test('a message that is evicted before its time to live is over leaves a gap', a
   t.match(await bus.history('a', { from }), { gap: { reason: 'evicted' }, messages: { length: 1 } })
   t.equal((await bus.history('state', { from })).gap, undefined, 'a replaced state is no loss')
 })
+
+for (const transport of ['ws', 'sse'] as const)
+  test(`a room shows the info of its member's newest token: ${transport}`, async (t) => {
+    const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
+    let name = 'Ann'
+    const token = () =>
+      signToken({ sub: 'ann', info: { name }, subscribe: '*', publish: '*' }, jwtSecret, { expiresIn: 2 })
+    const names = new Inbox<unknown>()
+    const onChange = ({ members }: Room) => names.put(members[0]?.info?.['name'] ?? 'nobody')
+    open(t, { servers: [url], transport, token }).presence('office', { member: 'ann', onChange })
+    await names.find((each) => each === 'Ann')
+    name = 'Dr. Ann'
+    t.equal(await names.find((each) => each === name), name)
+  })

@@ -54,7 +54,7 @@ const createProject = (t: Test, port: number): string => {
     'server.js': recipe('getRequestHandler').replace('3000', `${port}`),
     'app/layout.js': layout,
     'app/page.js': recipe("'use client'"),
-    'app/news/route.js': recipe('globalThis.carillon.publish'),
+    'app/news/route.js': recipe('Reflect.get(globalThis'),
     'app/token/route.js': recipe('Take it from your session'),
     'app/node/route.js': nodeRoute,
   }
