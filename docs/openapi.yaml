@@ -301,7 +301,7 @@ components:
       minLength: 1
       maxLength: 128
     Info: { type: object, description: 'What lists show about the member, at most 512 bytes. With a token, its claim `info`.' }
-    From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*$' }, { $ref: '#/components/schemas/Cursor' }] }
+    From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Copies: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
     GapReason: { enum: [evicted, unknown_origin, other_log] }

@@ -16,7 +16,7 @@ export interface Store {
 export interface SubscribeOptions {
   /**
    * `now` (default), `earliest` (the oldest kept message), `last` (the newest message of each channel), `last:50` (the
-   * newest 50 of each) or a cursor. A cursor in `store` has priority.
+   * newest 50 of each), `last:90s` (those of the last 90 seconds) or a cursor. A cursor in `store` has priority.
    */
   readonly from?: string | undefined
   readonly store?: Store | undefined

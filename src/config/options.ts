@@ -81,7 +81,7 @@ const cluster = {
   observe: { kind: 'addresses', default: [],
     help: 'Peer addresses of nodes to follow. This node then serves clients, but is not a member, so it costs the cluster little.' },
   observerLag: { kind: 'seconds', default: core.observerLagMs / 1000, min: 0.1, max: 3600,
-    advanced: true, help: 'With --observe: a node that is further behind the members is not ready, and sends its clients elsewhere.' },
+    advanced: true, help: 'With --observe or --jetstream: a node that is further behind is not ready, and sends its clients elsewhere.' },
   cluster: { kind: 'text', default: 'carillon', min: 1, max: 128,
     help: 'Name of the cluster; only nodes with the same name connect.' },
   balance: { kind: 'choice', reload: true, default: 'on', choices: ['on', 'off'],

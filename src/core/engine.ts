@@ -24,6 +24,8 @@ export interface LogContext {
   readonly results: Results
   readonly usage: Usage
   readonly onPresence: PresenceListener
+  /** Takes a poll again that the log has made wait, as if it had just arrived. */
+  readonly resume: (poll: Poll) => void
 }
 
 /** Inputs from other nodes or from JetStream. */
@@ -39,6 +41,8 @@ export type LogState = Omit<Status, 'id' | 'name' | 'ready' | 'times'>
 export interface ReplicatedLog {
   /** The messages that this node keeps. The mesh has one store, JetStream one for each database. */
   readonly stores: readonly MessageStore[]
+  /** Those that the current step may have changed, if the log has many. `nextMs` then covers all their subscribers. */
+  readonly touchedStores?: readonly MessageStore[]
   /** True while the node stops. The engine then refuses all requests. */
   draining: boolean
   /** What the log tells the other nodes about this one. */
@@ -51,8 +55,10 @@ export interface ReplicatedLog {
   readonly nextMs: number
   /** Set on the one node that publishes the lists of presence. It changes with the nodes that share its order. */
   readonly announcerTerm: string | undefined
-  /** Returns the messages of this database, if the node has them. With `open`, it begins to read them. */
-  storeOf(database: string, open?: boolean): MessageStore | undefined
+  /** Present if each database has an announcer of its own. True if that is this node. */
+  announces?(database: string): boolean
+  /** Returns the messages of this database, if the node has them. With `open`, it begins to read them for `payer`. */
+  storeOf(database: string, open?: boolean, payer?: string): MessageStore | undefined
   /** Starts a step. */
   begin(now: Now): void
   publish(publish: Publish): void
@@ -103,12 +109,13 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#rooms = new Rooms(options, this.#results)
+    this.#rooms = new Rooms(options, this.#results, (database) => this.#log.announces?.(database) ?? true)
     const onPresence: PresenceListener = (channel, isKept) => {
       this.#leases.changed(channel)
       this.#rooms.changed(channel, isKept)
     }
-    this.#log = new Log({ self: this.id, options, random, now, results: this.#results, usage: this.#usage, onPresence })
+    const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
+    this.#log = new Log({ self: this.id, options, random, now, ...shared })
     this.#leases = new Leases(options, (database, name) => this.#log.storeOf(database)?.channels.find(database, name))
   }
 
@@ -140,6 +147,7 @@ export class Engine {
   /** When the engine next needs a `tick`, by the monotonic clock. */
   get wakeAt(): number {
     let wakeAt = Math.min(this.#log.nextMs, this.#sweptMs + sweepMs)
+    if (this.#log.touchedStores) return wakeAt
     for (const { subscribers } of this.#log.stores) wakeAt = Math.min(wakeAt, subscribers.nextMs)
     return wakeAt
   }
@@ -155,7 +163,7 @@ export class Engine {
     this.#results.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
-    for (const { orderedLog } of this.#log.stores) orderedLog.slabs.endStep()
+    for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.slabs.endStep()
     return this.#effects
   }
 
@@ -212,12 +220,14 @@ export class Engine {
   #subscribe(poll: Poll): void {
     const log = this.#log
     try {
+      const earlier = this.#effects.length
       const refusal = log.draining ? stopping : this.#reserveRooms(poll)
       if (refusal) {
         log.cancel(poll.subscriber)
         this.#results.refuse(poll, refusal)
       } else log.poll(poll)
-      if (poll.memberships && !this.#effects.some(({ type }) => type === 'refuse')) this.#leases.hold(poll)
+      if (poll.memberships && !this.#effects.slice(earlier).some(({ type }) => type === 'refuse'))
+        this.#leases.hold(poll)
     } catch (error) {
       log.cancel(poll.subscriber)
       this.#results.contain(error, [poll.subscriber])
@@ -232,7 +242,7 @@ export class Engine {
 
   #reserve(database: string, items: readonly { readonly channel: string }[], payer?: string): Refusal | undefined {
     if (!this.#log.serves) return undefined
-    return this.#log.storeOf(database, true)?.channels.reserve(database, items, payer, this.#results.nowMs)
+    return this.#log.storeOf(database, true, payer)?.channels.reserve(database, items, payer, this.#results.nowMs)
   }
 
   #tick(nowMs: number): void {

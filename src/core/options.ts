@@ -8,7 +8,7 @@ export const coreDefaults = {
   address: '127.0.0.1:7500',
   /** Base URL for clients. */
   url: 'http://127.0.0.1:7400',
-  /** An observer that is further behind the members serves no clients. */
+  /** An observer that is further behind the members serves no clients. Nor does a database on JetStream. */
   observerLagMs: 10_000,
   /**
    * True if there is no other node to join. The node is then ready at once. Otherwise it waits for a ready node, for up
@@ -78,8 +78,6 @@ export const coreDefaults = {
   presenceGraceMs: 10_000,
   /** A list with more members has their count only. */
   presenceMembersMax: 100,
-  /** Only for JetStream, which has one stream for each database. */
-  databasesMax: 64,
 }
 
 export type CoreOptions = Readonly<typeof coreDefaults>

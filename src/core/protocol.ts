@@ -256,7 +256,10 @@ export interface StreamsStatus {
 export interface StreamStatus {
   readonly database: string
   readonly stream: string
-  readonly state: 'opening' | 'loading' | 'following' | 'lost'
+  /** `absent`: nothing was published yet, so the database has no stream. */
+  readonly state: 'opening' | 'absent' | 'loading' | 'following' | 'lost'
+  /** False while the stream is interrupted, as during an election of its leader, and for some seconds after that. */
+  readonly steady: boolean
   /** The stream at its last check: first and last number, messages, bytes, and servers that keep it. */
   readonly first: number
   readonly last: number
@@ -266,10 +269,6 @@ export interface StreamStatus {
   /** The last message that this node has read, and how many are known to follow. */
   readonly committed: number
   readonly lag: number
-  /** Fetched pages of old messages, restarted readings, and messages that were deleted before this node read them. */
-  readonly fetches: number
-  readonly restarts: number
-  readonly holes: number
 }
 
 /** A database of trytond that this node listens to. */

@@ -49,20 +49,24 @@ const moved = errorResponseOf('moved', 'other nodes have fewer subscribers: conn
 const sizeOf = ({ messages }: Answer): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
-/** Reads `now`, `earliest`, `last`, `last:N` or a cursor. Throws BusError for an invalid N. */
+/** Reads `now`, `earliest`, `last`, `last:N`, `last:Ns` or a cursor. Throws BusError for an invalid N. */
 export const fromText = (text: string): From => {
   if (text === 'now' || text === 'earliest') return text
   if (!text.startsWith('last')) return { cursor: text }
-  const count = text === 'last' ? '1' : /^last:([1-9]\d{0,8})$/.exec(text)?.[1]
-  if (count === undefined) throw new BusError('bad_cursor', 'write last, or last:N with a whole number N from 1')
-  return { last: Number(count) }
+  const [, count, unit] = /^last:([1-9]\d{0,8})(s?)$/.exec(text === 'last' ? 'last:1' : text) ?? []
+  if (count === undefined)
+    throw new BusError(
+      'bad_cursor',
+      'write last, last:N for N messages, or last:Ns for N seconds, with a whole number N from 1',
+    )
+  return unit ? { recentMs: Number(count) * 1000 } : { last: Number(count) }
 }
 
 /** Returns the text for which `fromText` gives this start. */
 export const cursorOf = (from: From): string => {
   if (typeof from === 'string') return from
   if ('last' in from) return from.last === 1 ? 'last' : `last:${from.last}`
-  return 'cursor' in from ? from.cursor : 'earliest'
+  return 'cursor' in from ? from.cursor : `last:${from.recentMs / 1000}s`
 }
 
 /**

@@ -21,7 +21,6 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['certificate_ends', 'warn'],
   ['duplicate_node_name', 'error'],
   ['jetstream_disconnected', 'warn'],
-  ['log_unavailable', 'warn'],
   ['stream_lost', 'warn'],
   ['stream_replaced', 'warn'],
   ['peer_secret_missing', 'warn'],

@@ -35,7 +35,7 @@ class Server implements Shared {
     this.history = awayMs === undefined ? undefined : new History(awayMs)
     this.log = new Log(
       bus,
-      { channel, batchMs },
+      { channel, batchMs, awayMs: awayMs ?? 0 },
       {
         batch: (batch, entries) => {
           if (batch.node !== undefined) this.#nodes.set(batch.uid, batch.node)

@@ -32,6 +32,8 @@ interface LogOptions {
   readonly channel: string
   /** Shortest time between two batches. It limits the messages that the channel must keep. */
   readonly batchMs: number
+  /** How long a client may be away and still recover. A new server needs no older entries than its sessions have. */
+  readonly awayMs: number
 }
 
 export interface LogListener {
@@ -63,7 +65,7 @@ export const offsetOf = ({ key }: Batch, index: number): string => `${key}.${ind
 /**
  * The entries of all servers on one channel, in the order of the bus.
  * 1. One batch of this server is on its way at a time. Entries that are written meanwhile form the next one.
- * 2. It reads from the oldest kept message. Entries before its own first batch are history, and have no effect.
+ * 2. It begins a few minutes in the past. Entries before its own first batch are history, and have no effect.
  */
 export class Log {
   readonly uid = randomId()
@@ -85,7 +87,11 @@ export class Log {
     private readonly options: LogOptions,
     private readonly listener: LogListener,
   ) {
-    const terms = { from: 'earliest', onError: listener.error }
+    // A session is written once a minute, and the keys of its offsets depend on the minute before that.
+    const terms = {
+      from: `last:${Math.ceil((options.awayMs + 2 * logLimits.activeMs) / 1000)}s`,
+      onError: listener.error,
+    }
     this.#subscription = bus.subscribe<Part>(options.channel, (event) => this.#receive(event), terms)
     const ended = (): void => {
       this.#hasEnded = true

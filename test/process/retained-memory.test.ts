@@ -62,8 +62,11 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
   'a node whose stream is not open yet': () => {
     const now = { ms: 1, wall: wallMs }
     const engine = new Engine({ options: coreDefaults, random: () => 0.5, now, Log: JetStreamLog })
-    engine.step({ type: 'log', event: { is: 'connected', bytesMax: 2 ** 20 } }, now)
-    engine.step({ type: 'log', event: { is: 'listed', databases: ['main'] } }, now)
+    engine.step({ type: 'log', event: { is: 'connected' } }, now)
+    engine.step(
+      { type: 'poll', subscriber: {}, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 0 },
+      now,
+    )
     return (message) => {
       const publisher = {}
       const effects = engine.step({ type: 'publish', publisher, messages: [message], ack: 'all', minCopies: 1 }, now)

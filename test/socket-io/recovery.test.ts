@@ -22,6 +22,13 @@ const withLimit = (t: Test, limits: Partial<typeof historyLimits>): void => {
   t.teardown(() => Object.assign(historyLimits, before))
 }
 
+test('a new server reads only the minutes in which clients can recover', async (t) => {
+  const node = await embed(t)
+  const subscribe = t.capture(node, 'subscribe', node.subscribe.bind(node))
+  await startServer(t, node, { connectionStateRecovery: { maxDisconnectionDuration: 30_000 } })
+  t.match(subscribe()[0]?.args[2], { from: 'last:150s' })
+})
+
 for (const isSilent of [false, true])
   for (const where of ['a', 'b'] as const)
     test(`a client returns to ${where} after a cut that a ${isSilent ? 'misses' : 'notices'}`, async (t) => {

@@ -1,4 +1,4 @@
-import { type Announcement, type Batch, messagesMax } from '../../core/jetstream/port.js'
+import { type Announcement, type Batch, messagesMax, type OpenDatabase } from '../../core/jetstream/port.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
@@ -16,7 +16,7 @@ const announcement = struct<Announcement>({
   ready: flag,
   leaving: flag,
   info: nodeInfo,
-  leaseDatabases: list(name, 4096),
+  databases: list(struct<OpenDatabase>({ name, hasStream: flag, knowsLeases: flag }), 4096),
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])

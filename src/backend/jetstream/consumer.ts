@@ -1,11 +1,11 @@
 import type { ConsumerConfig } from '@nats-io/jetstream'
 import type { Msg, Subscription } from '@nats-io/transport-node'
-import { hasMessage, type Stream, type StreamMessage } from '../../core/jetstream/port.js'
+import type { Delivery, StreamStart } from '../../core/jetstream/port.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
 
 /** Facts about a delivered message, which JetStream puts into the subject for its acknowledgement. */
-export interface Delivered extends Omit<StreamMessage, 'batch'> {
+export interface Delivered extends Omit<Delivery, 'batch'> {
   /** How many messages follow. */
   readonly pending: number
 }
@@ -33,16 +33,16 @@ const unusedMs = 10_000
 interface ConsumerOptions extends NatsAccess {
   readonly stream: string
   readonly database: string
-  readonly from: number | { readonly sinceMs: number }
+  readonly from: StreamStart
   readonly on: {
-    arrived(packets: readonly StreamMessage[]): void
+    arrived(packets: readonly Delivery[]): void
     idle(delivery: number): void
     broken(reason: string): void
   }
 }
 
 /** Returns the start position in the form that NATS expects. */
-const startOf = (from: number | { readonly sinceMs: number }): Partial<ConsumerConfig> =>
+export const startOf = (from: StreamStart): Partial<ConsumerConfig> =>
   typeof from === 'number'
     ? { deliver_policy: 'by_start_sequence', opt_start_seq: Math.max(1, from) }
     : { deliver_policy: 'by_start_time', opt_start_time: new Date(from.sinceMs).toISOString() }
@@ -55,8 +55,8 @@ export class StreamConsumer {
   readonly #options: ConsumerOptions
   readonly #subscription: Subscription
   readonly #inbox: string
-  #heldBack: StreamMessage[] | undefined = []
-  #collected: StreamMessage[] = []
+  #heldBack: Delivery[] | undefined = []
+  #collected: Delivery[] = []
   #name = ''
   #closed = false
 
@@ -127,7 +127,7 @@ export class StreamConsumer {
   }
 
   /** Collects messages that arrive in one piece and reports them together. */
-  #collect(packet: StreamMessage): void {
+  #collect(packet: Delivery): void {
     this.#collected.push(packet)
     if (this.#collected.length > 1) return
     queueMicrotask(() => {
@@ -153,84 +153,4 @@ export class StreamConsumer {
   #fail(reason: string): void {
     if (!this.#closed) this.#options.on.broken(reason)
   }
-}
-
-const pageMessagesMax = 1000
-const pageMs = 4000
-
-interface PageOptions extends NatsAccess {
-  readonly stream: string
-  readonly database: string
-  readonly from: number
-  /** Maximum bytes of a page. One message always fits. */
-  readonly bytes: number
-}
-
-export interface Page {
-  readonly packets: readonly StreamMessage[]
-  readonly ends: boolean
-}
-
-/** Requests one page through this consumer. */
-const requestPage = (
-  options: PageOptions,
-  consumer: string,
-  limits: { batch: number; max_bytes?: number },
-): Promise<Page> => {
-  const { nats, connection, stream, database } = options
-  const inbox = nats.transport.createInbox()
-  const packets: StreamMessage[] = []
-  return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => end(new Error('the page took too long')), pageMs)
-    const end = (result: Page | Error): void => {
-      clearTimeout(timer)
-      subscription.unsubscribe()
-      if (result instanceof Error) reject(result)
-      else resolve(result)
-    }
-    const subscription = connection.subscribe(inbox, {
-      callback: (error, message) => {
-        const { headers } = message ?? {}
-        if (error) end(error)
-        else if (headers?.code === 404) end({ packets, ends: true })
-        // Status 408 and 409 end the request: its time or bytes are used up.
-        else if (headers?.code) end({ packets, ends: false })
-        else {
-          const delivered = deliveredOf(message.reply)
-          if (delivered) packets.push({ ...delivered, batch: decodeBatch(message.data, database) })
-          const ends = delivered?.pending === 0
-          if (ends || packets.length === limits.batch) end({ packets, ends })
-        }
-      },
-    })
-    const request = { no_wait: true, ...limits }
-    connection.publish(`$JS.API.CONSUMER.MSG.NEXT.${stream}.${consumer}`, JSON.stringify(request), { reply: inbox })
-  })
-}
-
-/** Fetches messages from a sequence number on, up to the size of a page. */
-export const fetchPage = async (options: PageOptions): Promise<Page> => {
-  const { manager, stream, from, bytes } = options
-  const { name } = await manager.consumers.add(stream, {
-    ...startOf(from),
-    ack_policy: 'none',
-    replay_policy: 'instant',
-    inactive_threshold: 2 * pageMs * nanosPerMs,
-    mem_storage: true,
-    num_replicas: 1,
-  })
-  try {
-    const page = await requestPage(options, name, { batch: pageMessagesMax, max_bytes: bytes })
-    return page.packets.length > 0 || page.ends ? page : await requestPage(options, name, { batch: 1 })
-  } finally {
-    manager.consumers.delete(stream, name).catch(() => {})
-  }
-}
-
-/** Corrects the page of a replica that lacks messages. Throws if it is empty, which would mean deleted ones. */
-export const checkedPage = ({ packets, ends }: Page, from: number, stream: Stream): Page => {
-  const last = packets.at(-1)
-  const hasMore = hasMessage(stream, last ? last.seq + 1 : from)
-  if (hasMore && !last) throw new Error('a server has not caught up with the stream yet')
-  return { packets, ends: ends && !hasMore }
 }

@@ -11,7 +11,7 @@ import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../backend.js'
 import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
-import { checkedPage, fetchPage, StreamConsumer } from './consumer.js'
+import { StreamConsumer } from './consumer.js'
 import {
   connectionOptions,
   type JetStreamOptions,
@@ -21,17 +21,15 @@ import {
   type NatsSecrets,
   requestMs,
 } from './nats.js'
+import { fetchPage } from './pages.js'
 import {
   announcementsOf,
   type DatabaseResult,
-  databaseOf,
   openStream,
   type StoreRequest,
   store,
   streamFrom,
   streamOf,
-  subjectOf,
-  subjectsOf,
 } from './streams.js'
 
 /** Pause before the next attempt if the first connection fails. */
@@ -128,9 +126,9 @@ class JetStreamBackend implements Backend {
 
   #connected(): void {
     this.#isConnected = true
-    const { max_payload: bytesMax = 2 ** 20, server_name: server = '' } = this.#connection?.info ?? {}
+    const server = this.#connection?.info?.server_name ?? ''
     this.#dependencies.report({ event: 'log_connected', detail: { server } })
-    this.#heard({ is: 'connected', bytesMax })
+    this.#heard({ is: 'connected' })
   }
 
   #disconnected(reason: string): void {
@@ -154,11 +152,12 @@ class JetStreamBackend implements Backend {
 
   #ask(request: LogRequest): void {
     switch (request.is) {
-      case 'list':
-        void this.#list()
-        break
       case 'open':
-        void this.#open(request.database)
+        void this.#open(request)
+        break
+      case 'close':
+        this.#consumers.get(request.database)?.close()
+        this.#consumers.delete(request.database)
         break
       case 'read':
         void this.#read(request)
@@ -195,32 +194,15 @@ class JetStreamBackend implements Backend {
     if (!this.#closed) this.#heard({ database, ...result } as LogEvent)
   }
 
-  async #list(): Promise<void> {
-    const databases: string[] = []
-    try {
-      for await (const { config } of this.#access.manager.streams.list(subjectsOf(this.#prefix))) {
-        const database = databaseOf(config.description)
-        if (database !== undefined && config.name === streamOf(this.#prefix, database)) databases.push(database)
-      }
-      this.#heard({ is: 'listed', databases })
-    } catch (error) {
-      if (this.#closed) return
-      this.#dependencies.report({ event: 'log_unavailable', detail: { why: messageOf(error) } })
-      this.#timer = setTimeout(() => {
-        if (this.#isConnected) void this.#list()
-      }, retryMs)
-    }
-  }
-
   get #prefix(): string {
     return this.#dependencies.options.jetstreamPrefix
   }
 
-  async #open(database: string): Promise<void> {
+  async #open(request: Extract<LogRequest, { is: 'open' }>): Promise<void> {
     const { options } = this.#dependencies
     await this.#try(
-      database,
-      async () => ({ is: 'opened', stream: await openStream(this.#access, options, database) }),
+      request.database,
+      async () => ({ is: 'opened', stream: await openStream(this.#access, options, request) }),
       (reason) => ({ is: 'unopened', reason }),
     )
   }
@@ -263,25 +245,21 @@ class JetStreamBackend implements Backend {
 
   async #store(request: StoreRequest): Promise<void> {
     const { database, ticket } = request
-    const subject = subjectOf(this.#prefix, database)
     await this.#try(
       database,
-      () => store(this.#access, subject, request),
+      () => store(this.#access, this.#prefix, request),
       // The request was not sent, so the message is certainly not stored.
       (reason) => ({ is: 'unstored', ticket, reason, sure: true }),
     )
   }
 
-  async #fetch({ database, fetch, from }: Extract<LogRequest, { is: 'fetch' }>): Promise<void> {
-    const bytes = this.#dependencies.options.pageBytes
-    const stream = streamOf(this.#prefix, database)
+  async #fetch(request: Extract<LogRequest, { is: 'fetch' }>): Promise<void> {
+    const { database, fetch } = request
+    const { pageBytes, jetstreamPrefix: prefix } = this.#dependencies.options
+    const bytes = Math.min(pageBytes, request.bytes ?? pageBytes)
     await this.#try(
       database,
-      async () => {
-        const page = await fetchPage({ ...this.#access, stream, database, from, bytes })
-        const info = streamFrom(await this.#access.manager.streams.info(stream))
-        return { is: 'fetched', fetch, stream: info.id, ...checkedPage(page, from, info) }
-      },
+      async () => ({ is: 'fetched', fetch, page: await fetchPage({ ...this.#access, ...request, prefix, bytes }) }),
       (reason) => ({ is: 'unfetched', fetch, reason }),
     )
   }

@@ -1,39 +1,43 @@
 import { createHash } from 'node:crypto'
 import type { StreamInfo } from '@nats-io/jetstream'
-import { isLeaseDatabase } from '../../core/channels/names.js'
-import type { DatabaseEvent, LogRequest, Stream } from '../../core/jetstream/port.js'
+import { isJoined, isLeaseDatabase } from '../../core/channels/names.js'
+import type { Batch, DatabaseEvent, LogRequest, Stream } from '../../core/jetstream/port.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
 import { type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 
-/** Database names that fit into stream names and subjects. Others are encoded and begin with an underscore. */
+/** Names that fit into stream names and subjects. Others are encoded and begin with an underscore. */
 const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
 /** Maximum length of an encoded name. NATS uses it as a directory name, which may have 255 bytes. */
 const encodedMax = 160
 
-const tokenOf = (database: string): string => {
-  if (plain.test(database)) return database
-  const text = Buffer.from(database).toString('base64url')
-  return text.length <= encodedMax ? `_${text}` : `__${createHash('sha256').update(database).digest('base64url')}`
+const tokenOf = (name: string): string => {
+  if (plain.test(name)) return name
+  const text = Buffer.from(name).toString('base64url')
+  return text.length <= encodedMax ? `_${text}` : `__${createHash('sha256').update(name).digest('base64url')}`
 }
 
 export const streamOf = (prefix: string, database: string): string => `${prefix}_${tokenOf(database)}`
 
-/** Returns the subject of a database. Channels have none, because a batch for several is one stream message. */
-export const subjectOf = (prefix: string, database: string): string => `${prefix}.db.${tokenOf(database)}`
+/**
+ * Returns the subject of a channel, by which NATS finds its old messages. Without a channel, it returns the subject that
+ * all batches for several channels share: a batch is one stream message, so that it is stored as a whole or not at all.
+ */
+export const subjectOf = (prefix: string, database: string, channel?: string): string =>
+  `${prefix}.db.${tokenOf(database)}.${channel === undefined ? '_' : tokenOf(channel)}`
 
-export const subjectsOf = (prefix: string): string => `${prefix}.db.*`
+const subjectsOf = (prefix: string, database: string): string => `${prefix}.db.${tokenOf(database)}.*`
+
+/** Returns the only channel of a batch, if it has one. Nobody searches for a lease, so NATS need not index those. */
+const channelOf = ({ messages }: Batch): string | undefined => {
+  const [{ database = '', channel = '' } = {}] = messages
+  const isAlone = !isJoined(channel) && messages.every((message) => message.channel === channel)
+  return isAlone && !isLeaseDatabase(database) ? channel : undefined
+}
 
 /** Returns the subject on which nodes announce themselves. */
 export const announcementsOf = (prefix: string): string => `${prefix}.nodes`
-
-const descriptionPrefix = 'Carillon: '
-
-const describe = (database: string): string => `${descriptionPrefix}${database}`.slice(0, 4000)
-
-export const databaseOf = (description: string | undefined): string | undefined =>
-  description?.startsWith(descriptionPrefix) ? description.slice(descriptionPrefix.length) : undefined
 
 /** Returns the id of a stream. It includes the creation time, so a replaced stream has another id. */
 const identityOf = (name: string, created: string): NodeId => {
@@ -44,13 +48,21 @@ const identityOf = (name: string, created: string): NodeId => {
 /** Interval of requests for a stream that has no leader. */
 const repeatMs = 200
 
-/** Returns the stream of a database, and creates it if it is missing. Rejects if the stream has no leader in time. */
-export const openStream = async (access: NatsAccess, options: JetStreamOptions, database: string): Promise<Stream> => {
+/**
+ * Returns the stream of a database. If there is none, it is created with `creates`, and otherwise the result is
+ * undefined. Rejects if the stream has no leader in time.
+ */
+export const openStream = async (
+  access: NatsAccess,
+  options: JetStreamOptions,
+  { database, creates }: Extract<LogRequest, { is: 'open' }>,
+): Promise<Stream | undefined> => {
   const name = streamOf(options.jetstreamPrefix, database)
-  const subject = subjectOf(options.jetstreamPrefix, database)
-  const info = (await askLeader(access, name)) ?? (await create(access, options, database))
-  if (info.config.subjects?.join() !== subject) throw new Error(`the stream ${name} is not of the subject ${subject}`)
-  return streamFrom(info)
+  const subjects = subjectsOf(options.jetstreamPrefix, database)
+  const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, database) : undefined)
+  if (info && info.config.subjects?.join() !== subjects)
+    throw new Error(`the stream ${name} must have the subjects ${subjects}`)
+  return info && streamFrom(info)
 }
 
 /**
@@ -80,6 +92,9 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
 
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
+/** The size of a stream of leases, as a part of that of messages. It only has to hold the latest lease of each member. */
+const leaseShare = 1 / 8
+
 /**
  * Several nodes may create a stream at once. Some then get their response before the stream has a leader, and with
  * another time of creation. So only the leader's answer counts.
@@ -92,14 +107,14 @@ const create = async (access: NatsAccess, options: JetStreamOptions, database: s
   try {
     await access.manager.streams.add({
       name,
-      description: describe(database),
-      subjects: [subjectOf(options.jetstreamPrefix, database)],
+      description: `Carillon: ${database}`,
+      subjects: [subjectsOf(options.jetstreamPrefix, database)],
       retention: 'limits',
       discard: 'old',
       storage: options.jetstreamStorage,
       num_replicas: options.jetstreamReplicas,
       max_age: maxAgeMs * nanosPerMs,
-      max_bytes: options.jetstreamRetentionBytes,
+      max_bytes: Math.ceil(options.jetstreamRetentionBytes * (isLeaseDatabase(database) ? leaseShare : 1)),
       duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
     })
   } catch (error) {
@@ -131,7 +146,6 @@ export type StoreRequest = Extract<LogRequest, { is: 'store' }>
 
 /** Time limit for the confirmation. After it, the core sends the message again. */
 const confirmMs = 2000
-const idMax = 64
 /** Bytes of the header with the message id, which NATS counts as part of the message. */
 const headerBytes = 128
 /** Error code of JetStream: the message exceeds the limit of the stream. */
@@ -142,16 +156,14 @@ interface Confirmation {
   readonly error?: { readonly err_code?: number; readonly description?: string }
 }
 
-const shortened = (id: string): string =>
-  id.length <= idMax && /^[!-~]*$/.test(id) ? id : createHash('sha256').update(id).digest('base64url')
-
 /** Publishes a batch as one stream message and returns the server's response. */
 export const store = async (
   { nats, connection }: NatsAccess,
-  subject: string,
+  prefix: string,
   request: StoreRequest,
 ): Promise<DatabaseResult> => {
-  const { ticket, id, batch } = request
+  const { database, ticket, id, batch } = request
+  const subject = subjectOf(prefix, database, channelOf(batch))
   const refused = (reason: string): DatabaseResult => ({
     is: 'unstored',
     ticket,
@@ -164,7 +176,7 @@ export const store = async (
   if (data.length > bytesMax)
     return refused(`the log takes ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`)
   const headers = nats.transport.headers()
-  headers.set('Nats-Msg-Id', shortened(id))
+  headers.set('Nats-Msg-Id', id)
   try {
     const reply = await connection.request(subject, data, { timeout: confirmMs, headers })
     const { seq, error }: Confirmation = reply.json()

@@ -20,6 +20,8 @@ export interface MessageStoreOptions {
   readonly results: Results
   readonly usage: Usage
   readonly onPresence?: PresenceListener
+  /** True if the subscribers that have waited at `before` must be deferred, because the rings cannot serve them. */
+  mustPollAgain?(channels: readonly Channel[], before: Position): boolean
   /** Milliseconds since a node accepted this message, by the clocks of both machines. */
   ageMs(entry: Entry): number
 }
@@ -122,12 +124,13 @@ export class AnswerBuilder {
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
     // These starts are no positions, so a later step could not continue them. They get as much work as they may need.
     const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
-    if (start.recentMs !== undefined) return recent(channels, page.step.nowMs - start.recentMs, start, page)
     // A pattern also has channels whose messages are gone, for three more retention times.
     if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
-    return all.length > options.lastChannelsMax ? undefined : newest(all, start.last ?? 1, start, page)
+    if (all.length > options.lastChannelsMax) return undefined
+    if (start.recentMs !== undefined) return recent(all, page.step.nowMs - start.recentMs, start, page)
+    return newest(all, start.last ?? 1, start, page)
   }
 
   /** Returns the current lists of the presence channels among these, for a subscriber that starts at this cursor. */
@@ -203,8 +206,7 @@ export class AnswerBuilder {
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
     if (!reading.hasMore) return answer
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
-    const hasNothingToMiss = reading.isEarliest || reading.last !== undefined
-    if (gap || reading.reported || hasNothingToMiss) reading.reported = lossesAhead(channels, reading)
+    if (gap || reading.reported || reading.isFresh) reading.reported = lossesAhead(channels, reading)
     const cursor = reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor
     // A spread would cost a fifth of a short page.
     return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }

@@ -200,7 +200,7 @@ export class Channels extends ChannelMap {
     this.addHeap(channel, -channel.heapBytes)
   }
 
-  /** Another log replaces this one, which has one database only. */
+  /** Gives back all that this store is charged for. On JetStream, its database is closed or its stream was deleted. */
   close(): void {
     for (const origin of this.orderedLog.origins) this.claims.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
@@ -209,6 +209,7 @@ export class Channels extends ChannelMap {
       this.#giveBack(channel)
     }
     this.#addMessageHeap(-this.#messageHeap)
+    this.usage.messageBytes -= this.bytes
   }
 
   /** Returns the channels that have changed since the last call. */
@@ -299,6 +300,7 @@ export class Channels extends ChannelMap {
     if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
     else {
       this.bytes += count * entry.size
+      this.usage.messageBytes += count * entry.size
       this.count += count
       this.#addMessageHeap(count * heapOf(entry))
     }

@@ -1,5 +1,3 @@
-import { Glob } from './glob.js'
-
 // Clients cannot put control characters into names, so the node uses them for its own purposes.
 
 const patternMark = '\u0003'
@@ -38,24 +36,3 @@ export const publicDatabaseOf = (database: string): string =>
   isLeaseDatabase(database) ? database.slice(0, -1) : database
 
 export const leaseName = (presence: string, member: string): string => `${presence}\0${member}`
-
-/** The channels that a subscriber follows, by name or by pattern. */
-export class Selection {
-  readonly #names = new Set<string>()
-  readonly #globs: Glob[] = []
-
-  constructor(names: readonly string[]) {
-    for (const name of names)
-      if (isPatternName(name)) this.#globs.push(new Glob(plainName(name)))
-      else this.#names.add(name)
-  }
-
-  has(name: string): boolean {
-    return this.#names.has(name) || this.#globs.some((glob) => glob.matches(name))
-  }
-
-  /** Returns the channels of a message that the subscriber follows. It never learns of the others. */
-  among(channel: string): readonly string[] {
-    return namesIn(channel).filter((name) => this.has(name))
-  }
-}

@@ -80,7 +80,7 @@ export class Subscribers {
 
   #poll(poll: Poll): void {
     const start = this.builder.startOf(poll)
-    if (!start) this.#reject(poll, badCursor)
+    if (!start) this.reject(poll, badCursor)
     else if (!this.openPatterns(poll)) return
     else if (poll.isStream) this.#follow(poll, start)
     else this.#read(poll, start)
@@ -99,7 +99,7 @@ export class Subscribers {
       channels.reserve(database, wanted, subscriber.payer, results.nowMs) ??
       (wanted.some(isSearching) ? usage.checkMemory(database, subscriber.payer, 1) : undefined)
     if (refusal) {
-      this.#reject(poll, refusal)
+      this.reject(poll, refusal)
       return false
     }
     for (const { channel } of wanted) {
@@ -112,7 +112,7 @@ export class Subscribers {
     return true
   }
 
-  #reject(poll: Poll, refusal: Refusal): void {
+  reject(poll: Poll, refusal: Refusal): void {
     this.cancel(poll.subscriber)
     this.#results.refuse(poll, refusal)
   }
@@ -122,7 +122,7 @@ export class Subscribers {
     const found = this.builder.find(poll, start, channels)
     if (found) return found
     const max = this.context.options.lastChannelsMax
-    this.#reject(poll, { code: 'bad_request', reason: `last reads at most ${max} channels: use a narrower pattern` })
+    this.reject(poll, { code: 'bad_request', reason: `last reads at most ${max} channels: use a narrower pattern` })
     return undefined
   }
 
@@ -194,6 +194,16 @@ export class Subscribers {
     if (!channels.some(hasList)) return
     for (const list of this.builder.lists(channels, cursor))
       this.#results.push([subscriber], { messages: [list], cursor })
+  }
+
+  /**
+   * Counts a subscriber in all quotas while it reads from elsewhere, and offers it no messages until it polls again.
+   * Returns false if it is refused.
+   */
+  park(poll: Poll): boolean {
+    const subscription = this.#streamOf(poll)
+    if (subscription) subscription.isBehind = true
+    return subscription !== undefined
   }
 
   /** Returns the subscription of this stream, a new one if it has other channels now, or none if it is refused. */
@@ -269,13 +279,14 @@ export class Subscribers {
   #deliver(audience: Audience, { before, workByPayer, deferred }: Waking): void {
     const { results, options } = this.context
     const groups = new Map<number | Subscription, Group>()
+    const mustPollAgain = this.context.mustPollAgain?.(audience.channels, before)
     for (const subscription of audience.subscriptions) {
       if (subscription.isBehind) continue
       const { payer, isStream, ahead, gap, limit } = subscription
       const key = ahead || gap ? subscription : isStream ? 0 : limit
       const spent = payer === undefined ? 0 : (workByPayer.get(payer) ?? 0)
       let group = groups.get(key)
-      if (spent > options.stepWorkMax || (!group && results.work > options.stepWorkMax)) {
+      if (mustPollAgain || spent > options.stepWorkMax || (!group && results.work > options.stepWorkMax)) {
         deferred.push(subscription)
         continue
       }

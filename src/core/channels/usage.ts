@@ -152,6 +152,8 @@ export class Usage {
   readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
   /** Heap of channels and subscribers, in bytes. Beyond this limit nothing is added. */
   readonly memory: SharedLimit
+  /** The size of the kept messages of all stores. */
+  messageBytes = 0
   /** Heap of kept messages, in bytes, and its limit. */
   messageHeap = 0
   readonly messageHeapMax: number

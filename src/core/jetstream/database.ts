@@ -1,25 +1,28 @@
-import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
+// One database on JetStream while this node has it open. It decides for each request whether the rings serve it, the
+// stream serves it, it waits, or it is refused.
+import { isLeaseDatabase, isPatternName, isPresenceName, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import type { NodeId } from '../log/node-id.js'
 import type { NewMessage } from '../log/record.js'
 import { detachMessage, sizeOfAll } from '../log/record-store.js'
-import type { Now, Outcome, Poll, StreamStatus, Subscriber } from '../protocol.js'
+import type { Outcome, Poll, Publish, StreamStatus, Subscriber } from '../protocol.js'
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../publishing.js'
-import { History, unreadable } from './history.js'
+import { OwnPublisher } from '../results.js'
+import { History, type SharedState } from './history.js'
 import type { Batch, DatabaseEvent, LogRequest, StreamMessage } from './port.js'
 import { type CommittedMessage, StreamLog } from './stream-log.js'
-import { StreamReader } from './stream-reader.js'
+import { outageMs, StreamReader } from './stream-reader.js'
 
-/** A cursor of a newer stream gets a gap only if the stream of this node was checked this recently. */
-const freshMs = 500
+/** After a lease could not be written, new members are refused for this long. Then the next one makes another attempt. */
+const joinPauseMs = 5000
 
-/** What all databases of a node share. */
-interface SharedState {
-  readonly now: Now
-  readonly away: Refusal | undefined
-  readonly unconfirmedBytes: number
-}
+/** The time in which the announcer corrects the lists of a database, once it knows the leases. */
+const correctionMs = 500
+
+const mayGetLists = ({ channels }: Poll): boolean =>
+  channels.some((name) => isPresenceName(name) || isPatternName(name))
+
+const notReady = (reason: string): Refusal => ({ code: 'not_ready', reason })
 
 /** One database: its stream, the messages that this node keeps, and the publishes under way. */
 export class Database {
@@ -27,14 +30,31 @@ export class Database {
   readonly follow: StreamReader
   readonly history: History
   readonly publishing: Publishing
+  /** The database that holds the leases of this one, once presence is used. */
+  leases: Database | undefined
+  /** When it last had a client. The node's own leases and lists do not count. */
+  usedMs: number
   readonly #stores: StoreRequests
+  /** When each poll that had to wait was received. */
+  readonly #receivedMs = new WeakMap<Poll, number>()
+  /** True once this node has written to the stream. Its leases and lists may replace a deleted stream, but create no first one. */
+  #isWritten = false
+  #wasRefusing = false
+  /**
+   * While no node had the database open, nobody removed the members whose leases ended. So if it has lists when it is
+   * opened, their readers wait until this time, which is infinite until the leases are known. Otherwise it is 0.
+   */
+  #correctedMs = 0
 
   constructor(
     readonly name: string,
     readonly log: SharedState,
     readonly context: LogContext,
+    /** The payer whose request has opened it. For a database of leases: the database that they belong to. */
+    readonly opener: string | Database | undefined,
   ) {
-    this.order = new StreamLog('' as NodeId, context)
+    this.usedMs = context.results.nowMs
+    this.order = new StreamLog(context)
     this.follow = new StreamReader(this)
     this.history = new History(this)
     this.#stores = new StoreRequests(this)
@@ -43,7 +63,7 @@ export class Database {
       log: this.#stores,
       channels: () => this.order.store.channels,
       refusal: () => log.away ?? this.#refusal,
-      isOpen: () => this.follow.isLoaded,
+      isOpen: () => this.follow.isOpen,
       copies: () => this.#copies,
       unconfirmedBytes: () => log.unconfirmedBytes,
     })
@@ -52,7 +72,7 @@ export class Database {
   /** Polls without an answer. */
   get waiting(): number {
     const { queue } = this.publishing
-    return this.order.store.subscribers.waiting + this.history.waiting + queue.size - queue.publishes
+    return this.order.store.subscribers.waiting + queue.size - queue.publishes
   }
 
   /** Size of the messages that wait to be stored. */
@@ -61,14 +81,37 @@ export class Database {
   }
 
   get nextMs(): number {
-    return Math.min(this.follow.nextMs, this.#stores.nextMs, this.publishing.nextMs, this.history.nextMs)
+    return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.order.store.subscribers.nextMs)
   }
 
+  /** Why it serves no subscribers, if it lags or cannot be read. */
+  get failure(): Refusal | undefined {
+    const { failure } = this.follow
+    return failure === undefined ? undefined : notReady(`the database is not current on JetStream: ${failure}`)
+  }
+
+  /** True if this node could publish the lists of presence. */
+  get knowsLeases(): boolean {
+    const { isLoaded, state, failure } = this.follow
+    return isLoaded && state !== 'lost' && failure === undefined && this.leases?.follow.isSteady === true
+  }
+
+  /** A client can publish at another node. Leases cannot, so they are stored even before they can be read back. */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.follow
-    return state === 'lost'
-      ? { code: 'not_ready', reason: `JetStream does not take the message: ${reason}` }
-      : undefined
+    if (isLeaseDatabase(this.name) && this.follow.isOpen) return undefined
+    return state === 'lost' ? notReady(`JetStream does not take the message: ${reason}`) : this.failure
+  }
+
+  /** Why this database of leases takes no members. They are refused before their leases end, so none leaves unnoticed. */
+  get leaseFailure(): Refusal | undefined {
+    const { results, options } = this.context
+    const { stalledMs, triedMs } = this.#stores
+    const isStalled = triedMs - stalledMs > Math.min(outageMs, options.presenceTimeoutMs / 4)
+    const { failure, state, reason } = this.follow
+    const why = state === 'lost' && !this.follow.isOpen ? reason : failure
+    if (why === undefined && !(isStalled && results.nowMs < triedMs + joinPauseMs)) return undefined
+    return notReady(`JetStream does not take the leases of presence: ${why ?? this.#stores.reason}`)
   }
 
   /**
@@ -80,29 +123,64 @@ export class Database {
     return stream ? Math.floor(stream.replicas / 2) + 1 : Number.POSITIVE_INFINITY
   }
 
+  /** Begins to create the stream if there is none. Returns why this payer may not do that. */
+  #requireStream(payer: string | undefined): Refusal | undefined {
+    const { follow } = this
+    if (follow.state !== 'absent' || follow.creates) return undefined
+    const refusal = this.log.chargeStream(publicDatabaseOf(this.name), payer)
+    if (refusal) return refusal
+    follow.creates = true
+    follow.check()
+    return undefined
+  }
+
+  publish(publish: Publish, sinceMs?: number): void {
+    const isOwn = publish.publisher instanceof OwnPublisher
+    const refusal = isOwn && !this.#isWritten ? undefined : this.#requireStream(publish.payer)
+    if (!isOwn) this.usedMs = this.context.results.nowMs
+    this.#isWritten ||= this.follow.isOpen
+    if (refusal) this.context.results.refuse(publish, refusal)
+    else this.publishing.publish(publish, sinceMs)
+  }
+
   poll(poll: Poll): void {
-    const { results } = this.context
-    const { subscribers } = this.order.store
-    this.publishing.queue.remove(poll.subscriber)
-    this.history.cancel(poll.subscriber)
-    const { isLoaded, state, reason, checkedMs, stream } = this.follow
-    if (!isLoaded) {
-      subscribers.cancel(poll.subscriber)
-      if (state === 'lost') results.refuse(poll, unreadable(reason))
-      else this.publishing.queue.addPoll(poll, results.nowMs)
-      return
+    const { subscriber, memberships } = poll
+    const { follow, order } = this
+    const { subscribers } = order.store
+    const leases = memberships?.length ? this.leases : undefined
+    this.usedMs = this.context.results.nowMs
+    this.publishing.queue.remove(subscriber)
+    this.history.cancel(subscriber)
+    let refusal = this.failure
+    if (leases)
+      refusal ??=
+        leases.leaseFailure ?? this.#requireStream(subscriber.payer) ?? leases.#requireStream(subscriber.payer)
+    if (refusal) subscribers.reject(poll, refusal)
+    else if (!follow.isLoaded || (leases && !(follow.isOpen && leases.follow.isOpen))) this.#postpone(poll)
+    else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)
+    else if (subscribers.openPatterns(poll)) {
+      const start = order.before(poll, follow.stream?.first ?? 1)
+      // The cursor may come from a stream that another node has just created. A gap is due only after a new check.
+      const receivedMs = this.#receivedMs.get(poll) ?? Number.POSITIVE_INFINITY
+      if (order.metNewer && follow.checkedMs < receivedMs) {
+        this.#postpone(poll)
+        follow.check()
+      } else if (!start) subscribers.poll(poll)
+      else if (subscribers.park(poll)) this.history.read(poll, start)
     }
-    if (!subscribers.openPatterns(poll)) return
-    const start = this.order.before(poll, stream?.first ?? 1)
-    const isNewer = this.order.takeNewer() && results.nowMs - checkedMs > freshMs
-    // A stream that reads from the rings keeps its subscription, so that no quota can refuse it a second time.
-    if (isNewer || start) subscribers.cancel(poll.subscriber)
-    if (isNewer) {
-      this.follow.open()
-      results.refuse(poll, { code: 'not_ready', reason: 'the cursor names a newer stream; this node looks for it now' })
-    } else if (!start) subscribers.poll(poll)
-    else if (state === 'lost') results.refuse(poll, unreadable(reason))
-    else this.history.read(poll, start)
+  }
+
+  /** Lets a poll wait for the stream, unless that has failed. */
+  #postpone(poll: Poll): void {
+    const { subscribers } = this.order.store
+    const { state, reason } = this.follow
+    if (state === 'lost') subscribers.reject(poll, notReady(`JetStream cannot provide the stream: ${reason}`))
+    else {
+      const receivedMs = this.#receivedMs.get(poll) ?? this.context.results.nowMs
+      this.#receivedMs.set(poll, receivedMs)
+      subscribers.cancel(poll.subscriber)
+      this.publishing.queue.addPoll(poll, receivedMs)
+    }
   }
 
   cancel(subscriber: Subscriber): void {
@@ -114,15 +192,13 @@ export class Database {
   heard(event: DatabaseEvent): void {
     const { order } = this
     const before = order.store.orderedLog.position()
+    const wasOpen = this.follow.isOpen
     this.follow.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
     if (order === this.order) order.store.subscribers.wake(before)
-  }
-
-  lose(reason: string): void {
-    this.follow.lose(reason)
-    if (!this.follow.isLoaded) this.#refuseQueued(unreadable(reason))
+    // A poll that began to wait before `wake` would be offered messages that it has already read.
+    if (!wasOpen && this.follow.isOpen) this.changed()
   }
 
   tick(): void {
@@ -130,46 +206,54 @@ export class Database {
     this.follow.tick()
     this.#stores.retry(nowMs)
     this.history.tick()
-    if (!this.follow.isLoaded && this.follow.state === 'lost') this.#refuseQueued(unreadable(this.follow.reason))
     this.publishing.expire(nowMs)
+    if (this.waiting > 0) this.usedMs = nowMs
+    const isRefusing = (this.failure ?? this.leases?.leaseFailure) !== undefined
+    if (isRefusing && !this.#wasRefusing) this.order.deferAll()
+    this.#wasRefusing = isRefusing
+    if (this.#correctedMs === 0 || nowMs < this.#correctedMs) return
+    this.#correctedMs = 0
+    this.changed()
   }
 
   drain(): void {
-    this.#refuseQueued(stopping)
+    for (const { request } of this.publishing.queue.takeAll()) this.context.results.refuse(request, stopping)
     this.history.endAll(stopping)
   }
 
   take(message: StreamMessage, ageMs: number): void {
     const committed = this.order.take(message, ageMs, this.log.now)
+    if (!this.follow.isLoaded && isPresenceName(message.batch?.messages[0]?.channel ?? ''))
+      this.#correctedMs = Number.POSITIVE_INFINITY
     if (message.batch) this.#stores.committed(message.batch, committed, this.#copies)
   }
 
   /** Subscribers get their last cursor, and hear of the gap when they return with it. */
-  begin(stream: NodeId): void {
+  reset(): void {
+    this.history.endAll(notReady('the stream was deleted'))
     this.order.store.subscribers.end()
     this.order.store.channels.close()
-    this.history.endAll({ code: 'not_ready', reason: 'the stream was deleted and created again' })
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
-    this.order = new StreamLog(stream, this.context)
+    this.order = new StreamLog(this.context)
   }
 
-  loaded(): void {
+  /** Polls go through the engine again, which charges their rooms and renews their leases from then on. */
+  changed(): void {
+    if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.log.announces(this.name) || this.knowsLeases))
+      this.#correctedMs = this.context.results.nowMs + correctionMs
     for (const { request, sinceMs } of this.publishing.queue.takeAll())
-      if (request.type === 'poll') this.poll(request)
-      else this.publishing.publish(request, sinceMs)
-  }
-
-  #refuseQueued(refusal: Refusal): void {
-    for (const { request } of this.publishing.queue.takeAll()) this.context.results.refuse(request, refusal)
+      if (request.type === 'poll') this.context.resume(request)
+      else this.publish(request, sinceMs)
+    if (this.opener instanceof Database) this.opener.changed()
   }
 
   status(): StreamStatus {
-    const { stream, state, next, restarts, holes } = this.follow
+    const { stream, state, next, isSteady: steady } = this.follow
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
     const committed = Math.max(0, next - 1)
-    const seen = { committed, lag: Math.max(0, last - committed), fetches: this.history.fetches, restarts, holes }
+    const lag = Math.max(0, last - committed)
     const database = isLeaseDatabase(this.name) ? `${publicDatabaseOf(this.name)} (presence)` : this.name
-    return { database, stream: name, state, first, last, messages, bytes, replicas, ...seen }
+    return { database, stream: name, state, steady, first, last, messages, bytes, replicas, committed, lag }
   }
 }
 
@@ -199,7 +283,10 @@ class StoreRequests implements PublishLog {
   readonly #requests = new Map<number, StoreRequest>()
   /** Those that certainly failed, or may have, and are sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
-  #number = 0
+  /** When the first and the latest request were sent since one has last been stored, and why the latest has failed. */
+  stalledMs = Number.POSITIVE_INFINITY
+  triedMs = 0
+  reason = ''
 
   constructor(readonly database: Database) {
     const { results, options } = database.context
@@ -215,9 +302,9 @@ class StoreRequests implements PublishLog {
   }
 
   append(publish: PendingPublish, messages: readonly NewMessage[]): void {
-    const { name, context, follow } = this.database
+    const { name, context, follow, log } = this.database
     const fresh = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
-    const number = ++this.#number
+    const number = log.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: follow.next - 1, messages: fresh }
     const request = { is: 'store', database: name, ticket: number, id: token, batch } as const
@@ -226,7 +313,14 @@ class StoreRequests implements PublishLog {
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
     this.pending.add(publish)
     this.bytes += bytes
-    context.results.emit({ type: 'log', request })
+    this.#send(request)
+  }
+
+  #send(request: StoreRequest['request']): void {
+    const { results } = this.database.context
+    this.triedMs = results.nowMs
+    this.stalledMs = Math.min(this.stalledMs, results.nowMs)
+    results.emit({ type: 'log', request })
   }
 
   /** The messages of a batch were read from the stream. */
@@ -234,6 +328,7 @@ class StoreRequests implements PublishLog {
     const { self } = this.database.context
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
     if (!stored) return
+    this.stalledMs = Number.POSITIVE_INFINITY
     for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, entry, first)
     this.#settle(stored, stored.publish.outcome(copies))
   }
@@ -253,6 +348,7 @@ class StoreRequests implements PublishLog {
 
   #failed(stored: StoreRequest, { reason, sure, code }: Extract<DatabaseEvent, { is: 'unstored' }>): void {
     stored.reason = reason
+    this.reason = reason
     stored.maybeStored ||= !sure
     if (code !== undefined && !stored.maybeStored) this.#settle(stored, { ok: false, code, reason, unknown: false })
     else {
@@ -262,7 +358,6 @@ class StoreRequests implements PublishLog {
   }
 
   retry(nowMs: number): void {
-    const { results } = this.database.context
     const duplicateMs = this.database.follow.stream?.duplicateMs ?? 0
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
@@ -270,7 +365,7 @@ class StoreRequests implements PublishLog {
       // JetStream recognizes a repeated request only for a while.
       const isRecognized = nowMs - stored.publish.sinceMs <= duplicateMs / 2
       if (stored.maybeStored && !isRecognized) continue
-      results.emit({ type: 'log', request: stored.request })
+      this.#send(stored.request)
     }
   }
 

@@ -1,306 +1,458 @@
+// Serves the subscribers that want older messages than this node's rings have, from pages of the stream.
+//
+// `History` shares the pages fairly among payers. A `Read` collects one answer from them, by the same rules as the
+// rings: no repeated keys, no expired messages, and only the newest messages of a channel where that is the rule.
 import { onChannels } from '../channels/answer-builder.js'
-import { isJoined, Selection } from '../channels/names.js'
+import { Pattern } from '../channels/channel.js'
+import type { Glob } from '../channels/glob.js'
+import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
 import type { ReadPosition } from '../channels/read-position.js'
+import { retentionsOf } from '../channels/retention.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
+import { withReported } from '../log/cursor.js'
 import type { OwnedMessage } from '../log/record.js'
-import type { DeliveredMessage, GapReason, Poll, Subscriber } from '../protocol.js'
-import type { DatabaseEvent, StreamMessage } from './port.js'
-import { type DatabaseContext, endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
+import type { Answer, GapReason, Now, Poll, Subscriber } from '../protocol.js'
+import { type DatabaseEvent, type Page, type PageRange, type Stream, type StreamMessage, unseenFrom } from './port.js'
+import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
-/** Time limit for one page. */
-const pageMs = 5000
-/** For each database: pages that are fetched at the same time, and subscribers that wait for a page. */
-const pagesMax = 4
-const subscribersMax = 1000
-
-/** A part of the stream that is fetched once for all subscribers that need it. */
-interface Page {
-  readonly number: number
-  readonly from: number
-  readonly subscribers: HistorySubscriber[]
-  /** Infinite until the page is requested. */
-  untilMs: number
+/** What all databases of a node share. */
+export interface SharedState {
+  readonly now: Now
+  readonly away: Refusal | undefined
+  readonly unconfirmedBytes: number
+  readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
+  /** Returns a new number for a request to JetStream. A database that is opened again must not repeat any. */
+  takeNumber(): number
+  /** True if this node publishes the lists of presence of a database. Opens its leases to find out. */
+  announces(database: string): boolean
+  /** Counts a new stream for this payer, or returns why it may not create one. */
+  chargeStream(database: string, payer: string | undefined): Refusal | undefined
 }
 
-export const unreadable = (reason: string): Refusal => ({
+/** What the parts of a database share. */
+export interface DatabaseContext {
+  readonly name: string
+  readonly context: LogContext
+  readonly log: SharedState
+  readonly order: StreamLog
+  readonly follow: { readonly stream: Stream | undefined; readonly serverMs: number }
+}
+
+export const historyLimits = {
+  /** Pages of one database that are fetched at the same time. Each payer gets one of them. */
+  pages: 4,
+  /** A read that has advanced is answered after this time, with a cursor to continue from. */
+  sliceMs: 1000,
+  /** A read that gets no page for this long ends, before the client library gives up on its node. */
+  waitMs: 3000,
+  /** The size of the messages that a `last` may hold while it looks for newer ones. */
+  heldBytes: 4 * 2 ** 20,
+  /** `last` searches this many stream messages first, and then windows that grow by this factor. */
+  window: { first: 64, growth: 4 },
+}
+
+const busy = overloaded('history', 'too many reads of old messages wait for JetStream: try again')
+
+const unreadable = (reason: string): Refusal => ({
   code: 'not_ready',
   reason: `JetStream cannot return old messages now: ${reason}`,
 })
 
-/**
- * Reads old messages from the stream, for subscribers that want more than this node keeps. It fetches page after page
- * until it finds messages, or reaches those that this node keeps.
- */
+/** The reads of one database. Subscribers that ask for the same share one, as thousands do when they fall behind together. */
 export class History {
-  fetches = 0
-  readonly #pages = new Map<number, Page>()
-  readonly #subscribers = new Map<Subscriber, HistorySubscriber>()
-  #number = 0
+  /** By what they ask for. A read goes to the end after each page, so that the others get their turn. */
+  readonly #reads = new Map<string, Read>()
+  readonly #bySubscriber = new WeakMap<Subscriber, Read>()
+  /** The pages under way, by the number of their request. JetStream answers each request, at least with a failure. */
+  readonly #pages = new Map<
+    number,
+    { readonly read: Read; readonly payer: string | undefined; readonly until: number }
+  >()
 
   constructor(readonly database: DatabaseContext) {}
 
-  get waiting(): number {
-    return this.#subscribers.size
-  }
-
-  get nextMs(): number {
-    let nextMs = Number.POSITIVE_INFINITY
-    for (const { untilMs } of this.#pages.values()) nextMs = Math.min(nextMs, untilMs)
-    return nextMs
-  }
-
   read(poll: Poll, start: ReadPosition): void {
-    const { order, context } = this.database
-    if (this.#subscribers.size >= subscribersMax) {
-      context.results.refuse(poll, overloaded('history', 'too many clients read old messages from JetStream'))
-      return
-    }
-    const subscriber = new HistorySubscriber(poll, start, order, context)
-    this.#subscribers.set(poll.subscriber, subscriber)
-    this.#want(subscriber)
+    const key = JSON.stringify([poll.from, poll.limit, poll.bytes, poll.isStream, poll.lenientMs, poll.channels])
+    const read = this.#reads.get(key) ?? new Read(key, poll, start, this.database)
+    read.polls.set(poll.subscriber, poll)
+    read.tip = this.database.order.origin.committed
+    this.#reads.set(key, read)
+    this.#bySubscriber.set(poll.subscriber, read)
+    this.#fetch([read])
   }
 
   cancel(subscriber: Subscriber): void {
-    this.#subscribers.delete(subscriber)
+    const read = this.#bySubscriber.get(subscriber)
+    if (read?.polls.delete(subscriber) && read.polls.size === 0) this.#reads.delete(read.key)
   }
 
-  #want(subscriber: HistorySubscriber): void {
-    const from = subscriber.loadFrom
-    for (const page of this.#pages.values())
-      if (page.from === from) {
-        page.subscribers.push(subscriber)
-        return
+  /** Requests the next pages of these reads, as far as the limits allow. */
+  #fetch(reads: Iterable<Read>): void {
+    const { name, context, log } = this.database
+    for (const read of reads) {
+      if (this.#pages.size >= historyLimits.pages) return
+      const pages = [...this.#pages.values()]
+      if (pages.some((page) => page.read === read)) continue
+      for (const { payer } of read.polls.keys()) {
+        if (payer !== undefined && pages.some((page) => page.payer === payer)) continue
+        const fetch = log.takeNumber()
+        const { range } = read
+        this.#pages.set(fetch, { read, payer, until: range.until })
+        log.counters.stream_fetches++
+        context.results.emit({ type: 'log', request: { is: 'fetch', database: name, fetch, ...range } })
+        break
       }
-    const number = ++this.#number
-    this.#pages.set(number, { number, from, subscribers: [subscriber], untilMs: Number.POSITIVE_INFINITY })
-    this.#fetch()
-  }
-
-  /** Requests pages in order of arrival, up to the limit. */
-  #fetch(): void {
-    const { name, context } = this.database
-    let count = 0
-    for (const page of this.#pages.values()) {
-      if (++count > pagesMax) return
-      if (page.untilMs < Number.POSITIVE_INFINITY) continue
-      page.untilMs = context.results.nowMs + pageMs
-      this.fetches++
-      const request = { is: 'fetch', database: name, fetch: page.number, from: page.from } as const
-      context.results.emit({ type: 'log', request })
     }
   }
 
   heard(event: DatabaseEvent): void {
     if (event.is !== 'fetched' && event.is !== 'unfetched') return
-    const page = this.#pages.get(event.fetch)
-    if (!page) return
-    this.#pages.delete(page.number)
-    if (event.is === 'unfetched') this.#fail(page, event.reason)
-    else if (event.stream !== this.database.order.origin.id) this.#fail(page, 'the stream was created again')
-    else for (const subscriber of page.subscribers) this.#read(subscriber, event.packets, event.ends)
-    this.#fetch()
-  }
-
-  #fail({ subscribers }: Page, reason: string): void {
-    for (const { poll } of subscribers)
-      if (this.#subscribers.delete(poll.subscriber)) this.database.context.results.refuse(poll, unreadable(reason))
-  }
-
-  #read(subscriber: HistorySubscriber, packets: readonly StreamMessage[], ends: boolean): void {
-    const { poll, found } = subscriber
-    const { results } = this.database.context
-    if (this.#subscribers.get(poll.subscriber) !== subscriber) return
-    subscriber.read(packets, ends)
-    const { gap, cursor } = subscriber
-    if (found.length === 0 && !gap && !subscriber.isThrough) {
-      this.#want(subscriber)
-      return
+    const { read, until = 0 } = this.#pages.get(event.fetch) ?? {}
+    this.#pages.delete(event.fetch)
+    if (read?.polls.size) {
+      if (event.is === 'unfetched') this.#end(read, unreadable(event.reason))
+      else if (event.page.stream.id !== this.database.order.origin.id || event.page.stream.last < until)
+        this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
+      else if (read.take(event.page)) this.#end(read)
+      else if (this.#reads.delete(read.key)) this.#reads.set(read.key, read)
     }
-    this.#subscribers.delete(poll.subscriber)
-    if (found.length > 0) {
-      const answer = results.makeAnswer(found, cursor, gap, found[0]?.id)
-      results.answer([poll.subscriber], { ...answer, more: true }, poll.isStream)
-      return
-    }
-    const waitMs = Math.max(0, subscriber.untilMs - results.nowMs)
-    // The subscribers report the gap together with the messages that are kept.
-    const from = gap ? poll.from : { cursor }
-    this.database.order.store.subscribers.poll({ ...poll, from, waitMs })
+    this.#fetch(this.#reads.values())
   }
 
   tick(): void {
-    for (const page of this.#pages.values()) {
-      if (page.untilMs > this.database.context.results.nowMs) continue
-      this.#pages.delete(page.number)
-      this.#fail(page, 'the log does not answer')
-      this.#fetch()
+    const { nowMs } = this.database.context.results
+    for (const read of this.#reads.values()) {
+      if (nowMs < read.pageMs + historyLimits.waitMs) continue
+      const [fetch] = [...this.#pages].find(([, page]) => page.read === read) ?? []
+      this.#pages.delete(fetch ?? 0)
+      this.#end(read, read.hasAdvanced ? undefined : fetch ? unreadable('the log does not answer') : busy)
     }
+    this.#fetch(this.#reads.values())
   }
 
   /** Refuses all subscribers that wait for a page. */
   endAll(refusal: Refusal): void {
-    for (const { poll } of this.#subscribers.values()) this.database.context.results.refuse(poll, refusal)
-    this.#subscribers.clear()
-    this.#pages.clear()
+    for (const read of this.#reads.values()) this.#end(read, refusal)
+  }
+
+  #end(read: Read, refusal?: Refusal): void {
+    const { results } = this.database.context
+    const { subscribers } = this.database.order.store
+    const polls = new Map(read.polls)
+    const { isStream } = read.poll
+    read.polls.clear()
+    this.#reads.delete(read.key)
+    const answer = refusal ? undefined : read.makeAnswer()
+    for (const [subscriber, poll] of polls)
+      if (refusal) subscribers.reject(poll, refusal)
+      else if (!answer) subscribers.poll(read.continueInRings(poll))
+      else if (!isStream) subscribers.cancel(subscriber)
+    if (answer) results.answer([...polls.keys()], answer, isStream)
   }
 }
 
-/** How many messages it goes back to find repeated keys, if the sender had not read the whole stream. */
-const backMax = 1000
+/** A message for the answer. A newer message may still replace it on some or all of its channels. */
+interface Found {
+  readonly message: OwnedMessage
+  readonly place: number
+  channels: readonly string[]
+}
+
+const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
+  head.length + tail.length + (isJoined(channel) ? channel.length : 0)
 
 /**
- * Collects the answer for one subscriber from pages of old messages. Keys count as in the order: a message is a
- * repetition if its key was used after the last message that its sender had read.
+ * Collects one answer. It reads a window of the stream forwards, page after page.
+ *
+ * For a cursor, `earliest` and a time, the window reaches to the present. For `last:N`, NATS cannot read backwards, so
+ * the read takes ever larger windows further back, until each channel has N messages. A pattern may match unknown
+ * channels, so its one window is the whole stream.
+ *
+ * The cursor of an unfinished `last` says: after this place, the last N messages up to a second place, and all later
+ * ones. Any node can continue from it. A search that runs out of time lowers the second place and N.
  */
-class HistorySubscriber {
-  readonly found: DeliveredMessage[] = []
-  place: number
-  gap: GapReason | undefined
-  /** True if the answer is full, or nothing more can be added. */
-  done = false
-  /** The next message to fetch, and the first that was fetched. */
-  loadFrom: number
-  #loadedFrom: number
-  #isFresh: boolean
-  #isBack = false
+class Read {
+  readonly polls = new Map<Subscriber, Poll>()
+  /** The end of the order when the latest subscriber asked. */
+  tip: number
+  /** When the read began or got its latest page. */
+  pageMs: number
+  readonly #beganMs: number
+  readonly #origin: number
+  /** Set for `last`: the number of messages, and the place up to which they are counted. */
+  readonly #last: { readonly count: number; readonly upTo: number } | undefined
+  /** The names whose messages are still wanted, and how many each has got from the windows that are complete. */
+  readonly #names: Map<string, number>
+  readonly #globs: readonly Glob[]
+  readonly #retentionOf: ReturnType<typeof retentionsOf>
+  /** The current window lies after `low` and ends at `high`. It has been read up to `place`. */
+  #low = 0
+  #high = 0
+  #place = 0
+  #next: PageRange['from'] = 0
+  readonly #found = new Set<Found>()
   #bytes = 0
-  readonly untilMs: number
-  readonly #bytesMax: number
-  readonly #channels: Selection
-  /** For each key, the place of its last message. */
-  readonly #keys = new Map<string, number>()
+  /** The messages of the current window, for the channels that give only their newest ones. */
+  readonly #newest = new Map<string, Found[]>()
+  #gap: GapReason | undefined
+  #isFresh: boolean
+  /** Set if the rings have all that is left: from the start of the poll, or from `place`. */
+  #inRings: 'all' | 'rest' | undefined
+  /** For each idempotency key or number of a producer, the place of its first message. */
+  readonly #claims = new Map<string, number>()
+  /** The stream messages from which on the claims are known: those of the poll's channels, and those of all channels. */
+  #knownFrom = { own: 0, all: 0 }
+  /** Pages up to this stream message must leave out no channel. */
+  #scansUpTo = 0
 
   constructor(
+    readonly key: string,
     readonly poll: Poll,
-    start: ReadPosition,
-    readonly order: StreamLog,
-    { options, results }: LogContext,
+    private readonly start: ReadPosition,
+    private readonly database: DatabaseContext,
   ) {
-    this.untilMs = results.nowMs + poll.waitMs
-    this.#bytesMax = poll.bytes ?? options.answerBytes
-    this.#channels = new Selection(poll.channels)
-    this.place = order.reached(start)
+    const { order, context, follow } = database
+    const { last, reported, recentMs } = start
+    this.#beganMs = context.results.nowMs
+    this.pageMs = this.#beganMs
+    this.tip = order.origin.committed
+    this.#origin = Math.max(order.reached(start), endOf(0))
+    const count = start.missed ? 0 : (last ?? reported?.time)
+    this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
+    this.#globs = order.store.channels.those(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
+    this.#names = new Map(poll.channels.map((name) => [name, 0]))
+    this.#retentionOf = retentionsOf(context.options)
+    this.#gap = start.missed
     this.#isFresh = start.isFresh || start.missed !== undefined
-    this.gap = start.missed
-    this.loadFrom = this.from
-    this.#loadedFrom = this.from
+    const high = this.#last?.upTo ?? Number.POSITIVE_INFINITY
+    this.#openWindow(
+      high,
+      this.#last && this.#globs.length === 0 ? historyLimits.window.first : Number.POSITIVE_INFINITY,
+    )
+    if (recentMs !== undefined) this.#next = { sinceMs: Math.max(0, follow.serverMs - recentMs) }
   }
 
-  /** The first message of the stream that the subscriber needs. */
-  get from(): number {
-    return Math.max(1, seqAfter(this.place))
+  /** `size`: the number of stream messages in the window. */
+  #openWindow(high: number, size: number): void {
+    this.#high = high
+    this.#low = size < seqAfter(high) ? Math.max(this.#origin, endOf(seqAfter(high) - 1 - size)) : this.#origin
+    this.#place = this.#low
+    this.#next = seqAfter(this.#low)
+    this.#knownFrom = { own: this.#next, all: this.#next }
+    this.#scansUpTo = 0
   }
 
-  /** The cursor for the subscriber's next poll. */
-  get cursor(): string {
-    return this.order.idAt(this.place)
+  get #bytesMax(): number {
+    return this.poll.bytes ?? this.database.context.options.answerBytes
   }
 
-  /** From this place on, this node keeps all messages. */
-  get #kept(): number {
-    return this.order.keptFrom(this.poll)
+  get #end(): number {
+    return this.#last ? this.#high : this.tip
   }
 
-  get isThrough(): boolean {
-    return this.place >= this.#kept
+  get range(): PageRange {
+    const from = this.#next
+    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#scansUpTo)
+    const channels = scans ? undefined : [...this.#names.keys()]
+    const bytes = this.#place === this.#origin ? 2 * this.#bytesMax : undefined
+    return { from, until: seqAfter(this.#end) - 1, channels, bytes }
   }
 
-  /** Reads a page. `ends`: the stream has no more messages. */
-  read(packets: readonly StreamMessage[], ends: boolean): void {
-    for (const packet of packets) {
-      if (packet.seq >= this.from && !this.#pass(packet)) return
-      if (packet.seq < this.from) this.#learn(packet)
-      this.loadFrom = packet.seq + 1
-    }
-    // Answer with the messages first. The next poll hears of the gap after them.
-    if ((ends || packets.length === 0) && this.found.length === 0) this.#jump(this.#kept)
+  /** True for a `last` that has not yet found out where its messages begin. */
+  get #isSearching(): boolean {
+    return this.#last !== undefined && this.#globs.length === 0 && this.#names.size > 0
   }
 
-  /** Returns false if the answer is complete for now. */
-  #pass(packet: StreamMessage): boolean {
-    if (packet.seq > this.from) {
-      const isFirst = this.found.length === 0
-      if (!isFirst && !this.#isFresh) {
-        this.done = true
-        return false
-      }
-      this.#jump(Math.min(endOf(packet.seq - 1), this.#kept))
-    }
-    if (this.isThrough || this.#goesBack(packet)) return false
-    this.#take(packet)
-    return !this.done && !this.isThrough
+  /** True if an answer would bring the subscriber further. A Tryton client takes no cursor from an empty one. */
+  get hasAdvanced(): boolean {
+    if (this.poll.lenientMs !== undefined) return this.#found.size > 0
+    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#place > this.#origin
   }
 
-  /** The stream has deleted the messages up to this place. */
-  #jump(place: number): void {
-    if (place <= this.place) return
-    if (!this.#isFresh) this.gap ??= 'evicted'
-    this.place = place
-  }
-
-  /** Returns true if older messages are needed first, to find out whether this one repeats their keys. */
-  #goesBack({ batch }: StreamMessage): boolean {
-    const from = (batch?.seen ?? 0) + 1
-    if (this.#isBack || from >= this.#loadedFrom || this.from - from > backMax) return false
-    if (batch?.messages.every(({ claim }) => claim === undefined)) return false
-    if (this.found.length > 0) this.done = true
-    else {
-      this.#isBack = true
-      this.loadFrom = from
-      this.#loadedFrom = from
-    }
-    return true
-  }
-
-  #learn({ seq, batch }: StreamMessage): void {
-    batch?.messages.forEach((message, i) => {
-      this.#repeats(message, placeOf(seq, i, batch.messages.length), endOf(batch.seen))
-    })
-  }
-
-  #take({ seq, batch }: StreamMessage): void {
-    const messages = batch?.messages ?? []
-    for (const [i, message] of messages.entries()) {
-      const place = placeOf(seq, i, messages.length)
-      const repeats = this.#repeats(message, place, endOf(batch?.seen ?? 0))
-      if (place <= this.place) continue
-      const channels = repeats || this.#hasExpired(message, place) ? [] : this.#channels.among(message.channel)
-      if (channels.length > 0 && !this.#give(message, channels, place)) return
-      this.place = place
-    }
-    this.place = endOf(seq)
-    this.#isFresh = false
-  }
-
-  /** A message with a time to live counts only while this node keeps it, and so knows its age. */
-  #hasExpired({ ttlMs }: OwnedMessage, place: number): boolean {
+  /** Reads a page. Returns true if the read is over. */
+  take(page: Page): boolean {
+    const { order, context } = this.database
+    const isEmpty = this.#found.size === 0
+    this.pageMs = context.results.nowMs
+    // The stream may have dropped its oldest messages since this node last checked it.
+    const start = isEmpty || this.#last ? order.before(this.poll, page.stream.first) : this.start
+    this.#gap ??= start?.missed
+    if (!start) this.#inRings = 'all'
+    if (!start || !this.#skipDeleted(endOf(page.start - 1)) || !this.#readPackets(page)) return true
+    if (this.#found.size === 0) this.tip = order.origin.committed
+    const isComplete = this.#place >= this.#end && !this.#widen(page.stream)
+    const hasNothing = this.#found.size === 0 && (isComplete || !this.#last)
+    if (hasNothing && this.#place >= order.keptFrom(this.poll)) this.#inRings = 'rest'
+    if (isComplete || this.#inRings) return true
     return (
-      ttlMs !== undefined && (this.order.origin.at(place)?.expiresMs ?? 0) <= this.order.store.context.results.nowMs
+      this.hasAdvanced &&
+      (this.pageMs >= this.#beganMs + historyLimits.sliceMs || this.#bytes > historyLimits.heldBytes)
     )
   }
 
-  #repeats({ claim, number }: OwnedMessage, place: number, seen: number): boolean {
-    if (claim === undefined) return false
+  /** The stream lacks the messages up to this place. Returns false if the read cannot go on behind them. */
+  #skipDeleted(place: number): boolean {
+    const { order } = this.database
+    const isExpected = this.#isFresh || this.#last !== undefined
+    this.#isFresh = false
+    if (place <= this.#place) return true
+    // The messages so far are answered first, because a gap comes before the messages of its answer.
+    if (!isExpected && this.#found.size > 0) return false
+    const to = Math.min(place, isExpected ? this.#end : Math.max(this.#place, order.keptFrom(this.poll)))
+    if (!isExpected && to > this.#place && this.start.lacks(order.origin, to)) this.#gap ??= 'evicted'
+    this.#place = to
+    if (!isExpected && to < place) this.#inRings = 'rest'
+    return !this.#inRings
+  }
+
+  /** Returns false if the answer is full. */
+  #readPackets({ start, end, packets }: Page): boolean {
+    const { results, options } = this.database.context
+    if (typeof this.#next !== 'number') this.#knownFrom = { own: start, all: start }
+    if (packets.length <= end - start) this.#knownFrom.all = end + 1
+    for (const packet of packets) {
+      this.#next = packet.seq
+      const messages = packet.seq < seqAfter(this.#end) ? (packet.batch?.messages ?? []) : []
+      for (const [i, message] of messages.entries()) {
+        const place = placeOf(packet.seq, i, messages.length)
+        const channels = place > this.#place ? this.#select(message, place, packet) : []
+        if (channels.length > 0 && this.#goesBack(message, packet)) return true
+        const isNew = !this.#repeats(message, place, packet)
+        if (isNew && channels.length > 0 && !this.#add({ message, place, channels })) return false
+        this.#place = Math.max(this.#place, place)
+      }
+      // Patterns make a page costly. The rest of it is fetched again, and other clients are served meanwhile.
+      if (results.work > 10 * options.stepWorkMax) end = packet.seq
+      if (packet.seq === end) break
+    }
+    this.#next = Math.max(start, end + 1)
+    this.#place = Math.max(this.#place, Math.min(endOf(end), this.#end))
+    return true
+  }
+
+  /** Returns the channels on which the subscriber gets this message. It never learns of the others. */
+  #select({ channel, ttlMs }: OwnedMessage, place: number, { storedMs }: StreamMessage): readonly string[] {
+    const { order, follow, context } = this.database
+    const names = namesIn(channel)
+    context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
+    if (ttlMs !== undefined && storedMs + ttlMs <= follow.serverMs) return []
+    // Only the current list of a room may be read, and every node keeps that one.
+    if (isPresenceName(channel) && !order.origin.at(place)) return []
+    return names.filter((name) => this.#names.has(name) || this.#globs.some((glob) => glob.matches(name)))
+  }
+
+  /**
+   * Returns true if older messages must be read first, to find out whether this one repeats one of them. A producer
+   * repeats a message on the same channel, but two publishers may have used one key for different channels.
+   */
+  #goesBack({ claim }: OwnedMessage, packet: StreamMessage): boolean {
+    const from = unseenFrom(packet)
+    const { own, all } = this.#knownFrom
+    if (!claim || from >= Math.min(packet.seq, claim.digest === undefined ? own : all)) return false
+    this.#next = from
+    this.#knownFrom = { own: Math.min(own, from), all: from }
+    this.#scansUpTo = packet.seq
+    return true
+  }
+
+  /** As in the order, a message is a repeat if its claim was stored after the last message that its sender had read. */
+  #repeats({ claim, number }: OwnedMessage, place: number, packet: StreamMessage): boolean {
+    if (!claim) return false
     const key = `${claim.subject}\0${claim.key}\0${number}`
-    const holder = this.#keys.get(key)
-    if (holder !== undefined && holder > seen) return true
-    this.#keys.set(key, place)
+    const first = this.#claims.get(key) ?? 0
+    if (first < place && first > endOf(unseenFrom(packet) - 1)) return true
+    this.#claims.set(key, place)
     return false
   }
 
   /** Returns false if the answer has no room for the message. */
-  #give({ channel, head, tail, attributes }: OwnedMessage, channels: readonly string[], place: number): boolean {
-    const bytes = head.length + tail.length + (isJoined(channel) ? channel.length : 0)
-    if (this.found.length > 0 && this.#bytes + bytes > this.#bytesMax) {
-      this.done = true
-      return false
-    }
+  #add(found: Found): boolean {
+    const { name: database, order } = this.database
+    const bytes = bytesOf(found.message)
+    const isFull = this.#found.size >= this.poll.limit || this.#bytes + bytes > this.#bytesMax
+    const countOf = (name: string): number | undefined =>
+      this.#retentionOf(database, name).isState ? 1 : this.#last?.count
+    const replaces = (name: string): boolean =>
+      countOf(name) === this.#newest.get(name)?.length && this.#newest.has(name)
+    if (isFull && !this.#last && this.#found.size > 0 && !found.channels.some(replaces)) return false
+    this.#found.add(found)
     this.#bytes += bytes
-    this.found.push(onChannels({ channel, head, tail, id: this.order.idAt(place), late: false, attributes }, channels))
-    if (this.found.length < this.poll.limit) return true
-    this.place = place
-    this.done = true
-    return false
+    for (const name of found.channels) {
+      const count = countOf(name)
+      if (count === undefined) continue
+      const newest = this.#newest.get(name) ?? []
+      this.#newest.set(name, newest)
+      const channel = order.store.channels.find(database, name)
+      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
+      else if (newest.push(found) + (this.#names.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
+    }
+    return true
+  }
+
+  #remove(found: Found, name: string): void {
+    found.channels = found.channels.filter((each) => each !== name)
+    if (found.channels.length === 0 && this.#found.delete(found)) this.#bytes -= bytesOf(found.message)
+  }
+
+  /** The window is complete. Returns true if `last` goes on with an earlier one. */
+  #widen({ first }: Stream): boolean {
+    if (!this.#last || this.#globs.length > 0) return false
+    const isAtStart = this.#low <= Math.max(this.#origin, endOf(first - 1))
+    for (const [name, before] of this.#names) {
+      const count = before + (this.#newest.get(name)?.length ?? 0)
+      const isState = this.#newest.has(name) && this.#retentionOf(this.database.name, name).isState
+      if (isAtStart || isState || count >= this.#last.count) this.#names.delete(name)
+      else this.#names.set(name, count)
+    }
+    this.#newest.clear()
+    if (this.#names.size === 0) this.#place = this.#last.upTo
+    else this.#openWindow(this.#low, (seqAfter(this.#high) - seqAfter(this.#low)) * historyLimits.window.growth)
+    return this.#names.size > 0
+  }
+
+  /** Returns the answer, or undefined if the rings answer instead. */
+  makeAnswer(): Answer | undefined {
+    const { order, context } = this.database
+    if (this.#inRings) return undefined
+    const cursorAt = (place: number, count = 0, upTo = 0): string =>
+      place < upTo
+        ? withReported(order.idAt(place), { time: count, origins: [order.origin.id], seqs: [upTo] })
+        : order.idAt(place)
+    const { count = 0, upTo = 0 } = this.#last ?? {}
+    if (this.#isSearching)
+      return {
+        messages: [],
+        cursor: cursorAt(this.#origin, count - Math.min(...this.#names.values()), this.#high),
+        more: true,
+      }
+    let left = this.#bytesMax
+    const page = [...this.#found]
+      .sort((a, b) => a.place - b.place)
+      .filter(({ message }, i) => {
+        left -= bytesOf(message)
+        return i === 0 || (i < this.poll.limit && left >= 0)
+      })
+    const isCut = page.length < this.#found.size
+    const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
+    const messages = page.map(({ message: { channel, head, tail, attributes }, place, channels }) =>
+      onChannels({ channel, head, tail, id: order.idAt(place), late: false, attributes }, channels),
+    )
+    // All later messages of a single channel are among its last ones, so its next pages need no search.
+    const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
+    const answer = context.results.makeAnswer(
+      messages,
+      cursorAt(place, count, isSingle ? 0 : upTo),
+      this.#gap,
+      messages[0]?.id,
+    )
+    return place < this.tip ? { ...answer, more: true } : answer
+  }
+
+  /** Returns the poll with which a subscriber continues in the rings. They report a gap together with their messages. */
+  continueInRings(poll: Poll): Poll {
+    const { order, context } = this.database
+    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: order.idAt(this.#place) }
+    return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
 }

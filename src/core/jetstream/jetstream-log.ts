@@ -1,8 +1,11 @@
+// The log on NATS JetStream. A node opens a database when a client first uses it, and closes it when it has been idle.
+// So the work and the memory of a node depend on the databases of its own clients, and not on those of the cluster.
 import type { MessageStore } from '../channels/message-store.js'
-import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
+import { isLeaseDatabase, leaseDatabaseOf, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
-import { overloaded, type Refusal } from '../errors.js'
+import { overBudget, overloaded, type Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
+import { detachString } from '../log/record-store.js'
 import { shownMs } from '../options.js'
 import {
   byName,
@@ -15,59 +18,87 @@ import {
   type Subscriber,
 } from '../protocol.js'
 import { Database } from './database.js'
-import type { Announcement, LogEvent, LogRequest } from './port.js'
+import type { SharedState } from './history.js'
+import type { Announcement, DatabaseEvent, LogEvent, LogRequest, OpenDatabase } from './port.js'
 
-const tooManyDatabases = overloaded('databases', 'there are too many databases')
+export const databaseLimits = {
+  /** Databases that a node has open. Their names must fit into one announcement, for which NATS allows 1 MiB. */
+  open: 3000,
+  /** Open databases that the requests of one payer have opened. */
+  openPerPayer: 100,
+  /** Databases whose streams one payer may create at a node in `creationMs`. Streams stay, and NATS reserves their size. */
+  createdPerPayer: 20,
+  creationMs: 86_400_000,
+  /** A database is closed after this time without requests and subscribers. By then its leases have usually ended. */
+  idleMs: 120_000,
+}
 
 /** The log on NATS JetStream: one stream for each database. */
-export class JetStreamLog implements ReplicatedLog {
+export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
   info = noInfo
+  /** Every node that may announce has the same order, so no list has to be repeated. See `announces`. */
+  readonly announcerTerm = ''
+  readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
+  /** The open databases, and those of their leases. */
   readonly #databases = new Map<string, Database>()
+  /** The databases that the current step has used. A step must not take longer when more databases are open. */
+  #touched: Database[] = []
+  /** When the other databases next need a tick. */
+  #nextMs = Number.POSITIVE_INFINITY
   /** The database that each subscriber asked last. */
   readonly #asked = new WeakMap<Subscriber, Database>()
+  /** The databases whose streams each payer has created since `sinceMs`. */
+  #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
   now: Now
+  #number = 0
   #leaving = false
-  /** True once this node knows which streams exist. */
-  #listed = false
   /** Undefined while this node is connected. */
-  #awayReason: string | undefined = 'it has not been reached yet'
-  /** True once this node was ready. From then on, a new database does not make it unready. */
-  #wasReady = false
+  #away: { readonly reason: string; readonly sinceMs: number } | undefined
+  #wasConnected = false
 
   constructor(readonly context: LogContext) {
     this.now = context.now
+    this.#away = { reason: 'it has not been reached yet', sinceMs: Number.NEGATIVE_INFINITY }
   }
 
   get stores(): readonly MessageStore[] {
     return [...this.#databases.values()].map(({ order }) => order.store)
   }
 
-  storeOf(database: string, open = false): MessageStore | undefined {
-    return (open ? this.#open(database) : this.#databases.get(database))?.order.store
+  get touchedStores(): readonly MessageStore[] {
+    return this.#touched.map(({ order }) => order.store)
   }
 
-  /** The oldest ready node announces. All nodes share one order, so no list has to be repeated. */
-  get announcerTerm(): string | undefined {
-    return this.#nodes.isOldest(this.now.ms) ? '' : undefined
+  storeOf(database: string, open = false, payer?: string): MessageStore | undefined {
+    const found = open ? this.#use(database, payer) : this.#databases.get(database)
+    return found instanceof Database ? found.order.store : undefined
   }
 
+  /** Of the nodes that know the leases of a database, the oldest announces. A node that only has a list opens them. */
+  announces(name: string): boolean {
+    const database = this.#databases.get(name)
+    if (database && !database.leases) this.#use(leaseDatabaseOf(name))
+    return database?.knowsLeases === true && this.#nodes.isOldest(name, this.now.ms)
+  }
+
+  /** A node stays ready while it connects to another NATS server, and as long as it can serve one of its databases. */
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
-    if (this.away) return this.away.reason
-    if (!this.#listed) return 'the streams are not known yet'
-    for (const [name, { follow }] of this.#databases) {
-      if (follow.isLoaded && follow.state === 'lost') return `the stream of ${name} is lost: ${follow.reason}`
-      if (!this.#wasReady && !follow.isLoaded) return `the stream of ${name} is being read`
+    if (this.#away && this.now.ms - this.#away.sinceMs >= this.context.options.suspectMs) return this.away?.reason
+    let reason: string | undefined
+    for (const { name, failure } of this.#databases.values()) {
+      if (isLeaseDatabase(name)) continue
+      if (!failure) return undefined
+      reason ??= `${name}: ${failure.reason}`
     }
-    return undefined
+    return reason
   }
 
   /** Why no publish can be stored in any database. */
   get away(): Refusal | undefined {
-    if (this.#awayReason === undefined) return undefined
-    return { code: 'not_ready', reason: `the log is away: ${this.#awayReason}` }
+    return this.#away && { code: 'not_ready', reason: `the log is away: ${this.#away.reason}` }
   }
 
   /** Size of the messages of all databases that wait to be stored. */
@@ -76,37 +107,35 @@ export class JetStreamLog implements ReplicatedLog {
   }
 
   get serves(): boolean {
-    return this.#listed && !this.draining
+    return this.#wasConnected && !this.draining
   }
 
   get nextMs(): number {
-    let nextMs = this.#nodes.nextMs
-    for (const database of this.#databases.values()) nextMs = Math.min(nextMs, database.nextMs)
-    return nextMs
+    return this.#touched.reduce((ms, { nextMs }) => Math.min(ms, nextMs), Math.min(this.#nextMs, this.#nodes.nextMs))
   }
 
   begin(now: Now): void {
-    this.#wasReady ||= this.unready === undefined
+    this.#nextMs = this.nextMs
     this.now = now
+    this.#touched = []
+  }
+
+  takeNumber(): number {
+    return ++this.#number
   }
 
   publish(publish: Publish): void {
-    const database = this.#open(publish.messages[0]?.database ?? '')
-    if (database) database.publishing.publish(publish)
-    else this.#refuse(publish)
+    const database = this.#use(publish.messages[0]?.database ?? '', publish.payer)
+    if (database instanceof Database) database.publish(publish)
+    else this.context.results.refuse(publish, database)
   }
 
   poll(poll: Poll): void {
-    const database = this.#open(poll.database)
-    if (!database) this.#refuse(poll)
-    else {
+    const database = this.#use(poll.database, poll.subscriber.payer)
+    if (database instanceof Database) {
       this.#asked.set(poll.subscriber, database)
       database.poll(poll)
-    }
-  }
-
-  #refuse(request: Poll | Publish): void {
-    this.context.results.refuse(request, this.away ?? tooManyDatabases)
+    } else this.context.results.refuse(poll, database)
   }
 
   cancel(subscriber: Subscriber): void {
@@ -120,18 +149,47 @@ export class JetStreamLog implements ReplicatedLog {
       )
   }
 
-  /** Opens the database at its first use. Undefined if JetStream is away or there are too many databases. */
-  #open(name: string): Database | undefined {
-    const known = this.#databases.get(name)
-    if (known || this.#databases.size >= this.context.options.databasesMax || this.away) return known
-    const database = new Database(name, this, this.context)
-    this.#databases.set(name, database)
-    database.follow.open()
-    if (isLeaseDatabase(name)) {
-      this.#open(publicDatabaseOf(name))
-      this.#nodes.announce(this.now.ms)
-    }
+  /** Returns the database, which is opened at its first use, or why it cannot be opened. */
+  #use(name: string, payer?: string): Database | Refusal {
+    const database = this.#databases.get(name) ?? this.#open(name, payer)
+    if (database instanceof Database) this.#touched.push(database)
     return database
+  }
+
+  #open(name: string, payer: string | undefined): Database | Refusal {
+    const opener = isLeaseDatabase(name) ? this.#use(publicDatabaseOf(name), payer) : payer
+    if (typeof opener === 'object' && !(opener instanceof Database)) return opener
+    const refusal = opener instanceof Database ? undefined : (this.away ?? this.#checkRoom(payer))
+    if (refusal) return refusal
+    const database = new Database(detachString(name), this, this.context, opener)
+    this.#databases.set(database.name, database)
+    if (opener instanceof Database) opener.leases = database
+    database.follow.open()
+    return database
+  }
+
+  #checkRoom(payer: string | undefined): Refusal | undefined {
+    const { open, openPerPayer } = databaseLimits
+    if (payer !== undefined && this.#sum(({ opener }) => Number(opener === payer)) >= openPerPayer)
+      return overBudget(`a subject opens at most ${openPerPayer} databases at a node: unused ones close in two minutes`)
+    if (this.#public.length < open) return undefined
+    return overloaded('databases', `a node has at most ${open} databases open: route them over more nodes`)
+  }
+
+  chargeStream(database: string, payer: string | undefined): Refusal | undefined {
+    const { createdPerPayer, creationMs } = databaseLimits
+    if (payer === undefined) return undefined
+    if (this.now.ms - this.#created.sinceMs > creationMs) this.#created = { sinceMs: this.now.ms, byPayer: new Map() }
+    const created = this.#created.byPayer.get(payer) ?? new Set()
+    if (created.size >= createdPerPayer && !created.has(database))
+      return overBudget(`a subject creates at most ${createdPerPayer} databases a day: publish first with an API key`)
+    this.#created.byPayer.set(payer, created.add(database))
+    return undefined
+  }
+
+  /** The open databases that clients can name. */
+  get #public(): readonly Database[] {
+    return [...this.#databases.values()].filter(({ name }) => !isLeaseDatabase(name))
   }
 
   #sum(of: (database: Database) => number): number {
@@ -147,45 +205,66 @@ export class JetStreamLog implements ReplicatedLog {
   #heard(event: LogEvent): void {
     switch (event.is) {
       case 'connected':
-        this.#awayReason = undefined
+        this.#away = undefined
+        this.#wasConnected = true
         this.#nodes.announce(this.now.ms)
-        this.ask({ is: 'list' })
-        for (const { follow } of this.#databases.values()) follow.open()
+        for (const { follow } of this.#touchAll()) follow.open()
         break
       case 'away':
-        this.#awayReason = event.reason
-        for (const database of this.#databases.values()) database.lose(event.reason)
-        break
-      case 'listed':
-        this.#listed = true
-        for (const name of event.databases) this.#open(name)
+        this.#away = { reason: event.reason, sinceMs: this.#away?.sinceMs ?? this.now.ms }
+        for (const { follow } of this.#touchAll()) follow.lose(event.reason)
         break
       case 'heard':
         this.#nodes.heard(event.announcement, this.now.ms)
-        for (const name of event.announcement.leaseDatabases) this.#open(name)
+        for (const { name, hasStream } of event.announcement.databases) {
+          const follow = this.#databases.get(name)?.follow
+          if (hasStream && follow?.state === 'absent') follow.check()
+        }
         break
       default:
-        this.#databases.get(event.database)?.heard(event)
-        this.#evict()
+        this.#pass(event)
     }
+  }
+
+  #pass(event: DatabaseEvent): void {
+    const database = this.#databases.get(event.database)
+    if (!database) return
+    const { creates } = database.follow
+    this.#touched.push(database)
+    database.heard(event)
+    // Subscribers at other nodes may be waiting for this stream.
+    if (creates && database.follow.stream) this.#nodes.announceSoon()
+    this.#evict()
+  }
+
+  #touchAll(): readonly Database[] {
+    this.#touched = [...this.#databases.values()]
+    return [...this.#touched]
   }
 
   /** The limits for kept messages hold for all databases together. The largest loses its oldest messages. */
   #evict(): void {
     const { options, usage } = this.context
-    for (;;) {
-      const all = this.stores.map(({ channels }) => channels)
-      const bytes = all.reduce((sum, channels) => sum + channels.bytes, 0)
-      const measure = bytes > options.retentionBytes ? 'bytes' : 'count'
-      if (all.length < 2 || (measure === 'count' && usage.messageHeap <= usage.messageHeapMax)) return
-      const largest = all.reduce((a, b) => (a[measure] < b[measure] ? b : a))
-      if (!largest.evictOldest()) return
+    while (usage.messageBytes > options.retentionBytes || usage.messageHeap > usage.messageHeapMax) {
+      const measure = usage.messageBytes > options.retentionBytes ? 'bytes' : 'count'
+      const largest = this.stores.reduce((a, b) => (a.channels[measure] < b.channels[measure] ? b : a))
+      if (!largest.channels.evictOldest()) return
     }
   }
 
   tick(): void {
     this.#nodes.tick(this.now.ms)
-    for (const database of this.#databases.values()) database.tick()
+    this.#nextMs = Number.POSITIVE_INFINITY
+    for (const database of this.#touchAll()) database.tick()
+    for (const database of this.#public)
+      if (this.now.ms - database.usedMs > databaseLimits.idleMs && database.publishing.size === 0) this.#close(database)
+  }
+
+  #close(database: Database): void {
+    if (database.leases) this.#close(database.leases)
+    database.reset()
+    this.#databases.delete(database.name)
+    this.ask({ is: 'close', database: database.name })
   }
 
   drain(): void {
@@ -212,8 +291,12 @@ export class JetStreamLog implements ReplicatedLog {
     const { self, options } = this.context
     const { name, url } = options
     const ready = this.unready === undefined
-    const leaseDatabases = [...this.#databases.keys()].filter(isLeaseDatabase)
-    return { id: self, name, url, ready, leaving: this.#leaving, info: this.info, leaseDatabases }
+    const databases = this.#public.map(({ name, follow, knowsLeases }) => {
+      return { name, hasStream: follow.stream !== undefined, knowsLeases }
+    })
+    // With the weight 0, a node neither moves subscribers nor counts in the skew.
+    const info = this.#nodes.isRouted(this.#public) ? { ...this.info, weight: 0 } : this.info
+    return { id: self, name, url, ready, leaving: this.#leaving, info, databases }
   }
 
   status(now: Now): LogState {
@@ -222,7 +305,7 @@ export class JetStreamLog implements ReplicatedLog {
     const inView = members.filter((member) => member.inView).map(({ name }) => name)
     const streams = [...this.#databases.values()].map((database) => database.status())
     return {
-      state: this.draining ? 'draining' : unready === undefined ? 'ready' : this.#listed ? 'frozen' : 'joining',
+      state: this.draining ? 'draining' : unready === undefined ? 'ready' : this.#wasConnected ? 'frozen' : 'joining',
       view: { id: 'jetstream', members: inView },
       members,
       log: {
@@ -231,12 +314,7 @@ export class JetStreamLog implements ReplicatedLog {
         ...(unready !== undefined && { reason: unready }),
         streams,
       },
-      counters: {
-        views: 0,
-        stream_fetches: this.#sum(({ history }) => history.fetches),
-        stream_restarts: this.#sum(({ follow }) => follow.restarts),
-        stream_holes: this.#sum(({ follow }) => follow.holes),
-      },
+      counters: this.counters,
       gauges: {
         subscribers: this.#sum(({ waiting }) => waiting),
         publishing: this.#sum(({ publishing }) => publishing.size),
@@ -260,12 +338,14 @@ const othersMax = 4096
 
 interface Other {
   announcement: Announcement
+  /** The databases of the announcement, by name. */
+  databases: ReadonlyMap<string, OpenDatabase>
   heardMs: number
   /** True once its silence has been logged. */
   isLost?: true
 }
 
-/** The other nodes on the same log. Clients spread over them, and the oldest one announces the members of presence channels. */
+/** The other nodes on the same log. Clients spread over them, and one of them announces the members of each database's rooms. */
 class KnownNodes {
   readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
@@ -279,6 +359,10 @@ class KnownNodes {
   announce(nowMs: number): void {
     this.#announcedMs = nowMs
     this.log.ask({ is: 'announce', announcement: this.log.announcement })
+  }
+
+  announceSoon(): void {
+    this.#announcedMs = Number.NEGATIVE_INFINITY
   }
 
   tick(nowMs: number): void {
@@ -308,23 +392,40 @@ class KnownNodes {
   }
 
   heard(announcement: Announcement, nowMs: number): void {
-    if (announcement.id === this.log.announcement.id) return
+    if (announcement.id === this.log.context.self) return
     // A restarted node replaces its entry from before.
     for (const [id, other] of this.#others)
       if (other.announcement.name === announcement.name && id < announcement.id) {
         this.#reportLoss(other)
         this.#others.delete(id)
       }
+    const databases = new Map(announcement.databases.map((database) => [database.name, database]))
     if (this.#others.size < othersMax || this.#others.has(announcement.id))
-      this.#others.set(announcement.id, { announcement, heardMs: nowMs })
+      this.#others.set(announcement.id, { announcement, databases, heardMs: nowMs })
   }
 
-  /** True if no older node is alive and ready. */
-  isOldest(nowMs: number): boolean {
-    const { self, options } = this.log.context
-    for (const [id, { announcement, heardMs }] of this.#others)
-      if (id < self && announcement.ready && nowMs - heardMs < options.suspectMs) return false
+  /** True if no older node is ready and knows the leases of this database. */
+  isOldest(database: string, nowMs: number): boolean {
+    for (const [id, other] of this.#others) {
+      const isAble = other.announcement.ready && other.databases.get(database)?.knowsLeases
+      if (id < this.log.context.self && isAble && this.#isAlive(other, nowMs)) return false
+    }
     return true
+  }
+
+  /**
+   * True if a proxy seems to route by database: other nodes have subscribers, too, but most of this node's are in
+   * databases that none of them has open. A subscriber that this node moved would come straight back.
+   */
+  isRouted(databases: readonly Database[]): boolean {
+    const others = [...this.#others.values()].filter(
+      (other) => other.announcement.info.subscribers > 0 && this.#isAlive(other, this.log.now.ms),
+    )
+    const isShared = (name: string): boolean => others.some((other) => other.databases.has(name))
+    return (
+      others.length > 0 &&
+      databases.reduce((sum, { name, waiting }) => sum + (isShared(name) ? -waiting : waiting), 0) > 0
+    )
   }
 
   statuses(nowMs: number): MemberStatus[] {

@@ -18,12 +18,39 @@ export interface Batch {
 /** A message of the stream. */
 export interface StreamMessage {
   readonly seq: number
-  /** Counts the messages of a reading from 1. A missing number was lost on the way. A missing `seq` was deleted. */
-  readonly delivery: number
   /** When it was stored, by the clock of the servers, in milliseconds. */
   readonly storedMs: number
   /** Undefined if another program stored the message. */
   readonly batch: Batch | undefined
+}
+
+/** A message that a node receives while it follows the stream. */
+export interface Delivery extends StreamMessage {
+  /** Counts the messages of a reading from 1. A missing number was lost on the way. A missing `seq` was deleted. */
+  readonly delivery: number
+}
+
+/** Where a read begins: at a sequence number, or at the first message since a time of the servers' clock. */
+export type StreamStart = number | { readonly sinceMs: number }
+
+/** The part of a stream that a subscriber wants next. */
+export interface PageRange {
+  readonly from: StreamStart
+  /** The last sequence number of interest. */
+  readonly until: number
+  /** If present, the page may leave out stream messages that are on none of these channels. */
+  readonly channels: readonly string[] | undefined
+  /** If present, the page should be no larger, because so much may already fill the answer. */
+  readonly bytes?: number | undefined
+}
+
+/** The beginning of a `PageRange`. The stream has all messages from `start` to `end`, and lacks those before `start`. */
+export interface Page {
+  readonly start: number
+  readonly end: number
+  readonly packets: readonly StreamMessage[]
+  /** The state of the stream after the page was read. */
+  readonly stream: Stream
 }
 
 /** The state of a stream. */
@@ -50,23 +77,31 @@ export interface Announcement {
   readonly ready: boolean
   readonly leaving: boolean
   readonly info: NodeInfo
-  /** The databases in which it has opened leases. The announcer must read them, too. */
-  readonly leaseDatabases: readonly string[]
+  readonly databases: readonly OpenDatabase[]
 }
 
-/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `announce` has none. */
+/** A database that a node has open. */
+export interface OpenDatabase {
+  readonly name: string
+  /** Tells the nodes whose subscribers wait for the first publish that the stream exists now. */
+  readonly hasStream: boolean
+  /** True if the node knows the current leases, so that it could publish the lists of presence. */
+  readonly knowsLeases: boolean
+}
+
+/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `close` and `announce` have none. */
 export type LogRequest =
-  /** Lists the databases that have a stream. `listed` */
-  | { readonly is: 'list' }
-  /** Finds the stream of the database, or creates it. `opened`, `unopened` */
-  | { readonly is: 'open'; readonly database: string }
+  /** Finds the stream of the database. A missing stream is created only with `creates`. `opened`, `unopened` */
+  | { readonly is: 'open'; readonly database: string; readonly creates: boolean }
+  /** Ends the reading of a database that the node has closed. */
+  | { readonly is: 'close'; readonly database: string }
   /** Delivers all messages from a number or time on, including new ones. `reading`, `arrived`…, `broken` */
   | {
       readonly is: 'read'
       readonly database: string
       /** Number of the reading. Events of earlier readings are ignored. */
       readonly epoch: number
-      readonly from: number | { readonly sinceMs: number }
+      readonly from: StreamStart
     }
   /** `stored`, `unstored` */
   | {
@@ -77,21 +112,19 @@ export type LogRequest =
       readonly id: string
       readonly batch: Batch
     }
-  /** Fetches one page, from this message on. `fetched`, `unfetched` */
-  | { readonly is: 'fetch'; readonly database: string; readonly fetch: number; readonly from: number }
+  /** Fetches one page of old messages. `fetched`, `unfetched` */
+  | ({ readonly is: 'fetch'; readonly database: string; readonly fetch: number } & PageRange)
   | { readonly is: 'announce'; readonly announcement: Announcement }
 
 /** Events from JetStream. */
 export type LogEvent =
-  /** `bytesMax`: limit for one message. */
-  | { readonly is: 'connected'; readonly bytesMax: number }
+  | { readonly is: 'connected' }
   | { readonly is: 'away'; readonly reason: string }
-  | { readonly is: 'listed'; readonly databases: readonly string[] }
   | { readonly is: 'heard'; readonly announcement: Announcement }
   | DatabaseEvent
 
-export type DatabaseEvent = { readonly database: string } & (
-  | { readonly is: 'opened'; readonly stream: Stream }
+export type DatabaseEvent = { readonly database: string } /** `stream` is undefined if the database has none. */ & (
+  | { readonly is: 'opened'; readonly stream: Stream | undefined }
   | { readonly is: 'unopened'; readonly reason: string }
   /** A reading begins at `from` or the next message that exists. `pending` messages are stored already. */
   | {
@@ -103,7 +136,7 @@ export type DatabaseEvent = { readonly database: string } & (
       /** The time at which the reading began, by the clock of the servers. */
       readonly serverMs: number
     }
-  | { readonly is: 'arrived'; readonly epoch: number; readonly packets: readonly StreamMessage[] }
+  | { readonly is: 'arrived'; readonly epoch: number; readonly packets: readonly Delivery[] }
   /** There was no new message for a while. `delivery`: number of the last one. */
   | { readonly is: 'idle'; readonly epoch: number; readonly delivery: number }
   | { readonly is: 'broken'; readonly epoch: number; readonly reason: string }
@@ -118,14 +151,7 @@ export type DatabaseEvent = { readonly database: string } & (
       /** Present if it is useless to try again. */
       readonly code?: Refusal['code']
     }
-  /** One page. `ends`: the stream has no more messages. */
-  | {
-      readonly is: 'fetched'
-      readonly fetch: number
-      readonly stream: NodeId
-      readonly packets: readonly StreamMessage[]
-      readonly ends: boolean
-    }
+  | { readonly is: 'fetched'; readonly fetch: number; readonly page: Page }
   | { readonly is: 'unfetched'; readonly fetch: number; readonly reason: string }
 )
 
@@ -134,5 +160,8 @@ export type DatabaseEvent = { readonly database: string } & (
 /** Returns the last message that the stream may have deleted. A later one that does not come at once is only late. */
 export const deletedUpTo = ({ first, last, messages }: Stream): number => (messages > last - first ? first - 1 : last)
 
-/** True if the leader of the stream certainly has this message. */
-export const hasMessage = (stream: Stream, seq: number): boolean => seq > deletedUpTo(stream) && seq <= stream.last
+/**
+ * Returns the first sequence number of the stream messages that may have the same idempotency key or producer's number
+ * as this one, and that its sender had not read. Equals `seq` if there are none.
+ */
+export const unseenFrom = ({ seq, batch }: StreamMessage): number => (batch ? batch.seen + 1 : seq)

@@ -1,10 +1,16 @@
+// The order of one database on JetStream: the places of its messages, and the newest of them in this node's rings.
+
+import { gapOf } from '../channels/answer-builder.js'
 import type { Channel } from '../channels/channel.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
 import { MessageStore } from '../channels/message-store.js'
-import { type OriginStatus, type ReadPosition, UnknownOrigins } from '../channels/read-position.js'
+import { isPresenceName, plainName } from '../channels/names.js'
+import { type OriginStatus, ReadPosition, UnknownOrigins } from '../channels/read-position.js'
+import { countMatches, listed } from '../channels/unread.js'
 import type { LogContext } from '../engine.js'
 import { formatPosition } from '../log/cursor.js'
-import { isStreamId, type NodeId } from '../log/node-id.js'
+import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
+import type { Position } from '../log/record.js'
 import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
 import type { Now, Poll } from '../protocol.js'
 import type { StreamMessage } from './port.js'
@@ -24,6 +30,9 @@ export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
 /** Returns the first message that a subscriber at this place does not have completely. */
 export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)
 
+/** Stands for the stream of a database that has none yet. Its cursors continue at the beginning of the first stream. */
+const noStream = makeStreamId(0, 0)
+
 /** A message in the order, and the message whose key it repeats. */
 export interface CommittedMessage {
   readonly entry: Entry
@@ -40,16 +49,18 @@ export interface CommittedMessage {
  */
 export class StreamLog {
   readonly store: MessageStore
-  readonly origin: OriginLog
-  #metNewer = false
+  origin: OriginLog
+  /** True if the cursor that `before` was last given names a newer stream than this one. */
+  metNewer = false
+  #defersAll = false
   /** Age of the message that is being read, by the clocks of the servers and of this node. */
   #ageMs = 0
 
-  constructor(stream: NodeId, context: LogContext) {
+  constructor(readonly context: LogContext) {
     const originStatus = (id: NodeId): OriginStatus => {
       if (!isStreamId(id)) return 'other_log'
-      this.#metNewer ||= id > stream
-      return 'replaced'
+      this.metNewer ||= id > this.origin.id
+      return id === noStream ? 'known' : 'replaced'
     }
     const unknownOrigins = new UnknownOrigins({
       originStatus,
@@ -58,9 +69,28 @@ export class StreamLog {
       graceMs: 0,
       originsMax: context.options.cursorOriginsMax,
     })
-    this.store = new MessageStore({ ...context, unknownOrigins, ageMs: () => this.#ageMs })
-    const { orderedLog } = this.store
-    this.origin = orderedLog.add(stream)
+    // A waiting subscriber whose messages the rings have already evicted polls again, and then reads from the stream.
+    const mustPollAgain = (channels: readonly Channel[], before: Position): boolean =>
+      this.#defersAll || gapOf(channels, ReadPosition.at(this.store.orderedLog, before, unknownOrigins)) !== undefined
+    this.store = new MessageStore({ ...context, unknownOrigins, mustPollAgain, ageMs: () => this.#ageMs })
+    this.origin = this.store.orderedLog.add(noStream)
+    this.missed(0)
+  }
+
+  /** The database has got its first stream. The subscribers that have waited for it keep waiting, and miss nothing. */
+  adopt(stream: NodeId): void {
+    this.store.orderedLog.remove(noStream)
+    this.origin = this.store.orderedLog.add(stream)
+    this.origin.forgotten = endOf(0)
+    this.missed(0)
+  }
+
+  /** Makes all waiting subscribers poll again, so that the database can refuse those that it can no longer serve. */
+  deferAll(): void {
+    this.#defersAll = true
+    this.store.channels.touchAll()
+    this.store.subscribers.wake(this.store.orderedLog.position())
+    this.#defersAll = false
   }
 
   /**
@@ -71,6 +101,7 @@ export class StreamLog {
     const place = endOf(seq)
     this.origin.skip(place, place, 0)
     this.store.orderedLog.advanceTo(this.origin, place)
+    this.store.orderedLog.passTime(place)
     this.origin.evictedUpTo = place
     this.store.channels.touchAll()
   }
@@ -89,6 +120,7 @@ export class StreamLog {
     if (taken.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
       this.store.orderedLog.advanceTo(this.origin, endOf(seq))
+      this.store.orderedLog.passTime(endOf(seq))
     }
     return taken
   }
@@ -102,19 +134,48 @@ export class StreamLog {
   }
 
   /**
-   * Returns where this poll starts, if only the stream may have its messages. `first` is the first message of the
-   * stream. A cursor of a Tryton client that names nothing known here is ignored.
+   * Returns where this poll starts, if the stream may have messages for it that the rings lack. `first` is the first
+   * message of the stream.
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
+    this.metNewer = false
     const start = this.store.subscribers.builder.startOf(poll)
-    if (!start || (start.isFresh && !start.isEarliest)) return undefined
-    if (start.missed && poll.lenientMs !== undefined) return undefined
+    if (!start || poll.from === 'now') return undefined
+    // A Tryton client shows every message, so one with an id of another log gets no more than the mesh would keep.
+    if (start.missed && poll.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
+    // Only `History` can continue a `last` that it has begun.
+    if (start.reported?.time && !start.missed) return start
     const place = Math.max(this.reached(start), endOf(first - 1))
-    if (place >= this.keptFrom(poll)) return undefined
+    if (place >= this.keptFrom(poll) || this.#keepsNewest(poll, start, place)) return undefined
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= place
     if (start.isEarliest && this.store.channels.those(poll).some(isDeleted)) start.missed = 'evicted'
     return start
+  }
+
+  /** True if the poll wants only the newest messages, and the rings have these. The stream has none up to `place`. */
+  #keepsNewest(poll: Poll, { last = 0, recentMs }: ReadPosition, place: number): boolean {
+    if (last === 0 && recentMs === undefined) return false
+    if (poll.channels.every((name) => isPresenceName(plainName(name)))) return true
+    const { results, options } = this.context
+    const named = this.store.channels.those(poll)
+    if (countMatches(named) > options.lastChannelsMax) return false
+    const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > place
+    if (recentMs !== undefined) {
+      const sinceMs = results.nowMs - recentMs
+      const hasLostRecent = ({ losses, ring }: Channel): boolean =>
+        (losses.get(this.origin)?.atMs ?? sinceMs) > sinceMs && (ring.at(0)?.bornMs ?? results.nowMs) >= sinceMs
+      return recentMs <= options.retentionMs && !listed(named).some(hasLostRecent)
+    }
+    const isShort = ({ ring, retention }: Channel): boolean => {
+      let missing = retention.isState ? 1 : last
+      for (let i = ring.length - 1; missing > 0 && i >= missing - 1 && ++results.work < 2 * options.stepWorkMax; i--)
+        if ((ring.at(i)?.expiresMs ?? 0) > results.nowMs) missing--
+      return missing > 0
+    }
+    // Older messages may be on channels that this node has never seen. A pattern has no ring, so it is always short.
+    if (this.origin.evictedUpTo > place) return named.length === poll.channels.length && !named.some(isShort)
+    return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
   }
 
   reached({ seqs }: ReadPosition): number {
@@ -126,24 +187,10 @@ export class StreamLog {
     return formatPosition({ time: place, origins: [this.origin.id], seqs: [place] })
   }
 
-  /** True if a cursor has named a newer stream than this one since the last call. */
-  takeNewer(): boolean {
-    const met = this.#metNewer
-    this.#metNewer = false
-    return met
-  }
-
   /** From this place on, this node keeps all messages of the poll's channels. */
   keptFrom(poll: Poll): number {
     let place = this.origin.evictedUpTo
     for (const { losses } of this.store.channels.those(poll)) place = Math.max(place, losses.get(this.origin)?.seq ?? 0)
     return place
   }
-}
-
-/** What the parts of a database share. */
-export interface DatabaseContext {
-  readonly name: string
-  readonly context: LogContext
-  readonly order: StreamLog
 }

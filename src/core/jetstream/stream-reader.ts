@@ -1,24 +1,34 @@
-import type { NodeId } from '../log/node-id.js'
+// Follows the stream of one database, and knows how current this node's copy of it is.
+import { isLeaseDatabase } from '../channels/names.js'
 import type { StreamStatus } from '../protocol.js'
-import { type DatabaseEvent, deletedUpTo, type LogRequest, type Stream, type StreamMessage } from './port.js'
-import type { DatabaseContext } from './stream-log.js'
+import type { DatabaseContext } from './history.js'
+import { type DatabaseEvent, type Delivery, deletedUpTo, type LogRequest, type Stream } from './port.js'
 
 /** A reading starts again after this silence. JetStream sends a message or a heartbeat every second. */
 const silentMs = 3500
-/** How often to check whether the stream is still the same, and which messages it has. */
-const checkMs = 5000
+/**
+ * How often to check whether the stream is still the same, which messages it has, and that it has a leader. Without a
+ * leader no lease can be renewed, which the announcer must notice before it removes a member.
+ */
+const checkMs = { messages: 5000, leases: 1000 }
 /** The first and the longest pause before a failed stream is opened again. */
-const pauseMs = { first: 250, most: 4000 }
+const pauseMs = { first: 250, most: 1000 }
+/** A check that takes longer than this reveals an interruption. Requests that it has delayed are stored in `settleMs`. */
+const interruption = { afterMs: 1000, settleMs: 3000 }
+/** How long a node serves subscribers while it cannot read their stream. NATS elects a new leader in less time. */
+export const outageMs = 15_000
 /** A reading starts this much before the oldest kept message, so that repeated keys are recognized. */
 const marginMs = 60_000
 
+const missing = 'the stream does not exist'
+
 interface StreamListener extends DatabaseContext {
-  /** Another stream replaces the current one. */
-  begin(stream: NodeId): void
+  /** The stream was deleted. Another one may replace it. */
+  reset(): void
   /** `ageMs`: time since the message was stored. */
-  take(message: StreamMessage, ageMs: number): void
-  /** All messages are read that were in the stream when the reading began. */
-  loaded(): void
+  take(message: Delivery, ageMs: number): void
+  /** The stream was checked or lost. Requests that have waited may be decided now. */
+  changed(): void
 }
 
 /**
@@ -27,14 +37,15 @@ interface StreamListener extends DatabaseContext {
  */
 export class StreamReader {
   state: StreamStatus['state'] = 'opening'
+  /** Undefined before the first check, and if the database has no stream. */
   stream: Stream | undefined
+  /** True while this node tries to create the stream. */
+  creates = false
   /** The next message to read. */
   next = 0
-  restarts = 0
-  holes = 0
-  /** When the identity of the stream was last checked. */
+  /** When the last successful check of the stream was sent. */
   checkedMs = Number.NEGATIVE_INFINITY
-  /** True once the messages of this stream were read. */
+  /** True once the messages of this stream were read, or it is known that there is no stream. */
   isLoaded = false
   /** Why it cannot be read. */
   reason = 'it has not been opened yet'
@@ -49,8 +60,13 @@ export class StreamReader {
   #openingMs: number | undefined
   /** Number of messages that were in the stream when the reading began. */
   #pending = Number.POSITIVE_INFINITY
-  /** The time at which the reading began, by the clock of the servers and by the monotonic clock of this node. */
-  #began = { serverMs: 0, ms: 0 }
+  /** How far the clock of the servers is ahead of this node's monotonic clock. */
+  #offsetMs = 0
+  /** This node has read all messages that were stored before this time. */
+  #currentMs = 0
+  /** The age at which the latest new message has arrived. */
+  #lagMs = 0
+  #steadyFromMs = 0
   /** A message up to this one counts as deleted if the reading does not bring it. */
   #deletedUpTo = 0
   /** At the last check, this message was in the stream and not read yet. 0 if there was none. */
@@ -58,9 +74,37 @@ export class StreamReader {
 
   constructor(readonly database: StreamListener) {}
 
-  get nextMs(): number {
-    const silence = this.#isReading ? this.#heardMs + silentMs : Number.POSITIVE_INFINITY
-    return Math.min(this.#openingMs === undefined ? this.#checkAtMs : this.#openingMs + silentMs, silence)
+  /** True if the stream exists, and this node has read it once. So it knows the keys and producers of the stream. */
+  get isOpen(): boolean {
+    return this.isLoaded && this.stream !== undefined
+  }
+
+  /** The present time by the clock of the servers. */
+  get serverMs(): number {
+    return this.#nowMs + this.#offsetMs
+  }
+
+  /** Why subscribers must not be served, if that is so. They would take an outdated copy for the present. */
+  get failure(): string | undefined {
+    if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
+    const { observerLagMs } = this.database.context.options
+    const behindMs = this.#nowMs - this.#currentMs
+    if (this.#lagMs <= observerLagMs && behindMs <= Math.max(outageMs, observerLagMs)) return undefined
+    return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
+  }
+
+  /** True if the stream has lately been both written and read without an interruption. */
+  get isSteady(): boolean {
+    const isCurrent = this.state === 'absent' || (this.state === 'following' && this.#lagMs < interruption.afterMs)
+    return isCurrent && !this.#isOverdue && this.#nowMs >= this.#steadyFromMs
+  }
+
+  get #isOverdue(): boolean {
+    return this.#nowMs > this.checkedMs + this.#checkMs + interruption.afterMs
+  }
+
+  get #checkMs(): number {
+    return isLeaseDatabase(this.database.name) ? checkMs.leases : checkMs.messages
   }
 
   get #nowMs(): number {
@@ -74,7 +118,12 @@ export class StreamReader {
   /** Opens the stream, even if an earlier request has no answer yet. */
   open(): void {
     this.#openingMs = this.#nowMs
-    this.#ask({ is: 'open', database: this.database.name })
+    this.#ask({ is: 'open', database: this.database.name, creates: this.creates })
+  }
+
+  /** Checks the stream now, unless a check is under way. */
+  check(): void {
+    if (this.#openingMs === undefined) this.open()
   }
 
   #ask(request: LogRequest): void {
@@ -87,25 +136,28 @@ export class StreamReader {
     this.state = 'lost'
     this.reason = reason
     this.#openingMs = undefined
-    this.#epoch++
+    this.creates = false
+    this.#epoch = 0
     this.#checkAtMs = this.#nowMs + this.#pauseMs
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
+    this.database.changed()
   }
 
   /** A new stream may still be electing its leader. So its first failure is no reason to refuse waiting requests. */
   #failed(reason: string): void {
-    if (this.isLoaded || this.#hasFailed) this.lose(reason)
+    if (this.isOpen || this.#hasFailed) this.lose(reason)
     else this.#openAgain()
     this.#hasFailed = true
   }
 
   /** Ends the reading. Requests for a stream that was never loaded go on waiting. */
   #openAgain(): void {
-    this.#epoch++
-    this.state = this.isLoaded ? 'lost' : 'opening'
+    this.#epoch = 0
+    this.state = this.isOpen ? 'lost' : 'opening'
     this.open()
   }
 
+  /** The engine ticks four times a second, which is precise enough for these timers. */
   tick(): void {
     const nowMs = this.#nowMs
     if (this.#openingMs !== undefined) {
@@ -132,25 +184,56 @@ export class StreamReader {
         break
       case 'idle':
         this.#heardMs = this.#nowMs
-        if (event.delivery > this.#delivery) this.#again()
+        // A reading that has not got all its pending messages by now never will: the stream has deleted them.
+        if (event.delivery > this.#delivery || this.state === 'loading') this.#again()
+        else if (this.next > (this.stream?.last ?? 0)) this.#reach(0)
         break
       default:
     }
   }
 
-  #opened(stream: Stream): void {
+  #opened(stream: Stream | undefined): void {
     if (this.#openingMs === undefined) return
-    this.#openingMs = undefined
-    this.checkedMs = this.#nowMs
-    this.#checkAtMs = this.#nowMs + checkMs
-    const isOther = this.stream?.id !== stream.id
-    if (isOther && this.stream)
-      this.database.context.results.report('stream_replaced', { database: this.database.name, stream: stream.name })
+    // A server that has just started may deny a stream that exists. So the second denial in a row counts.
+    if (!stream && this.stream && this.reason !== missing) this.lose(missing)
+    else {
+      if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.settleMs
+      this.checkedMs = this.#openingMs
+      this.#openingMs = undefined
+      this.#checkAtMs = this.#nowMs + this.#checkMs
+      this.reason = ''
+      if (this.stream && this.stream.id !== stream?.id) this.#forget(this.stream)
+      if (stream) this.#follow(stream)
+      else this.#awaitStream()
+      this.database.changed()
+    }
+  }
+
+  #forget({ name }: Stream): void {
+    this.database.context.results.report('stream_replaced', { database: this.database.name, stream: name })
+    this.stream = undefined
+    this.isLoaded = false
+    this.next = 0
+    this.database.reset()
+  }
+
+  /** The database has no stream, and so no messages. If it gets one, this node reads it from its first message. */
+  #awaitStream(): void {
+    this.state = 'absent'
+    this.isLoaded = true
+    this.next = 1
+    this.#hasFailed = false
+    this.#reach(0)
+    if (this.creates) this.open()
+  }
+
+  #follow(stream: Stream): void {
+    const isNew = this.stream === undefined
     this.stream = stream
-    if (isOther) {
+    this.creates = false
+    if (isNew) {
       this.isLoaded = false
-      this.next = 0
-      this.database.begin(stream.id)
+      this.database.order.adopt(stream.id)
     } else if (this.#isReading) {
       // The next message was deleted before it came. A new reading tells which one follows.
       const isStuck = stream.last >= this.next && this.#stuckAt === this.next
@@ -165,7 +248,7 @@ export class StreamReader {
     this.state = 'loading'
     this.#delivery = 0
     this.#heardMs = this.#nowMs
-    this.#epoch++
+    this.#epoch = this.database.log.takeNumber()
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const { name, context } = this.database
@@ -176,13 +259,13 @@ export class StreamReader {
 
   /** Starts a new reading, because a message was lost on the way. */
   #again(): void {
-    this.restarts++
+    this.database.log.counters.stream_restarts++
     this.#read()
   }
 
   #begin({ stream, from, pending, serverMs }: Extract<DatabaseEvent, { is: 'reading' }>): void {
     this.#pending = pending
-    this.#began = { serverMs, ms: this.#nowMs }
+    this.#offsetMs = serverMs - this.#nowMs
     if (stream !== this.stream?.id) {
       this.#openAgain()
       return
@@ -195,7 +278,7 @@ export class StreamReader {
     this.#settle()
   }
 
-  #arrived(packets: readonly StreamMessage[]): void {
+  #arrived(packets: readonly Delivery[]): void {
     this.#heardMs = this.#nowMs
     for (const packet of packets) {
       if (packet.delivery <= this.#delivery) continue
@@ -207,20 +290,34 @@ export class StreamReader {
       if (packet.seq < this.next) continue
       this.#pass(packet.seq)
       this.next = packet.seq + 1
-      this.database.take(packet, this.#ageOf(packet))
+      const ageMs = this.#measureAge(packet)
+      this.#reach(ageMs)
+      this.database.take(packet, ageMs)
     }
     this.#settle()
   }
 
-  /** Messages that are stored during the reading are new, whatever the clocks say. */
-  #ageOf({ delivery, storedMs }: StreamMessage): number {
-    return delivery > this.#pending ? 0 : Math.max(0, this.#began.serverMs - storedMs) + this.#nowMs - this.#began.ms
+  /**
+   * Returns the age of a message by the clock of the servers. That clock may drift or jump, so two facts correct the
+   * offset: no message comes from the future, and one that the last check did not find was stored after that check.
+   */
+  #measureAge({ seq, storedMs }: Delivery): number {
+    const ageMaxMs = seq > (this.stream?.last ?? 0) ? this.#nowMs - this.checkedMs : Number.POSITIVE_INFINITY
+    const ageMs = Math.max(0, Math.min(this.serverMs - storedMs, ageMaxMs))
+    this.#offsetMs = storedMs + ageMs - this.#nowMs
+    return ageMs
+  }
+
+  /** This node has all messages that are older than `ageMs`. Old messages at the start of a reading are no lag. */
+  #reach(ageMs: number): void {
+    this.#currentMs = Math.max(this.#currentMs, this.#nowMs - ageMs)
+    if (this.state !== 'loading') this.#lagMs = ageMs
   }
 
   /** The stream has deleted all messages before `seq` that were not read. */
   #pass(seq: number): void {
     if (seq <= this.next) return
-    this.holes += seq - this.next
+    this.database.log.counters.stream_holes += seq - this.next
     this.next = seq
     this.database.order.missed(seq - 1)
   }
@@ -228,11 +325,11 @@ export class StreamReader {
   #settle(): void {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
     this.#pass(this.#deletedUpTo + 1)
+    this.#reach(this.#nowMs - this.checkedMs)
+    this.#lagMs = 0
     this.state = 'following'
     this.#pauseMs = pauseMs.first
     this.#hasFailed = false
-    if (this.isLoaded) return
     this.isLoaded = true
-    this.database.loaded()
   }
 }

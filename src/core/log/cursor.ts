@@ -10,7 +10,10 @@ import { type Entry, isRun } from './record-store.js'
  */
 export interface Cursor extends Position {
   readonly marks: readonly OriginMark[]
-  /** The subscriber has heard of the losses up to this position, which it has yet to reach. */
+  /**
+   * The subscriber has heard of the losses up to this position, which it has yet to reach. On JetStream, a `time` above
+   * 0 says that it wants only so many of the newest messages of each channel up to there: see `jetstream/history.ts`.
+   */
   readonly reported?: Position
 }
 

@@ -51,6 +51,8 @@ export class Rooms {
   constructor(
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
+    /** On JetStream, each database has its own announcer. */
+    private readonly announces: (database: string) => boolean = () => true,
   ) {}
 
   changed(channel: Channel, isKept: boolean): void {
@@ -98,6 +100,7 @@ export class Rooms {
         return
       }
       if (room.isWriting || nowMs < room.dueMs || nowMs < room.listedMs + listPauseMs) continue
+      if (!this.announces(room.database)) continue
       try {
         this.#check(room, nowMs, out)
       } catch (error) {

@@ -101,7 +101,7 @@ test('how a node is, and how the cluster is', (t) => {
     messages: 9,
     bytes: 9,
   } as const
-  const streams = [{ ...stream, replicas: 1, committed: 5, lag: 4, fetches: 0, restarts: 0, holes: 0 }]
+  const streams = [{ ...stream, replicas: 1, committed: 5, lag: 4, steady: true }]
   t.equal(
     jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams } }),
     'on JetStream, 4 messages behind',

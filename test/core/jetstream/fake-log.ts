@@ -1,11 +1,12 @@
-import type { LogEvent, LogRequest, StreamMessage } from '../../../src/core/jetstream/port.js'
+import { namesIn } from '../../../src/core/channels/names.js'
+import type { Announcement, LogEvent, LogRequest, Page, StreamMessage } from '../../../src/core/jetstream/port.js'
 import { makeStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
 interface Stored {
   readonly seq: number
   readonly wall: number
   readonly id: string
-  readonly packet: Omit<StreamMessage, 'delivery'>
+  readonly packet: StreamMessage
 }
 
 interface Reading {
@@ -21,8 +22,6 @@ export class Line {
   connected = true
 }
 
-const pageSize = 5
-
 /** A simple model of one JetStream stream. The test decides which messages get lost on the way. */
 export class FakeStream {
   id: NodeId
@@ -37,7 +36,7 @@ export class FakeStream {
   }
 
   /** Returns the `seq` of the message, and whether it was a duplicate. */
-  store(id: string, wall: number, duplicateMs: number, packet: Omit<StreamMessage, 'delivery' | 'seq' | 'storedMs'>) {
+  store(id: string, wall: number, duplicateMs: number, packet: Omit<StreamMessage, 'seq' | 'storedMs'>) {
     const known = this.#known.find((each) => each.id === id && wall - each.wall < duplicateMs)
     if (known) return { seq: known.seq, duplicate: true }
     const seq = ++this.last
@@ -64,7 +63,14 @@ export class FakeLog {
   readonly streams = new Map<string, FakeStream>()
   duplicateMs = 120_000
   replicas = 3
-  bytesMax = 2 ** 20
+  /** Stream messages in a page. */
+  pageSize = 5
+  /** Why the servers refuse to create the stream of a database, or to store in it. */
+  readonly refusals = { create: new Map<string, string>(), store: new Map<string, string>() }
+  /** The databases whose streams have no leader. Requests for them get no answer, and their readings are silent. */
+  readonly leaderless = new Set<string>()
+  /** Gets each announcement of a node. */
+  onAnnouncement: (announcement: Announcement) => void = () => {}
   /** All streams that ever existed. */
   readonly all: FakeStream[] = []
   #made = 0
@@ -80,7 +86,7 @@ export class FakeLog {
     return stream
   }
 
-  /** Deletes the stream. The next request creates another one. */
+  /** Deletes the stream. The next publish creates another one. */
   drop(database: string, lines: readonly Line[]): void {
     this.streams.delete(database)
     for (const line of lines) line.readings.delete(database)
@@ -88,12 +94,16 @@ export class FakeLog {
 
   ask(line: Line, request: LogRequest, originStatus: 'done' | 'lost' | 'unanswered' = 'done'): void {
     if (!line.connected) return
+    if ('database' in request && this.leaderless.has(request.database)) {
+      if (request.is === 'store') this.#store(line, request, 'lost')
+      return
+    }
     switch (request.is) {
-      case 'list':
-        line.events.push({ is: 'listed', databases: [...this.streams.keys()] })
-        break
       case 'open':
-        line.events.push({ is: 'opened', database: request.database, stream: this.#told(request.database) })
+        line.events.push(this.#open(request))
+        break
+      case 'close':
+        line.readings.delete(request.database)
         break
       case 'read':
         this.#read(line, request)
@@ -102,24 +112,31 @@ export class FakeLog {
         this.#store(line, request, originStatus)
         break
       case 'fetch': {
-        const { id: stream, messages } = this.stream(request.database)
-        const after = messages.filter(({ seq }) => seq >= request.from)
-        const packets = after.slice(0, pageSize).map(({ packet }, i) => ({ ...packet, delivery: i + 1 }))
         const { database, fetch } = request
-        line.events.push({ is: 'fetched', database, fetch, stream, packets, ends: after.length <= pageSize })
+        if (this.streams.has(database)) line.events.push({ is: 'fetched', database, fetch, page: this.#page(request) })
+        else line.events.push({ is: 'unfetched', database, fetch, reason: 'stream not found' })
         break
       }
       case 'announce':
+        this.onAnnouncement(request.announcement)
         break
       default:
         request satisfies never
     }
   }
 
+  /** True if the readings of a node have had all messages. */
+  isRead(line: Line): boolean {
+    return [...line.readings].every(([database, { next }]) =>
+      this.stream(database).messages.every(({ seq }) => seq < next),
+    )
+  }
+
   /** Delivers new messages to all readings. */
   flow(line: Line): void {
     if (!line.connected) return
     for (const [database, reading] of line.readings) {
+      if (this.leaderless.has(database)) continue
       const after = this.stream(database).messages.filter(({ seq }) => seq >= reading.next)
       const { epoch } = reading
       if (after.length === 0) line.events.push({ is: 'idle', database, epoch, delivery: reading.delivery })
@@ -131,6 +148,32 @@ export class FakeLog {
     }
   }
 
+  #open({ database, creates }: Extract<LogRequest, { is: 'open' }>): LogEvent {
+    const exists = this.streams.has(database)
+    const reason = this.refusals.create.get(database)
+    if (creates && !exists && reason !== undefined) return { is: 'unopened', database, reason }
+    return { is: 'opened', database, stream: exists || creates ? this.#told(database) : undefined }
+  }
+
+  /** Like the real backend, it leaves out other channels only if the stream has no holes. */
+  #page({ database, from, until, channels }: Extract<LogRequest, { is: 'fetch' }>): Page {
+    const { messages, first, last } = this.stream(database)
+    const stream = this.#told(database)
+    const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
+    const start = after[0]?.seq ?? last + 1
+    const intact = after.filter(({ seq }, i) => seq === start + i).map(({ packet }) => packet)
+    if (!channels || messages.length <= last - first) {
+      const packets = intact.slice(0, this.pageSize)
+      return { start, end: start + packets.length - 1, packets, stream }
+    }
+    const isFound = ({ seq, batch }: StreamMessage): boolean => {
+      const names = new Set(batch?.messages.flatMap(({ channel }) => namesIn(channel)))
+      return seq <= until && (names.size > 1 || channels.some((name) => names.has(name)))
+    }
+    const packets = intact.filter(isFound).slice(0, this.pageSize)
+    return { start, end: packets[this.pageSize - 1]?.seq ?? until, packets, stream }
+  }
+
   #told(database: string) {
     const { id, first, last, messages } = this.stream(database)
     const { duplicateMs, replicas } = this
@@ -139,6 +182,10 @@ export class FakeLog {
   }
 
   #read(line: Line, { database, epoch, from }: Extract<LogRequest, { is: 'read' }>): void {
+    if (!this.streams.has(database)) {
+      line.events.push({ is: 'broken', database, epoch, reason: 'stream not found' })
+      return
+    }
     const { id: stream, first, last, messages } = this.stream(database)
     const since = (ms: number): number => messages.find(({ wall }) => wall >= ms)?.seq ?? last + 1
     const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
@@ -149,6 +196,11 @@ export class FakeLog {
 
   #store(line: Line, request: Extract<LogRequest, { is: 'store' }>, originStatus: string): void {
     const { database, ticket, batch, id } = request
+    const reason = this.streams.has(database) ? this.refusals.store.get(database) : 'no server has the stream'
+    if (reason !== undefined) {
+      line.events.push({ is: 'unstored', database, ticket, reason, sure: true })
+      return
+    }
     if (originStatus === 'lost') {
       line.events.push({ is: 'unstored', database, ticket, reason: 'lost', sure: false })
       return

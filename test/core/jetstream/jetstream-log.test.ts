@@ -13,7 +13,7 @@ test('a message published on one node is read on every other, in one order', (t)
   const publisher = one.publish(message('a', 1))
   one.listen()
   t.match(one.outcomes.get(publisher), { ok: true, copies: 2, duplicates: [false] })
-  two.listen()
+  site.pass(100)
   const answer = two.answers.get(waiting)
   t.same(answer && textsOf(answer), [1])
   two.publish([message('a', 2), message('b', 3), message('a', 4)])
@@ -39,11 +39,10 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
   const now = { ms: 1, wall: wallMs }
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
-  engine.step({ type: 'log', event: { is: 'connected', bytesMax: 2 ** 20 } }, now)
-  engine.step({ type: 'log', event: { is: 'listed', databases: ['main'] } }, now)
+  engine.step({ type: 'log', event: { is: 'connected' } }, now)
   const publish = () =>
     engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minCopies: 1 }, now)
-  t.same([publish(), publish()], [[], []])
+  t.match([publish(), publish()], [{ length: 1, 0: { request: { is: 'open' } } }, { length: 0 }])
   t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
   t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
   const ended = engine.step({ type: 'tick' }, { ...now, ms: now.ms + options.publishTimeoutMs })
@@ -118,8 +117,10 @@ test('requests for a new stream are refused with the reason of its second failur
 
 test('requests for a new stream go on waiting if its id changes before it is read', (t) => {
   const { site, node, publisher } = waitForStream()
+  node.listen(1)
   site.ms++
   site.log.drop('main', [node.line])
+  site.log.stream('main')
   while (node.line.events.length > 0) {
     node.listen(1)
     node.hear({ type: 'tick' })
@@ -132,6 +133,7 @@ test('requests for a new stream go on waiting if its id changes before it is rea
 
 test('a reading from a replica that lacks the last message skips nothing', (t) => {
   const site = new SimulatedCluster()
+  site.log.stream('main')
   const [one, two] = [site.start('one'), site.start('two')]
   const subscriber = two.poll('now', ['a'], { waitMs: 60_000 })
   two.cut()

@@ -163,7 +163,9 @@ class Play {
   }[] = []
   #text = 0
 
-  constructor(retentionCount: number) {
+  /** `hasStream`: the stream exists before the subscribers get their first cursors. */
+  constructor(retentionCount: number, hasStream: boolean) {
+    if (hasStream) this.site.log.stream('main')
     this.#options = { retentionCount }
     for (let i = 0; i < nodes; i++) this.seats.push(this.#seat(i))
     this.site.pass(100)
@@ -300,7 +302,9 @@ class Play {
 test('on a log that loses, breaks and forgets: each message once, in order, or a gap', (t) => {
   fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
-      const play = new Play(perChannel)
+      // A cursor from before the first stream cannot tell that stream from one that has replaced it.
+      const hasStream = list.some(({ is }) => is === 'replace')
+      const play = new Play(perChannel, hasStream)
       for (const move of list) play.make(move)
       const wrong = play.end()
       if (wrong !== undefined) throw new Error(wrong)

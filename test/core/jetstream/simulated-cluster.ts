@@ -30,6 +30,7 @@ export class SimulatedNode {
   readonly reports: string[] = []
   /** Whether the node's next publishes get lost. */
   readonly fates: Fate[] = []
+  readonly #polls = new WeakMap<Subscriber, Poll>()
 
   constructor(
     readonly site: SimulatedCluster,
@@ -45,7 +46,7 @@ export class SimulatedNode {
       now: this.now,
       Log: JetStreamLog,
     })
-    this.hear({ type: 'log', event: { is: 'connected', bytesMax: site.log.bytesMax } })
+    this.hear({ type: 'log', event: { is: 'connected' } })
   }
 
   get now(): Now {
@@ -54,7 +55,16 @@ export class SimulatedNode {
   }
 
   hear(input: Input): void {
-    for (const effect of this.engine.step(input, this.now)) this.#carryOut(effect)
+    if (input.type === 'poll') this.#polls.set(input.subscriber, input)
+    const effects = this.engine.step(input, this.now)
+    for (const effect of effects) this.#carryOut(effect)
+    // The client port sends deferred polls again.
+    for (const effect of effects)
+      if (effect.type === 'deferred')
+        for (const subscriber of effect.subscribers) {
+          const poll = this.#polls.get(subscriber) as Poll
+          this.hear(effect.cursor === undefined ? poll : { ...poll, from: { cursor: effect.cursor } })
+        }
   }
 
   #carryOut(effect: Effect): void {
@@ -73,6 +83,7 @@ export class SimulatedNode {
         this.stays.set(effect.subscriber, effect.cursor)
         break
       case 'catching_up':
+      case 'deferred':
         break
       case 'refuse':
         this.refusals.set(effect.subscriber, effect)
@@ -94,8 +105,9 @@ export class SimulatedNode {
       if (this.line.events.length === 0) this.site.log.flow(this.line)
       const event = this.line.events.shift()
       if (!event) return
+      if (event.is === 'fetched') this.site.ms += this.site.pageMs
       this.hear({ type: 'log', event })
-      if (event.is === 'idle' && this.line.events.length === 0) return
+      if (event.is === 'idle' && this.line.events.length === 0 && this.site.log.isRead(this.line)) return
     }
   }
 
@@ -107,7 +119,7 @@ export class SimulatedNode {
   }
 
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Subscriber {
-    const subscriber: Subscriber = {}
+    const { subscriber = {} } = more
     this.hear({ type: 'poll', subscriber, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
     return subscriber
   }
@@ -117,6 +129,24 @@ export class SimulatedNode {
     const subscriber = this.poll(from, channels, more)
     this.listen()
     return this.answers.get(subscriber)
+  }
+
+  /** Reads answer after answer up to the present. */
+  pages(from: From, channels: readonly string[], more: Partial<Poll> = {}): Answer[] {
+    const pages: Answer[] = []
+    for (let next: From | undefined = from; next; ) {
+      const page = this.ask(next, channels, more)
+      if (!page) throw new Error('a poll has got no answer')
+      pages.push(page)
+      next = page.more && { cursor: page.cursor }
+    }
+    return pages
+  }
+
+  /** The databases that it has open. */
+  get databases(): string[] {
+    const { log } = this.engine.status(this.now)
+    return log.kind === 'jetstream' ? log.streams.map(({ database }) => database) : []
   }
 
   texts(channels: readonly string[] = ['a']): unknown[] {
@@ -133,16 +163,24 @@ export class SimulatedNode {
 
   mend(): void {
     this.line.connected = true
-    this.hear({ type: 'log', event: { is: 'connected', bytesMax: this.site.log.bytesMax } })
+    this.hear({ type: 'log', event: { is: 'connected' } })
   }
 }
 
 /** Several nodes on one log, in virtual time. */
 export class SimulatedCluster {
   ms = 1000
+  /** The time that each page of old messages takes. */
+  pageMs = 0
   readonly log = new FakeLog(() => this.now.wall)
   readonly seats: SimulatedNode[] = []
   #prng = 1
+
+  constructor() {
+    this.log.onAnnouncement = (announcement) => {
+      for (const { line } of this.seats) if (line.connected) line.events.push({ is: 'heard', announcement })
+    }
+  }
 
   get now(): Now {
     return { ms: this.ms, wall: Date.UTC(2026, 0, 1) + this.ms }
@@ -167,11 +205,16 @@ export class SimulatedCluster {
     return seat
   }
 
+  /** The node stops without a word. */
+  kill(seat: SimulatedNode): void {
+    this.seats.splice(this.seats.indexOf(seat), 1)
+  }
+
   /** Lets time pass while all nodes hear their events. */
-  pass(ms: number): void {
+  pass(ms: number, stepMs = 100): void {
     const end = this.ms + ms
     while (this.ms < end) {
-      this.ms = Math.min(end, this.ms + 100)
+      this.ms = Math.min(end, this.ms + stepMs)
       for (const seat of this.seats) {
         seat.hear({ type: 'tick' })
         seat.listen()

@@ -1,7 +1,8 @@
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
-import { checkedPage, deliveredOf } from '../../../src/backend/jetstream/consumer.js'
+import { deliveredOf } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
+import { toPage } from '../../../src/backend/jetstream/pages.js'
 import { streamOf } from '../../../src/backend/jetstream/streams.js'
 import type { Stream, StreamMessage } from '../../../src/core/jetstream/port.js'
 import type { Node } from '../../../src/node/node.js'
@@ -59,11 +60,13 @@ test('reads delivery details of older and newer servers', (t) => {
 
 test('the page of a replica that lacks messages does not end the history', (t) => {
   const complete = { first: 5, last: 9, messages: 5 } as Stream
-  const pageOf = (...seqs: number[]) => ({ packets: seqs.map((seq) => ({ seq }) as StreamMessage), ends: true })
-  t.equal(checkedPage(pageOf(5, 6), 5, complete).ends, false)
-  t.throws(() => checkedPage(pageOf(), 7, complete), /not caught up/)
-  t.equal(checkedPage(pageOf(8, 9), 8, complete).ends, true)
-  t.equal(checkedPage(pageOf(), 9, { ...complete, messages: 4 }).ends, true, 'the message may be deleted')
+  const packets = (...seqs: number[]) => seqs.map((seq) => ({ seq }) as StreamMessage)
+  t.match(toPage(packets(5, 6), 5, complete), { start: 5, end: 6 })
+  t.throws(() => toPage([], 7, complete), /not caught up/)
+  t.throws(() => toPage([], 2, complete), /not caught up/)
+  t.throws(() => toPage([], { sinceMs: 10 }, { ...complete, lastMs: 10 }), /not caught up/)
+  t.match(toPage(packets(6, 8, 9), 5, complete), { start: 6, end: 6 }, 'a page ends before a deleted message')
+  t.match(toPage([], 9, { ...complete, messages: 4 }), { start: 10, end: 9 }, 'the message may be deleted')
   t.end()
 })
 
@@ -116,7 +119,7 @@ test('keys past the time in which the servers know them, and messages of others'
   const first = await send(node, 1, 'k')
   const connection = await connect({ servers: `127.0.0.1:${servers[0]?.port}` })
   t.teardown(() => connection.close())
-  await connection.request('carillon.db.main', 'somebody else')
+  await connection.request('carillon.db.main._', 'somebody else')
   const start = performance.now()
   await until('they have forgotten it', () => performance.now() - start > 300)
   const other = await startNode(t, { jetstream: servers[0]?.url ?? '', name: 'other' })

@@ -85,6 +85,16 @@ export const hasFeatures = (ground: Ground): void => {
     t.equal((await readAll(node, { channels: ['long'], cursor: 'last:99' })).numbers.length, 50)
   })
 
+  test('last with seconds starts at the messages of that time', async (t) => {
+    const node = await ground.alone(t, {})
+    await send(node, ['a.1', 'a.2'])
+    await sleep(1100)
+    const read = async (cursor: string) => (await readAll(node, { patterns: ['a.*'], cursor, limit: 2 })).numbers
+    t.same(await read('last:1s'), [])
+    await send(node, ['a.2', 'b', 'a.1'], 2)
+    t.same(await read('last:600s'), [0, 1, 2, 4])
+  })
+
   test('a message on several channels comes once, with the channels that the subscriber follows', async (t) => {
     const [one, two] = (await ground.startNodes(t, 2, { retentionCount: 1 })) as [Node, Node]
     const { cursor } = await poll(two, { channels: ['a'] })

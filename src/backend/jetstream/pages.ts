@@ -1,0 +1,151 @@
+// Fetches pages of old messages from a stream, in one of two ways.
+//
+// A lookup asks the leader of the stream for the next message of one subject. It takes a round trip for each message,
+// but passes any number of others, so it suits a quiet channel. A scan reads consecutive messages through a temporary
+// consumer. A filtered consumer would do both, but NATS 2.9 allows it only one subject, and a channel's messages have
+// two: its own, and the shared one.
+import { deletedUpTo, type Page, type PageRange, type StreamMessage, unseenFrom } from '../../core/jetstream/port.js'
+import { decodeBatch } from './codec.js'
+import { deliveredOf, startOf } from './consumer.js'
+import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
+import { streamFrom, streamOf, subjectOf } from './streams.js'
+
+export const pageLimits = {
+  /** Stream messages in a scanned page. */
+  scanned: 1000,
+  /** A subscriber of more channels is served by scans, because each page would begin with a lookup for each channel. */
+  channels: 64,
+  /** A page of lookups ends after this time. */
+  lookupMs: 250,
+  /** A lookup costs as much as scanning this many messages. After `probes` lookups, the cheaper way is chosen. */
+  lookupCost: 32,
+  probes: 8,
+}
+
+interface PageOptions extends NatsAccess, PageRange {
+  readonly prefix: string
+  readonly database: string
+  /** Maximum bytes of a page. One message always fits. */
+  readonly bytes: number
+}
+
+/** Returns the next page of a range. Rejects if the servers cannot provide it now. */
+export const fetchPage = async (options: PageOptions): Promise<Page> => {
+  const { from, channels } = options
+  const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.channels
+  return (canLookUp && (await lookUp(options, from, channels))) || scan(options)
+}
+
+/** Returns a page with the messages of these channels, or undefined if the range must be scanned. */
+const lookUp = async (options: PageOptions, from: number, channels: readonly string[]): Promise<Page | undefined> => {
+  const { manager, prefix, database, until } = options
+  const name = streamOf(prefix, database)
+  const before = await manager.streams.info(name)
+  const known = streamFrom(before)
+  // Only a scan notices messages that were deleted by hand, or that a new leader has not applied yet.
+  if (deletedUpTo(known) >= known.first || known.last < until) return undefined
+  const start = Math.max(from, known.first)
+  const next = async (subject: string, seq: number) => {
+    const query = { seq, next_by_subj: subject }
+    const found = seq > until ? null : await manager.streams.getMessage(name, query)
+    return { subject, found, seq: Math.min(found?.seq ?? until + 1, until + 1) }
+  }
+  const heads = await Promise.all(
+    [undefined, ...channels].map((each) => next(subjectOf(prefix, database, each), start)),
+  )
+  const packets: StreamMessage[] = []
+  const endMs = performance.now() + pageLimits.lookupMs
+  let end = until
+  for (let bytes = 0; ; ) {
+    const { subject, found, seq } = heads.sort((a, b) => b.seq - a.seq).pop() ?? { subject: '', seq: until + 1 }
+    if (!found || seq > until) break
+    const { data, time } = found
+    const packet = { seq, storedMs: time.getTime(), batch: decodeBatch(data, database) }
+    if (packets.push(packet) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
+      return undefined
+    bytes += data.length
+    // The core scans the messages before one whose key another channel may have used first. Later ones would be wasted.
+    const needsScan =
+      unseenFrom(packet) < seq && packet.batch?.messages.some(({ claim }) => claim?.digest !== undefined)
+    if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
+      end = seq
+      break
+    }
+    heads.push(await next(subject, seq + 1))
+  }
+  const after = await manager.streams.info(name)
+  const stream = streamFrom(after)
+  if (after.cluster?.leader !== before.cluster?.leader) return undefined
+  // The stream may have dropped its oldest messages before a lookup has reached them.
+  return {
+    start: Math.max(start, stream.first),
+    end,
+    packets: packets.filter(({ seq }) => seq >= stream.first),
+    stream,
+  }
+}
+
+/** Returns a page with all messages of its part of the stream. */
+const scan = async (options: PageOptions): Promise<Page> => {
+  const { manager, prefix, database, from, until, bytes } = options
+  const stream = streamOf(prefix, database)
+  const { name } = await manager.consumers.add(stream, {
+    ...startOf(from),
+    ack_policy: 'none',
+    replay_policy: 'instant',
+    inactive_threshold: 2 * requestMs * nanosPerMs,
+    mem_storage: true,
+    num_replicas: 1,
+  })
+  try {
+    const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - (typeof from === 'number' ? from : 0)))
+    let packets = await pull(options, `${stream}.${name}`, { batch, max_bytes: bytes })
+    if (packets.length === 0) packets = await pull(options, `${stream}.${name}`, { batch: 1 })
+    return toPage(packets, from, streamFrom(await manager.streams.info(stream)))
+  } finally {
+    manager.consumers.delete(stream, name).catch(() => {})
+  }
+}
+
+/**
+ * Returns the scanned messages up to the first deleted one. Throws if a replica that is behind has returned none,
+ * because that would look as if they were deleted.
+ */
+export const toPage = (scanned: readonly StreamMessage[], from: PageRange['from'], stream: Page['stream']): Page => {
+  const start = scanned[0]?.seq ?? stream.last + 1
+  const packets = scanned.filter(({ seq }, i) => seq === start + i)
+  const isLate =
+    typeof from === 'number' ? Math.max(from, stream.first) > deletedUpTo(stream) : stream.lastMs >= from.sinceMs
+  if (packets.length === 0 && stream.messages > 0 && isLate)
+    throw new Error('a server has not caught up with the stream yet')
+  return { start, end: start + packets.length - 1, packets, stream }
+}
+
+/** Requests the messages that a consumer has ready. `consumer` is the name of the stream, a dot and its own name. */
+const pull = (
+  { nats, connection, database }: PageOptions,
+  consumer: string,
+  limits: { batch: number; max_bytes?: number },
+): Promise<readonly StreamMessage[]> =>
+  new Promise((resolve, reject) => {
+    const inbox = nats.transport.createInbox()
+    const packets: StreamMessage[] = []
+    const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
+    const end = (error?: Error | null): void => {
+      clearTimeout(timer)
+      subscription.unsubscribe()
+      if (error) reject(error)
+      else resolve(packets)
+    }
+    const subscription = connection.subscribe(inbox, {
+      callback: (error, message) => {
+        // A status ends the request: there are no more messages, or its bytes are used up.
+        if (error || message.headers?.code) return end(error)
+        const delivered = deliveredOf(message.reply)
+        if (delivered) packets.push({ ...delivered, batch: decodeBatch(message.data, database) })
+        if (delivered?.pending === 0 || packets.length === limits.batch) end()
+      },
+    })
+    const request = JSON.stringify({ no_wait: true, ...limits })
+    connection.publish(`$JS.API.CONSUMER.MSG.NEXT.${consumer}`, request, { reply: inbox })
+  })

@@ -1,0 +1,270 @@
+// A node opens only the databases of its clients, and says so when it cannot serve one.
+import { test } from 'tap'
+import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
+import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
+import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
+import { type Answer, noInfo, type Poll, type Subscriber } from '../../../src/core/protocol.js'
+import { message, messageText, textsOf } from '../../support/single-node.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const room = 'presence:room'
+const forever = { waitMs: 1e9, isStream: true } as const
+
+const publish = (node: SimulatedNode, database: string, payer?: string) => {
+  const publisher = node.publish(message('a', 1, { database }), { payer })
+  node.listen()
+  return node.outcomes.get(publisher)
+}
+
+const join = (node: SimulatedNode, id: string, more: Partial<Poll> = {}): Subscriber =>
+  node.poll('now', [room], { ...forever, memberships: [{ channel: room, id, entry: `{"id":"${id}"}` }], ...more })
+
+const countsIn = (answers: readonly (Answer | undefined)[] = []): number[] =>
+  answers.flatMap((answer) => answer?.messages.map((list) => JSON.parse(messageText(list)).count) ?? [])
+
+const gaugesOf = (node: SimulatedNode) => node.engine.status(node.now).gauges
+
+test('a node reads only the databases of its clients, however many there are', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.seat('one'), site.seat('two')]
+  for (let i = 0; i < 100; i++) t.equal(publish(one, `tenant-${i}`)?.ok, true)
+  site.pass(1000)
+  t.same([two.databases, site.seat('three').databases], [[], []])
+  t.same(two.ask('earliest', ['a'], { database: 'tenant-99' })?.messages.length, 1)
+  t.same(two.databases, ['tenant-99'])
+  t.end()
+})
+
+test('an idle database is closed, and has its messages, keys and producers when it is opened again', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const claim = { subject: '', key: 'producer', settled: 1 }
+  const messages = [message('a', 1, { key: 'k' }), message('a', 2, { claim, number: 1 })]
+  const first = node.publish(messages)
+  node.poll('now', ['a'], { ...forever, database: 'followed' })
+  site.pass(databaseLimits.idleMs + 1000, 500)
+  t.same([node.databases, [...node.line.readings.keys()]], [['followed'], []])
+  t.match(gaugesOf(node), { keys: 0, producers: 0, channels: 0, retained_bytes: 0 })
+  const [again, next] = [node.publish(messages), node.publish(message('a', 3, { claim, number: 2 }))]
+  site.pass(500)
+  t.same(node.outcomes.get(again), { ...node.outcomes.get(first), duplicates: [true, true] })
+  t.match(node.outcomes.get(next), { ok: true, duplicates: [false] })
+  t.same(node.texts(), [1, 2, 3])
+  t.end()
+})
+
+test('a subscriber creates no stream, and misses nothing of the one that a publish creates later', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two, three] = [site.start('one'), site.start('two'), site.start('three')]
+  const cursor = two.ask('now', ['a'])?.cursor ?? ''
+  const [poll, stream] = [two.poll('now', ['a'], { waitMs: 60_000 }), two.poll('now', ['a'], forever)]
+  two.poll('now', [room], forever)
+  site.pass(6000)
+  t.equal(site.log.streams.size, 0)
+  publish(one, 'main')
+  const later = one.ask('now', ['a'])?.cursor ?? ''
+  const current = two.poll({ cursor: later }, ['a'], { waitMs: 60_000 })
+  t.same(three.ask({ cursor: later }, ['a']), { messages: [], cursor: later }, 'a node that has not heard of it yet')
+  site.pass(200)
+  t.same(
+    [two.answers.get(poll), ...(two.told.get(stream) ?? [])].map((each) => each && textsOf(each)),
+    [[1], [1]],
+  )
+  t.equal(two.answers.get(current), undefined, 'a subscriber that has the first message does not get it again')
+  t.match(site.seat('four').ask({ cursor }, ['a']), { messages: { length: 1 }, gap: undefined })
+  t.end()
+})
+
+test('a subject creates and opens a limited number of databases, and only it is refused', (t) => {
+  const { createdPerPayer, openPerPayer, creationMs } = databaseLimits
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  for (let i = 0; i < createdPerPayer; i++) t.equal(publish(node, `own-${i}`, 'eve')?.ok, true)
+  t.match(publish(node, 'more', 'eve'), { code: 'too_many_requests', reason: /creates at most/ })
+  const member = join(node, 'eve', { database: 'more', subscriber: { payer: 'eve' } })
+  site.pass(2000)
+  t.match(node.refusals.get(member), { code: 'too_many_requests' })
+  t.equal(site.log.streams.size, createdPerPayer)
+  t.match([publish(node, 'more', 'ann'), publish(node, 'more', 'eve')], [{ ok: true }, { ok: true }])
+  const read = (database: string, payer: string) =>
+    node.refusals.get(node.poll('now', ['a'], { database, subscriber: { payer } }))
+  for (let i = 0; i < openPerPayer; i++) t.equal(read(`read-${i}`, 'bob'), undefined)
+  t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /opens at most/ })
+  t.equal(read('further', 'ann'), undefined)
+  site.pass(creationMs + 1, creationMs / 4)
+  t.match(publish(node, 'tomorrow', 'eve'), { ok: true })
+  t.end()
+})
+
+test('a node refuses further databases when it has too many open', (t) => {
+  const node = new SimulatedCluster().seat('one')
+  for (let i = 0; i <= databaseLimits.open; i++) node.poll('now', ['a'], { database: `tenant-${i}` })
+  t.match([...node.refusals.values()], { length: 1, 0: { code: 'overloaded', limit: 'databases' } })
+  t.end()
+})
+
+test('each database has one announcer, among the nodes that have it open', (t) => {
+  const site = new SimulatedCluster()
+  const nodes = ['oldest', 'two', 'three'].map((name) => {
+    site.pass(10)
+    return site.seat(name)
+  })
+  const [oldest, two, three] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  join(oldest, 'ann', { database: 'other' })
+  join(two, 'bob')
+  const watcher = three.poll('now', [room], forever)
+  site.pass(3000)
+  join(three, 'cy')
+  site.pass(3000)
+  t.same(countsIn(three.told.get(watcher)), [1, 2])
+  t.same(oldest.databases, ['other', 'other (presence)'])
+  site.kill(two)
+  site.pass(65_000, 250)
+  t.equal(countsIn(three.told.get(watcher)).at(-1), 1, 'the next node takes over')
+  t.end()
+})
+
+test('a database that is opened shows no member whose lease has ended meanwhile', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.seat('one'), site.seat('two')]
+  join(one, 'ann')
+  site.pass(2000)
+  site.kill(one)
+  site.pass(90_000, 500)
+  const watcher = two.poll({ last: 1 }, [room])
+  site.pass(2000)
+  t.same(countsIn([two.answers.get(watcher)]), [0])
+  t.end()
+})
+
+test('a node that only announces closes the database', (t) => {
+  const site = new SimulatedCluster()
+  const one = site.start('one')
+  site.pass(10)
+  const two = site.seat('two')
+  const member = join(two, 'ann')
+  site.pass(2 * databaseLimits.idleMs, 250)
+  t.same(one.databases, [])
+  t.same([...new Set(countsIn(two.told.get(member)))], [1], 'and the first member of a database stays in its room')
+  t.end()
+})
+
+test('a member is refused if the leases get no stream, and others are served', (t) => {
+  const site = new SimulatedCluster()
+  site.log.refusals.create.set(leaseDatabaseOf('main'), 'insufficient storage')
+  const node = site.seat('one')
+  const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
+  site.pass(1000)
+  t.match(node.refusals.get(member), { code: 'not_ready', reason: /insufficient storage/ })
+  t.same([node.refusals.get(other), node.engine.ready, publish(node, 'main')?.ok], [undefined, true, true])
+  site.log.refusals.create.clear()
+  const again = join(node, 'ann')
+  site.pass(2000)
+  t.same(countsIn(node.told.get(again)), [1])
+  t.end()
+})
+
+test('a member whose lease cannot be renewed is refused before it leaves', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
+  site.pass(2000)
+  site.log.refusals.store.set(leaseDatabaseOf('main'), 'the stream is sealed')
+  site.pass(40_000, 250)
+  t.match(node.refusals.get(member), { code: 'not_ready', reason: /leases.*sealed/ })
+  t.same([node.refusals.get(watcher), countsIn(node.told.get(watcher))], [undefined, [1]])
+  t.end()
+})
+
+test('nobody leaves while the leases have no leader', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
+  site.pass(15_000, 250)
+  node.hear({ type: 'cancel', subscriber: member })
+  site.pass(1000)
+  site.log.leaderless.add(leaseDatabaseOf('main'))
+  join(node, 'ann')
+  site.pass(12_000)
+  site.log.leaderless.clear()
+  site.pass(20_000, 250)
+  t.same([...new Set(countsIn(node.told.get(watcher)))], [1])
+  t.end()
+})
+
+test('a node serves subscribers during an election, and refuses them when the stream stays away', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  for (const database of ['main', 'other']) publish(node, database)
+  const stream = node.poll('now', ['a'], forever)
+  site.pass(1000)
+  site.log.leaderless.add('main')
+  site.pass(outageMs - 1000)
+  t.same([node.texts(), node.refusals.size], [[1], 0])
+  site.pass(2000)
+  t.match(
+    [node.refusals.get(stream), node.refusals.get(node.poll('now', ['a']))],
+    [{ code: 'not_ready' }, { code: 'not_ready' }],
+  )
+  t.ok(node.engine.ready, 'it has another database')
+  site.log.leaderless.add('other')
+  site.pass(outageMs + 1000)
+  t.match(node.engine.status(node.now), { ready: false, unready: /does not answer/ })
+  site.log.leaderless.clear()
+  site.pass(5000)
+  t.same([node.engine.ready, node.texts()], [true, [1]])
+  t.end()
+})
+
+test('a node stays ready while it connects to another server', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.start('one')
+  node.cut()
+  site.pass(2000)
+  t.ok(node.engine.ready)
+  site.pass(2000)
+  t.notOk(node.engine.ready)
+  t.end()
+})
+
+test("messages that arrive late have their age by the servers' clock", (t) => {
+  const site = new SimulatedCluster()
+  site.log.stream('main')
+  const [one, slow] = [site.start('one'), site.start('slow', { observerLagMs: 2000 }, 3_600_000)]
+  const stream = slow.poll('now', ['a'], forever)
+  const arriveAfter = (ms: number): void => {
+    one.publish([message('a', 'signal', { ttlMs: 300 }), message('a', ms)])
+    site.ms += ms
+    slow.listen(1)
+    slow.hear({ type: 'tick' })
+  }
+  slow.listen()
+  arriveAfter(100)
+  arriveAfter(1600)
+  t.same([slow.told.get(stream)?.flatMap(textsOf), slow.engine.ready], [['signal', 100, 1600], true])
+  slow.listen()
+  arriveAfter(2500)
+  t.match([slow.refusals.get(stream), slow.engine.ready], [{ code: 'not_ready', reason: /behind/ }, false])
+  site.pass(1000)
+  t.ok(slow.engine.ready)
+  t.end()
+})
+
+test('subscribers that a proxy routes by database are not evened out', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.seat('one'), site.seat('two')]
+  const weights = (): unknown[] => {
+    site.pass(100)
+    for (const node of [one, two])
+      node.hear({ type: 'info', info: { ...noInfo, weight: 1, subscribers: node.engine.waiting } })
+    site.pass(2500)
+    return one.engine.status(one.now).members.map(({ weight }) => weight)
+  }
+  for (let i = 0; i < 10; i++) one.poll('now', ['a'], forever)
+  t.same(weights(), [1, 1], 'a node without subscribers may be new')
+  two.poll('now', ['a'], { ...forever, database: 'other' })
+  t.same(weights(), [0, 0])
+  for (let i = 0; i < 2; i++) two.poll('now', ['a'], forever)
+  t.same(weights(), [1, 1])
+  t.end()
+})

@@ -1,0 +1,255 @@
+// Reads that the rings cannot serve continue from the stream, by the same rules.
+import fc from 'fast-check'
+import { test } from 'tap'
+import { joinNames, namesIn, patternName } from '../../../src/core/channels/names.js'
+import { historyLimits } from '../../../src/core/jetstream/history.js'
+import { parseCursor, withReported } from '../../../src/core/log/cursor.js'
+import type { NewMessage } from '../../../src/core/log/record.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import type { Answer, From } from '../../../src/core/protocol.js'
+import { message, textsOf } from '../../support/single-node.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
+
+/** A node whose rings keep nothing, unless the options say otherwise. */
+const begin = (options: Partial<CoreOptions> = { retentionBytes: 1 }) => {
+  const site = new SimulatedCluster()
+  site.log.stream('main')
+  const node = site.start('one', options)
+  const send = (messages: NewMessage | readonly NewMessage[]): void => {
+    node.publish(messages)
+    node.listen()
+  }
+  return { site, node, send }
+}
+
+const readAll = (node: SimulatedNode, from: From, channels: readonly string[], limit = 1000): unknown[] =>
+  node.pages(from, channels, { limit }).flatMap((page) => [...(page.gap ? ['gap'] : []), ...textsOf(page)])
+
+const fetchesOf = (node: SimulatedNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
+
+test('the stream gives what rings without a limit would give', (t) => {
+  const name = fc.constantFrom('a', 'b', 'c', 'state:x', 'state:y')
+  const one = fc.record({
+    names: fc.array(name, { minLength: 1, maxLength: 2 }),
+    ttlMs: fc.constantFrom(0, 0, 0, 1, 1e6),
+  })
+  const batches = fc.array(fc.array(one, { minLength: 1, maxLength: 2 }), { maxLength: 120, size: 'max' })
+  const interest = fc.uniqueArray(fc.oneof(name, fc.constantFrom('*', 'state:*').map(patternName)), {
+    minLength: 1,
+    maxLength: 3,
+  })
+  const property = fc.property(
+    batches,
+    interest,
+    fc.integer({ min: 1, max: 30 }),
+    fc.integer({ min: 1, max: 9 }),
+    (all, channels, last, limit) => {
+      const channelRetention = ['state:*=newest']
+      const { site, node, send } = begin({ retentionBytes: 1, channelRetention })
+      const whole = site.start('whole', { channelRetention })
+      const cursor = whole.ask('now', ['a'])?.cursor ?? ''
+      let n = 0
+      for (const batch of all)
+        send(
+          batch.map(({ names, ttlMs }) => {
+            const channel = joinNames(names)
+            return message(
+              channel,
+              n++,
+              ttlMs > 0 && !namesIn(channel).some((each) => each.startsWith('state')) ? { ttlMs } : {},
+            )
+          }),
+        )
+      site.pass(100)
+      for (const from of [{ cursor }, 'earliest', { last }, { recentMs: 60_000 }] as const) {
+        const expected = whole.ask(from, channels)?.messages.map(({ id }) => id)
+        const idsOf = (limit: number) =>
+          node.pages(from, channels, { limit }).flatMap(({ messages }) => messages.map(({ id }) => id))
+        if (String(idsOf(1000)) !== String(expected)) throw new Error(`${JSON.stringify(from)} differs`)
+        // An answer that is full cannot know whether a later message replaces one of its own.
+        const isLast = typeof from === 'object' && 'last' in from
+        const paged = idsOf(limit).filter((id) => isLast || expected?.includes(id))
+        if (String(paged) !== String(expected)) throw new Error(`${JSON.stringify(from)} differs in pages`)
+      }
+    },
+  )
+  fc.assert(property, { seed: 3, numRuns: 60 })
+  t.pass()
+  t.end()
+})
+
+test('waiting subscribers that a burst overtakes continue from the stream, and share its pages', (t) => {
+  const { node, send } = begin({ retentionCount: 2 })
+  const polls = range(50).map(() => node.poll('now', ['a'], { waitMs: 60_000 }))
+  send(range(10).map((n) => message('a', n)))
+  for (const poll of polls) t.match(node.answers.get(poll), { messages: { length: 10 }, gap: undefined })
+  t.equal(fetchesOf(node), 1)
+  t.end()
+})
+
+test('a stream that is deferred keeps its subscription while it reads old messages', (t) => {
+  const { node } = begin({ retentionCount: 2, subscribersMax: 1 })
+  const terms = { waitMs: 60_000, isStream: true } as const
+  const stream = node.poll('now', ['a'], terms)
+  const { subscription } = stream
+  node.publish(range(10).map((n) => message('a', n)))
+  while (fetchesOf(node) === 0) node.listen(1)
+  t.match(node.refusals.get(node.poll('now', ['a'], terms)), { code: 'overloaded' }, 'nobody can take its place')
+  node.listen()
+  const answer = node.answers.get(stream)
+  t.same(answer && textsOf(answer), range(10))
+  node.poll({ cursor: answer?.cursor ?? '' }, ['a'], { ...terms, subscriber: stream })
+  t.same([stream.subscription === subscription, node.refusals.get(stream)], [true, undefined])
+  t.end()
+})
+
+test('a quiet channel takes no pages of other channels', (t) => {
+  const { node, send } = begin()
+  for (const n of range(3)) send(message('quiet', n))
+  for (const n of range(500)) send(message('busy', n))
+  t.same([readAll(node, 'earliest', ['quiet']), fetchesOf(node)], [[0, 1, 2], 1])
+  t.same([readAll(node, { last: 2 }, ['quiet']), fetchesOf(node)], [[1, 2], 4])
+  t.end()
+})
+
+test('a long read is answered in slices, each of which any node can continue', (t) => {
+  const { site, send } = begin()
+  for (const n of range(300)) send([message(n % 30 === 0 ? 'quiet' : 'busy', n), message('other', n)])
+  const nodes = ['two', 'three'].map((name) => site.start(name, { retentionBytes: 1 }))
+  site.pageMs = historyLimits.sliceMs / 4
+  const read = (from: From, channel: string): unknown[] => {
+    const [texts, cursors] = [[] as unknown[], new Set<string>()]
+    for (let next: From | undefined = from; next; ) {
+      site.pass(100)
+      const page: Answer | undefined = nodes[cursors.size % 2]?.ask(next, [channel])
+      if (!page || page.gap || cursors.has(page.cursor)) throw new Error('the read does not advance')
+      cursors.add(page.cursor)
+      texts.push(...textsOf(page))
+      next = page.more && { cursor: page.cursor }
+    }
+    t.ok(cursors.size > 2)
+    return texts
+  }
+  const all = range(10).map((n) => 30 * n)
+  t.same([read('earliest', 'quiet'), read('earliest', patternName('qu*'))], [all, all])
+  t.same([read({ last: 7 }, 'quiet'), read({ last: 50 }, 'quiet')], [all.slice(3), all])
+  t.same(read({ last: 3 }, patternName('qu*')).slice(-3), all.slice(-3), 'a pattern may give more')
+  t.end()
+})
+
+test('last takes no page if the rings have enough, and holds a limited size otherwise', (t) => {
+  const { node, send } = begin({ retentionCount: 3 })
+  const large = (n: number): string => String(n).padEnd(historyLimits.heldBytes / 20)
+  for (const n of range(100)) send(message('a', large(n)))
+  t.same(
+    [readAll(node, { last: 3 }, ['a']).length, readAll(node, { last: 1 }, ['presence:none']), fetchesOf(node)],
+    [3, [], 0],
+  )
+  t.same(readAll(node, { last: 90 }, ['a']).map(Number), range(90, 10))
+  t.end()
+})
+
+test('a time reaches back beyond the rings, and no further', (t) => {
+  const { site, node, send } = begin({ retentionMs: 1000 })
+  for (const n of range(20)) {
+    send(message('a', n))
+    site.pass(1000, 500)
+  }
+  t.same([readAll(node, { recentMs: 4500 }, ['a']), fetchesOf(node)], [[16, 17, 18, 19], 1])
+  t.end()
+})
+
+test('a message lives as long as its ttl says, also after it has left the rings', (t) => {
+  const { site, node, send } = begin({ retentionMs: 1000 })
+  send([message('a', 'short', { ttlMs: 2000 }), message('a', 'long', { ttlMs: 60_000 })])
+  site.pass(5000, 250)
+  t.same(readAll(node, 'earliest', ['a']), ['long'])
+  site.pass(60_000, 1000)
+  t.same(readAll(node, 'earliest', ['a']), [])
+  t.end()
+})
+
+test('a later watcher reads only the current list of a room', (t) => {
+  const { site, node, send } = begin()
+  const channel = 'presence:room'
+  for (const id of ['ann', 'bob', 'cy']) {
+    node.poll('now', [channel], {
+      waitMs: 60_000,
+      isStream: true,
+      memberships: [{ channel, id, entry: `{"id":"${id}"}` }],
+    })
+    site.pass(1500)
+  }
+  send(message('a', 1))
+  for (const channels of [[channel, 'a'], [patternName('*')]])
+    t.match(node.ask('earliest', channels)?.messages, { length: 2, 0: { tail: /^"count":3/ } })
+  t.end()
+})
+
+test('a repeated publish is left out, however far back the first one is, and on whichever channel', (t) => {
+  const { site, node, send } = begin()
+  const behind = site.start('behind')
+  const claim = { subject: '', key: 'producer' }
+  send(message('a', 'first', { claim, number: 1 }))
+  send(message('b', 'keyed', { key: 'k' }))
+  const cursor = node.ask('now', ['a'])?.cursor ?? ''
+  for (const n of range(1200)) send(message('c', n))
+  behind.publish(message('a', 'first', { claim, number: 1 }))
+  behind.publish(message('a', 'conflict', { key: 'k' }))
+  send(message('a', 'end'))
+  t.same([readAll(node, { cursor }, ['a']), readAll(node, { last: 2 }, ['a'])], [['end'], ['first', 'end']])
+  t.end()
+})
+
+test('one subject gets one page at a time, and its reads count among its subscribers', (t) => {
+  const { site, node, send } = begin()
+  for (const n of range(40)) send(message(`own:${n}`, n))
+  send(message('a', 1))
+  const read = (payer: string, channel: string) => node.poll('earliest', [channel], { subscriber: { payer } })
+  const flood = range(40).map((n) => read('eve', `own:${n}`))
+  const other = read('ann', 'a')
+  t.same([fetchesOf(node), node.engine.waiting], [2, 41])
+  node.listen(2)
+  t.equal(node.answers.get(other)?.messages.length, 1)
+  node.line.events.length = 0
+  site.ms += historyLimits.waitMs
+  node.hear({ type: 'tick' })
+  t.match(
+    flood.slice(1, 3).map((poll) => node.refusals.get(poll)),
+    [{ code: 'not_ready' }, { limit: 'history' }],
+  )
+  t.equal(node.engine.waiting, 0)
+  for (const n of range(10)) read(`user ${n}`, `own:${n}`)
+  t.equal(node.line.events.filter(({ is }) => is === 'fetched').length, historyLimits.pages)
+  t.end()
+})
+
+test('a forged cursor of last cannot keep a node reading', (t) => {
+  const { node, send } = begin()
+  for (const n of range(9)) send(message('a', n))
+  const cursor = node.ask('earliest', ['a'], { limit: 1 })?.cursor ?? ''
+  for (const place of [1, 1500, 5000, 2 ** 50]) {
+    const forged = withReported(cursor, { time: 3, origins: parseCursor(cursor, 1)?.origins ?? [], seqs: [place] })
+    const poll = node.poll({ cursor: forged }, ['a'])
+    node.listen(20)
+    t.ok(node.answers.has(poll) || node.refusals.has(poll))
+  }
+  t.end()
+})
+
+test('costly patterns get a part of a page in each step', (t) => {
+  const { site, node, send } = begin()
+  site.log.pageSize = 1000
+  for (const n of range(30)) send(message(joinNames(range(500).map((i) => `name:${i}`)), n))
+  send(message('0:found', 1))
+  node.poll(
+    'earliest',
+    range(32).map((n) => patternName(`${n}:*`)),
+  )
+  node.listen()
+  t.ok(fetchesOf(node) >= 4)
+  t.match([...node.answers.values()].at(-1), { messages: [{ channel: '0:found' }] })
+  t.end()
+})

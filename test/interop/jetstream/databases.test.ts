@@ -1,0 +1,125 @@
+// What applications see of databases that are opened on demand, on a real NATS server.
+import tap, { type Test, test } from 'tap'
+import { pageLimits } from '../../../src/backend/jetstream/pages.js'
+import { connect, type Event } from '../../../src/client/index.js'
+import type { Node } from '../../../src/node/node.js'
+import { startServer, Visitor } from '../../socket-io/servers.js'
+import { poll, startNode, type TestOptions } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { manage } from './conformance.js'
+import { type NatsServer, startNats, urlsOf } from './nats.js'
+import { routeByDatabase } from './routing.js'
+
+tap.setTimeout(120_000)
+
+const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
+
+const start = async (t: Test, servers: readonly NatsServer[], options: TestOptions = {}): Promise<Node> => {
+  const node = await startNode(t, { jetstream: urlsOf(servers), ...options })
+  await until('it is ready', () => node.ready)
+  return node
+}
+
+const clientOf = (t: Test, { url }: { readonly url: string }, database = 'main') => {
+  const client = connect({ servers: [url], database, discover: false })
+  t.teardown(() => client.close())
+  return client
+}
+
+const openAt = (node: Node): string[] => {
+  const { log } = node.status()
+  return log.kind === 'jetstream' ? log.streams.map(({ database }) => database) : []
+}
+
+const numbersOf = (events: readonly Event[]): unknown[] => events.map((event) => event.message?.['n'] ?? 'gap')
+
+test('behind nginx, each database is open at one node, nobody is moved, and any node takes over', async (t) => {
+  const servers = await startNats(t)
+  const limits = { monitor: { checkMs: 100, skewMs: 1000 }, core: { heartbeatMs: 50 } }
+  const nodes = await Promise.all(['a', 'b', 'c', 'd'].map((name) => start(t, servers, { name, limits })))
+  const proxy = {
+    url: await routeByDatabase(
+      t,
+      nodes.map(({ url }) => url),
+    ),
+  }
+  const databases = range(70).map((n) => `tenant-${n}`)
+  const clients = databases.map((database) => clientOf(t, proxy, database))
+  const events: Event[] = []
+  // One large tenant makes the load uneven.
+  const subscribers = [...clients, ...range(40).map(() => clientOf(t, proxy, 'tenant-0'))]
+  await Promise.all(subscribers.map((client) => client.subscribe('a', (event) => void events.push(event)).ready))
+  t.same(await (await manage(t, servers)).streams.names().next(), [], 'subscribers create no stream')
+  await Promise.all(clients.map((client) => client.publish('a', { n: 1 })))
+  await until('all have the first message', () => events.length === subscribers.length)
+  t.same(nodes.flatMap(openAt).sort(), databases.toSorted())
+  const isSettled = (node: Node): boolean => node.status().members.every(({ weight }) => weight === 0)
+  await until('no node takes part in balancing', () =>
+    nodes.every((node) => isSettled(node) && !node.status().gauges['skew']),
+  )
+  t.same(
+    nodes.map((node) => node.status().skew),
+    Array(4).fill(undefined),
+  )
+  await nodes.find((node) => openAt(node).includes('tenant-0'))?.close()
+  await Promise.all(clients.map((client) => client.publish('a', { n: 2 })))
+  await until('all have the second message', () => events.length >= 2 * subscribers.length)
+  t.same(numbersOf(events).sort(), [...subscribers.map(() => 1), ...subscribers.map(() => 2)])
+})
+
+test('a new node reads old messages by subject, by scans and by time', async (t) => {
+  const servers = await startNats(t)
+  const options = { retentionSeconds: 1, jetstreamRetentionSeconds: 600 }
+  const bus = clientOf(t, await start(t, servers, { name: 'writes', ...options }))
+  const names = range(pageLimits.channels).map((n) => `unused:${n}`)
+  for (const n of range(600)) {
+    if (n % 50 === 0) await bus.publish('quiet ä.*>', { n }, { key: `${n}` })
+    await bus.publish(n === 333 ? ['busy', 'quiet ä.*>'] : 'busy', { n })
+  }
+  const node = await start(t, servers, { name: 'reads', ...options, limits: { core: { retentionBytes: 1 } } })
+  const read = async (channels: readonly string[], from: string) =>
+    numbersOf((await clientOf(t, node).history(channels, { from })).messages)
+  const quiet = [...range(12).map((n) => 50 * n), 333].sort((a, b) => a - b)
+  t.same(await read(['quiet ä.*>'], 'earliest'), quiet)
+  t.equal(node.status().counters['stream_fetches'], 1)
+  t.same(await read(['quiet ä.*>', ...names], 'earliest'), quiet)
+  t.same(await read(['quiet ä.*>'], 'last:8'), quiet.slice(-8))
+  t.same(await read(['busy'], 'last:300'), range(300, 300))
+  t.same(await read(['busy'], 'last:600s'), range(600))
+})
+
+test('a connected subscriber gets a burst that is larger than its ring', async (t) => {
+  const node = await start(t, await startNats(t), { retentionCount: 10 })
+  const bus = clientOf(t, node)
+  const events: Event[] = []
+  await bus.subscribe('a', (event) => void events.push(event)).ready
+  await Promise.all(range(3000).map((n) => bus.publish('a', { n })))
+  await until('all have arrived', () => events.length >= 3000)
+  t.same(numbersOf(events), range(3000))
+})
+
+test('leases need little room, and a member is refused if there is none', async (t) => {
+  const servers = await startNats(t)
+  const options = { jetstreamStorage: 'memory', jetstreamRetentionBytes: 118 * 2 ** 20 } as const
+  const node = await start(t, servers, options)
+  const room = clientOf(t, node).presence('room', { member: 'ann' })
+  await until('the member is listed', () => room.members.length === 1)
+  await clientOf(t, node, 'second').publish('a', {})
+  const body = JSON.stringify({ channels: ['presence:room'], member: 'bob', timeout: 0 })
+  const headers = { 'content-type': 'application/json' }
+  const response = await fetch(`${node.url}/second/bus/poll`, { method: 'POST', headers, body })
+  t.match([response.status, await response.text()], [503, /leases of presence: insufficient/])
+  t.ok(node.ready)
+  t.equal((await poll(await start(t, servers, { name: 'later' }), { channels: ['presence:room'] })).messages.length, 1)
+})
+
+test('a new Socket.IO server recovers a client from the stream', async (t) => {
+  const servers = await startNats(t)
+  const first = await startServer(t, clientOf(t, await start(t, servers, { name: 'a' })))
+  const visitor = await new Visitor(t).visit(first)
+  await visitor.cut()
+  first.io.emit('e', 'missed')
+  const node = await start(t, servers, { name: 'b', limits: { core: { retentionBytes: 1 } } })
+  await visitor.visit(await startServer(t, clientOf(t, node)))
+  t.same([visitor.client.recovered, await visitor.upTo('missed')], [true, ['missed']])
+})

@@ -1,0 +1,7 @@
+import type { Test } from 'tap'
+import { blockWith } from '../docs/markdown.js'
+import { Site } from '../tryton/site.js'
+
+/** Starts nginx before four nodes, as docs/jetstream.md configures it. Returns its URL. */
+export const routeByDatabase = (t: Test, nodes: readonly string[]): Promise<string> =>
+  Site.bare(t).nginx(nodes, '', blockWith('docs/jetstream.md', 'upstream carillon'))
