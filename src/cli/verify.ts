@@ -22,6 +22,15 @@ const nodeOptions = {
   retentionBytes: 2 ** 32,
 } as const
 
+/**
+ * All runs use the same streams, which are not those of a real cluster on these servers. The rings are small, so that
+ * subscribers that were away read from the stream.
+ */
+const optionsOn = (jetstream: string) => {
+  const jetstreamReplicas = Math.min(3, splitList(jetstream).length)
+  return { jetstream, jetstreamReplicas, jetstreamPrefix: 'carillon-verify', retentionCount: 20 }
+}
+
 /** Arguments with which Node.js starts a node. Tests pass nodes with planted faults. */
 type Program = readonly string[]
 
@@ -31,15 +40,17 @@ interface NodeCounts {
   /** True if links between members are to fail. */
   readonly areCut: boolean
   readonly minMembers?: number
+  /** The NATS servers, if the nodes are to run on JetStream. */
+  readonly jetstream?: string | undefined
 }
 
 /** Plans nodes on free ports. If links are to fail, the members connect through proxies. */
 export const ownNodes = async (
-  { members, observers, areCut, minMembers = 1 }: NodeCounts,
+  { members, observers, areCut, minMembers = 1, jetstream }: NodeCounts,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
   const places = await placesFor({ nodes: members, observers })
-  const options = { ...nodeOptions, minMembers }
+  const options = { ...nodeOptions, minMembers, ...(jetstream && optionsOn(jetstream)) }
   // The user's variables are meant for other nodes.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
   if (!areCut) return { plans: plansFor(places, options, { env, program }) }
@@ -143,6 +154,7 @@ export interface VerifyFlags extends Pick<VerifyOptions, SharedOptions> {
   readonly server?: readonly string[]
   readonly nodes: number
   readonly observers?: number
+  readonly jetstream?: string
   /** Duration in seconds. */
   readonly duration: number
   readonly seed?: string
@@ -168,10 +180,13 @@ const nodesFor = async (
   token: string | undefined,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
-  const { server, nodes, observers = 0, faults, database, minMembers = 1 } = flags
+  const { server, nodes, observers = 0, faults, database, minMembers = 1, jetstream } = flags
   if (!server && minMembers > nodes) throw new Failure(2, '--min-members must not exceed --nodes')
   if (nodes < 2 && faults.includes('cut')) throw new Failure(2, '--faults cut needs at least 2 nodes')
-  if (!server) return ownNodes({ members: nodes, observers, minMembers, areCut: faults.includes('cut') }, program)
+  const areCut = faults.includes('cut')
+  if (jetstream && (areCut || observers > 0 || minMembers > 1))
+    throw new Failure(2, 'nodes on JetStream have no links, observers or --min-members: use --faults kill,pause')
+  if (!server) return ownNodes({ members: nodes, observers, minMembers, areCut, jetstream }, program)
   if (faults.length > 0) throw new Failure(2, '--faults cannot be used with --server')
   return { targets: await probe(server, database, token) }
 }
@@ -251,8 +266,9 @@ export const command = (): Command =>
     .addOption(
       new Option('--server <url,…>', 'URLs of all nodes of a running cluster to test instead')
         .argParser(parseServers)
-        .conflicts('nodes'),
+        .conflicts(['nodes', 'jetstream']),
     )
+    .option('--jetstream <url,…>', 'start the nodes on these NATS servers, with streams named carillon-verify_…')
     .addOption(
       new Option('--faults <kill,pause,cut>', 'faults to inject, or all; only without --server')
         .default([], 'none')

@@ -98,11 +98,13 @@ export class ViewMonitor {
     }
   }
 
-  async #ask({ url, adminUrl = url }: Target): Promise<ReportedView> {
+  async #ask({ name, url, adminUrl = url }: Target): Promise<ReportedView> {
     try {
       const { text } = await askNode(adminUrl, { path: '/cluster', token: this.#context.token, timeoutMs })
-      const { view, ready = false }: Partial<Status> = JSON.parse(text)
-      if (view) return { view: view.id, members: view.members, ready }
+      const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
+      // An election in NATS stops the order, as a view change does. It is no split, so it excuses delays and nothing else.
+      const isInterrupted = log?.kind === 'jetstream' && log.streams.some(({ steady }) => !steady)
+      if (view) return { view: isInterrupted ? `interrupted at ${name}` : view.id, members: view.members, ready }
       this.isRefused = true
     } catch (error) {
       this.isRefused ||= error instanceof RefusedError

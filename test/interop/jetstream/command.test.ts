@@ -45,6 +45,11 @@ test('a cluster on JetStream, from the command line', async (t) => {
     t.match(log, { kind: 'jetstream', state: 'connected', streams: [{ database: 'main', lag: 0, replicas: 1 }] })
   })
 
+  await t.test('verify has no links to cut there', async (t) => {
+    const refused = await run(['verify', '--jetstream', server?.url ?? '', '--faults', 'all'])
+    t.match(refused, { code: 2, stderr: /use --faults kill,pause/ })
+  })
+
   await t.test('bench and verify find nothing wrong', async (t) => {
     const bench = await run([
       'bench',

@@ -1,0 +1,7 @@
+import tap, { test } from 'tap'
+import { verifyUnderElections } from './elections.js'
+
+tap.setTimeout(300_000)
+
+test('verify finds nothing wrong while the leader of a stream is killed', (t) =>
+  verifyUnderElections(t, 15, ['--rate', '50']))

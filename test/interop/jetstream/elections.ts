@@ -1,0 +1,51 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { JetStreamManager } from '@nats-io/jetstream'
+import type { Test } from 'tap'
+import { streamOf } from '../../../src/backend/jetstream/streams.js'
+import { Cli } from '../../support/cli.js'
+import { until } from '../../support/until.js'
+import { manage } from './conformance.js'
+import { type NatsServer, startNats, urlsOf } from './nats.js'
+
+const electionMs = 60_000
+
+/** Starts three servers, and waits until they have a leader. */
+export const startNatsCluster = async (t: Test) => {
+  const servers = await startNats(t, 3)
+  const manager = await manage(t, servers)
+  await until('they have a leader', () => manager.getAccountInfo().catch(() => undefined), electionMs)
+  return { servers, manager }
+}
+
+/** Waits until all replicas of a stream are current, and returns the server that leads it. */
+export const leaderOf = (manager: JetStreamManager, servers: readonly NatsServer[], stream: string) => {
+  const ask = async (): Promise<NatsServer | undefined> => {
+    const { cluster } = (await manager.streams.info(stream).catch(() => undefined)) ?? {}
+    const isWhole = cluster?.replicas?.every(({ current }) => current)
+    return isWhole ? servers.find(({ place }) => place.name === cluster?.leader) : undefined
+  }
+  return until(`${stream} has a leader`, ask, electionMs)
+}
+
+/** Runs `carillon verify` on three servers. Meanwhile it kills the leaders of the messages and of the leases in turn. */
+export const verifyUnderElections = async (t: Test, seconds: number, flags: readonly string[] = []): Promise<void> => {
+  const { servers, manager } = await startNatsCluster(t)
+  const cli = new Cli(['verify', '--jetstream', urlsOf(servers), '--duration', `${seconds}`, ...flags])
+  t.teardown(() => cli.process.kill('SIGTERM'))
+  const streams = ['main', 'main\u0001'].map((database) => streamOf('carillon-verify', database))
+  await leaderOf(manager, servers, streams[1] ?? '')
+  let kills = 0
+  for (const endMs = performance.now() + (seconds - 5) * 1000; performance.now() < endMs; kills++) {
+    await sleep(3000)
+    const leader = await leaderOf(manager, servers, streams[kills % 2] ?? '')
+    await leader.end('SIGKILL')
+    await sleep(10_000)
+    await leader.start()
+    for (const stream of streams) await leaderOf(manager, servers, stream)
+  }
+  const { code, stdout, stderr } = await cli.ended
+  t.comment(`${kills} leaders were killed\n${stdout}`)
+  t.equal(code, 0, stderr.trim().split('\n').at(-1) ?? '')
+  t.match(stdout, /[1-9]\d* subscribers had a pattern/)
+  t.match(stdout, /presence: [1-9][\d,]* lists/)
+}
