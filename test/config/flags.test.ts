@@ -21,6 +21,7 @@ const others = {
   curl: '--max-time --http2',
   useradd: '--system --user-group --no-create-home --shell',
   systemctl: '--now',
+  gunicorn: '--preload',
   uwsgi: '--enable-threads',
   docker: '--interval --start-period --retries --build --detach --wait',
   kubernetes: '--from-literal CARILLON_PORT',
