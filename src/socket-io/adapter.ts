@@ -1,70 +1,40 @@
-import type { EventEmitter } from 'node:events'
-import type { Writable } from 'node:stream'
-import {
-  Adapter,
-  type BroadcastFlags,
-  type BroadcastOptions,
-  ClusterAdapterWithHeartbeat,
-  type ClusterMessage,
-  type ClusterResponse,
-  MessageType,
-  type Room,
-  type Session,
-} from 'socket.io-adapter'
+// The adapter of one namespace. It turns the calls of a program into entries of the log, and entries into packets.
+import { Adapter, type BroadcastFlags, type BroadcastOptions, type Room, type Session } from 'socket.io-adapter'
 import {
   decode,
   type Entry,
   encode,
+  type Fields,
   isTarget,
   offsetEvent,
   type Packet,
-  randomId,
-  type SessionEntry,
+  sessionKey,
   type Target,
 } from './entry.js'
 import { type History, historyLimits, type Replay } from './history.js'
 import type { Log, Returned } from './log.js'
-
-/** A connection of Engine.IO. The sockets of several namespaces may share it. */
-interface Connection extends EventEmitter {
-  readonly transport: { readonly socket?: { readonly _socket?: Writable } }
-  close(): void
-}
-
-/** What the adapter uses of a socket. The last three members are private in Socket.IO, and a test watches them. */
-interface Socket {
-  readonly id: string
-  readonly rooms: ReadonlySet<Room>
-  readonly data: unknown
-  readonly conn: Connection
-  readonly pid: string
-  packet(packet: Packet, flags?: BroadcastFlags): void
-  _onclose(reason: string): void
-}
-
-export interface Namespace {
-  readonly name: string
-  readonly server: { readonly _opts: { connectionStateRecovery?: { maxDisconnectionDuration?: number } } }
-  on(event: 'connect', listener: (socket: Socket) => void): unknown
-}
+import type { Peers } from './peers.js'
+import type { Held, Sessions } from './sessions.js'
+import { type Namespace, packetTypes, type Socket, type Writer } from './writer.js'
 
 /** What the namespaces of one server share. */
 export interface Shared {
   readonly log: Log
-  /** Undefined without `connectionStateRecovery`. */
+  readonly peers: Peers
+  readonly writer: Writer
+  /** Both are undefined without `connectionStateRecovery`. */
   readonly history: History | undefined
-  onError(error: unknown): void
+  readonly sessions: Sessions | undefined
   closed(adapter: CarillonAdapter): Promise<void>
 }
 
 /** Sends something to a client before the log has returned it. */
-type Owed = (local: Local) => void
+type Owed = (socket: Socket) => void
 
 /** A connected socket of this server. */
 interface Local {
   readonly socket: Socket
-  /** Sends a packet at once. */
-  readonly send: Socket['packet']
+  readonly held: Held
   /** What this server has accepted for the client, in order, and has not sent yet. */
   readonly owed: Set<Owed>
   timer?: NodeJS.Timeout
@@ -72,78 +42,68 @@ interface Local {
   mayReturn?: true
 }
 
-interface Acknowledging {
-  onCount(clients: number): void
-  onAck(response: unknown): void
-}
-
-type Broadcast = Extract<Entry, { type: MessageType.BROADCAST }>
-
-const packetTypes = { disconnect: 1, event: 2 }
+/** How long requests wait for other servers: Socket.IO's default, and a claim, which may have to outwait a dead one. */
+const timeouts = { requestMs: 5000, claimMs: 30_000 }
 
 /** A client with this offset is told that it has not recovered. */
 const noOffset = ''
 
-const targetOf = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): Target => ({
-  rooms: [...rooms],
-  except: [...except],
-  flags,
-})
-
-const onlyHere = (opts: BroadcastOptions): BroadcastOptions => ({ ...opts, flags: { ...opts.flags, local: true } })
-
-/** Lets the events of a batch leave in one system call. Engine.IO would make one for each. */
-function joinWrites(this: Connection, packets: readonly unknown[]): void {
-  const stream = packets.length > 1 ? this.transport.socket?._socket : undefined
-  stream?.cork()
-  if (stream) process.nextTick(() => stream.uncork())
-}
-
 /**
- * The adapter of one namespace. Its base class counts the servers and answers their requests.
  * 1. Every event reaches clients when it returns from the log, so all servers send one order.
  * 2. The receivers of an own event are those at the call. Later packets for them wait behind it, except a disconnect,
  *    which takes it along.
- * 3. A change of a session is written before any later entry of this server, so a replay knows the rooms at each event.
+ * 3. A change of rooms is written before any later entry of this server, so a replay knows the rooms at each event.
  */
-export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
-  protected override readonly uid: string
+export class CarillonAdapter extends Adapter {
+  declare readonly nsp: Namespace
   readonly #shared: Shared
-  readonly #name: string
   readonly #locals = new Map<string, Local>()
   readonly #byPid = new Map<string, Local>()
   readonly #changed = new Set<Local>()
+  /** Closed sockets that are still owed events, with their last rooms. `io.close()` leaves their connections open for that. */
+  readonly #leaving = new Map<Local, ReadonlySet<Room>>()
   /** Own events that have not returned. */
   readonly #emits = new Map<Owed, { readonly target: Target; readonly receivers: Set<Local> }>()
   /** Restored sessions whose sockets are not connected yet, by their id. */
   readonly #restored = new Map<string, Replay>()
-  readonly #acknowledging = new Map<string, Acknowledging>()
-  /** Encodes a packet once and writes it to the sockets in its `sids`. */
-  readonly #writer: Adapter
+  /** How many returning clients wait for their claims. */
+  #claiming = 0
+  #isClosed = false
 
   constructor(nsp: Namespace, shared: Shared) {
-    super(nsp, {})
-    this.uid = shared.log.uid
+    super(nsp)
     this.#shared = shared
-    this.#name = nsp.name
-    this.#writer = new Adapter(nsp)
-    nsp.on('connect', (socket) => this.#connected(socket))
+    // Socket.IO adds the cleanup to a child namespace just after it has created this adapter.
+    queueMicrotask(() => this.#deferCleanup())
   }
 
   /** Takes an entry of another server, or an own one that nothing waits for. */
   receive(entry: Entry, offset: string): void {
-    if (entry.type === 'claim' || entry.type === 'session') {
-      const local = this.#byPid.get(entry.pid)
-      if (local && entry.type === 'claim') this.#release(local)
-      else if (local && entry.type === 'session' && entry.state === 'ended') this.#release(local, noOffset)
-    } else if (entry.type !== MessageType.BROADCAST || entry.data.requestId !== undefined)
-      this.onMessage(entry as ClusterMessage)
-    else if (!entry.data.opts.flags.local) {
-      const receivers = this.#receiversOf(entry.data.opts)
-      this.#writerFor(receivers)?.broadcast(this.#packetOf(entry, offset), {
-        rooms: new Set(),
-        flags: entry.data.opts.flags,
-      })
+    switch (entry.type) {
+      case 'event':
+        if (!entry.opts.flags.local) this.#receiveEvent(entry, offset)
+        break
+      case 'join':
+      case 'leave':
+      case 'disconnect':
+        this.#applyToSockets(entry)
+        break
+      case 'fetch':
+        this.#reply(entry.request, [...this.#findReceivers(entry.opts)].map(describe))
+        break
+      case 'serverEvent': {
+        const { args, request } = entry
+        this.nsp._onServerSideEmit(request ? [...args, (value: unknown) => this.#reply(request, [value])] : args)
+        break
+      }
+      case 'claim':
+      case 'session': {
+        const local = this.#byPid.get(entry.pid)
+        if (local && entry.type === 'claim') this.#release(local)
+        else if (local && entry.type === 'session' && entry.state === 'ended') this.#release(local, noOffset)
+        break
+      }
+      default:
     }
   }
 
@@ -153,58 +113,71 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
     for (const replay of this.#restored.values()) replay.hasEnded = true
   }
 
-  override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
+  override broadcast(packet: Packet, opts: BroadcastOptions): void {
     // Only this server knows the id under which a socket waits for its acknowledgement.
-    const target = targetOf(packet.id === undefined ? opts : onlyHere(opts))
-    this.#emit({ packet, opts: target }, (writer, returned) =>
-      writer?.broadcast(returned, { rooms: new Set(), flags: target.flags }),
-    )
-    return Promise.resolve()
+    const target = toTarget(packet.id === undefined ? opts : { ...opts, flags: { ...opts.flags, local: true } })
+    this.#emit(packet, target, undefined, (receivers, event, offset) => this.#write(receivers, event, offset))
   }
 
   override broadcastWithAck(
     packet: Packet,
     opts: BroadcastOptions,
-    onCount: Acknowledging['onCount'],
-    onAck: Acknowledging['onAck'],
+    onCount: (clients: number) => void,
+    onAck: (response: unknown) => void,
   ): void {
-    const [requestId, target] = [randomId(), targetOf(opts)]
-    this.#acknowledging.set(requestId, { onCount, onAck })
-    setTimeout(() => this.#acknowledging.delete(requestId), target.flags.timeout).unref()
-    this.#emit({ packet, opts: target, requestId }, (writer, returned) => {
-      if (writer) writer.broadcastWithAck(returned, { rooms: new Set(), flags: target.flags }, onCount, onAck)
-      else onCount(0)
+    const { peers, writer } = this.#shared
+    const [target, others] = [toTarget(opts), peers.count]
+    const request = peers.open(target.flags.timeout ?? 0, (ack) => onAck(writer.unpack(ack)[1]))
+    this.#emit(packet, target, request.id, (receivers, event, offset) => {
       // After its time limit, Socket.IO removes the callbacks with this id.
-      packet.id = returned.id
+      packet.id = this.#write(receivers, event, offset, onAck)
+      request.expect(target.flags.local ? [] : undefined)
+      void request.outcome.then(({ values, error }) => {
+        // Socket.IO expects one count from each server that `serverCount` knew at the call, whoever has replied since.
+        for (let i = 0; i < others; i++) onCount(0)
+        if (!error) onCount(values.reduce((sum: number, count) => sum + Number(count), receivers.size))
+      })
     })
   }
 
-  override onResponse(response: ClusterResponse): void {
-    const waiting = this.#acknowledging.get(response.data.requestId)
-    if (response.type === MessageType.BROADCAST_CLIENT_COUNT) waiting?.onCount(response.data.clientCount)
-    else if (response.type === MessageType.BROADCAST_ACK) waiting?.onAck(response.data.packet)
-    else super.onResponse(response)
+  override serverCount(): Promise<number> {
+    return Promise.resolve(1 + this.#shared.peers.count)
   }
 
-  // These three apply to own sockets at once, so that the next event finds them in their new rooms.
-
-  override addSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
-    if (!opts.flags?.local) this.#append({ type: MessageType.SOCKETS_JOIN, data: { opts: targetOf(opts), rooms } })
-    return super.addSockets(onlyHere(opts), rooms)
+  override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
+    const own = super.fetchSockets(opts)
+    if (opts.flags?.local) return await own
+    const { id, expect, outcome } = this.#shared.peers.open(opts.flags?.timeout ?? timeouts.requestMs)
+    this.#append({ type: 'fetch', opts: toTarget(opts), request: id }, () => expect())
+    const { values, error } = await outcome
+    if (error) throw error
+    return [...(await own), ...values]
   }
 
-  override delSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
-    if (!opts.flags?.local) this.#append({ type: MessageType.SOCKETS_LEAVE, data: { opts: targetOf(opts), rooms } })
-    return super.delSockets(onlyHere(opts), rooms)
+  override serverSideEmit(args: unknown[]): void {
+    const ack = args.at(-1)
+    if (typeof ack !== 'function') return void this.#append({ type: 'serverEvent', args })
+    const { id, expect, outcome } = this.#shared.peers.open(timeouts.requestMs)
+    this.#append({ type: 'serverEvent', args: args.slice(0, -1), request: id }, () => expect())
+    void outcome.then(({ values, error }) => ack(error ?? null, values))
   }
 
-  override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
-    if (!opts.flags?.local)
-      this.#append({ type: MessageType.DISCONNECT_SOCKETS, data: { opts: targetOf(opts), close } })
-    return super.disconnectSockets(onlyHere(opts), close)
+  override addSockets(opts: BroadcastOptions, rooms: Room[]): void {
+    this.#applyEverywhere({ type: 'join', opts: toTarget(opts), rooms })
   }
 
+  override delSockets(opts: BroadcastOptions, rooms: Room[]): void {
+    this.#applyEverywhere({ type: 'leave', opts: toTarget(opts), rooms })
+  }
+
+  override disconnectSockets(opts: BroadcastOptions, close: boolean): void {
+    this.#applyEverywhere({ type: 'disconnect', opts: toTarget(opts), close })
+  }
+
+  /** A socket joins its own room as it connects. So the adapter knows it before any listener of the program runs. */
   override addAll(id: string, rooms: Set<Room>): void {
+    const socket = this.nsp.sockets.get(id)
+    if (socket && !this.#locals.has(id) && rooms.has(id)) this.#connect(socket)
     this.#change(this.#locals.get(id))
     super.addAll(id, rooms)
   }
@@ -222,11 +195,7 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
 
   override delAll(id: string): void {
     const local = this.#locals.get(id)
-    if (local) {
-      if (this.#shared.history) this.#store(local, local.mayReturn ? 'closed' : 'ended')
-      else this.#sendOwed(local)
-      this.#remove(local)
-    }
+    if (local) this.#disconnect(local)
     this.#restored.delete(id)
     super.delAll(id)
   }
@@ -234,11 +203,9 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
   /** Both arguments come from a client that nobody has checked. The events follow when its socket is connected. */
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     const isWellFormed = /^[\w-]{1,64}$/.test(pid) && /^[a-z\d]{1,12}\.\d{1,9}$/.test(offset)
-    // When the claim returns, this server has read all that the client has.
-    const claim =
-      isWellFormed && (await new Promise<Entry | undefined>((done) => this.#append({ type: 'claim', pid }, done)))
-    if (claim) this.receive(claim, offset)
-    const replay = claim ? this.#shared.history?.replay(this.#name, pid, offset) : undefined
+    this.#claiming++
+    const replay = isWellFormed ? await this.#claim(pid, offset) : undefined
+    this.#claiming--
     // Socket.IO cannot tell two sockets with one id apart. It takes null, although its types lack that.
     if (!replay || this.#restored.has(replay.session.sid)) return null as never
     const { sid, data } = replay.session
@@ -246,45 +213,72 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
     return { sid, pid, rooms: [...replay.rooms], data: decode(JSON.parse(encode({ data }))).data, missedPackets: [] }
   }
 
-  /** Resolves when the sessions are stored. */
+  /** Resolves when the sessions are stored, and the last events are sent. */
   override async close(): Promise<void> {
-    super.close()
+    this.#isClosed = true
     await this.#shared.closed(this)
   }
 
-  protected doPublish(message: ClusterMessage | ClusterResponse): Promise<string> {
-    this.#append(message)
-    return Promise.resolve(noOffset)
-  }
-
-  protected async doPublishResponse(_requester: string, response: ClusterResponse): Promise<void> {
-    await this.doPublish(response)
-  }
-
   /** Returns the text of the entry. Throws if it cannot be written as JSON. */
-  #append(fields: object, returned?: Returned): string {
-    const text = encode({ uid: this.uid, nsp: this.#name, ...fields })
+  #append(fields: Fields, returned?: Returned): string {
     this.#storeChanged()
-    this.#shared.log.append(text, returned)
-    return text
+    return this.#shared.log.append(this.nsp.name, fields, returned)
   }
 
+  #reply(to: string, values: unknown[]): void {
+    this.#append({ type: 'reply', to, values })
+  }
+
+  /** Own sockets are changed immediately, so that the next event finds them in their new rooms. */
+  #applyEverywhere(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
+    if (!call.opts.flags.local) this.#append(call)
+    this.#applyToSockets(call)
+  }
+
+  #applyToSockets(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
+    // The last rooms of a closed socket may be wrong from here on, so its client gets the rest only by a replay.
+    for (const [{ owed }, rooms] of this.#leaving) if (isTarget(call.opts, rooms)) owed.clear()
+    const opts = { rooms: new Set(call.opts.rooms), except: new Set(call.opts.except) }
+    if (call.type === 'disconnect') super.disconnectSockets(opts, call.close)
+    else if (call.type === 'join') super.addSockets(opts, call.rooms)
+    else super.delSockets(opts, call.rooms)
+  }
+
+  /** Appends an event, and calls `deliver` when it has returned, with the receivers that are still waiting for it. */
   #emit(
-    data: { packet: Packet; opts: Target; requestId?: string },
-    write: (writer: Adapter | undefined, packet: Packet) => void,
+    packet: Packet,
+    opts: Target,
+    request: string | undefined,
+    deliver: (receivers: ReadonlySet<Local>, event: Entry<'event'>, offset: string) => void,
   ): void {
-    const receivers = this.#receiversOf(data.opts)
-    const owed: Owed = ({ send }) => send(this.#packetOf(decode(JSON.parse(text)), noOffset))
-    const text = this.#append({ type: MessageType.BROADCAST, data }, (entry, offset = noOffset) => {
+    const receivers = this.#findReceivers(opts)
+    const owed: Owed = (socket) => this.#write([{ socket }], decode(JSON.parse(text)), noOffset)
+    const packed = { ...packet, data: this.#shared.writer.pack(packet.data) }
+    const text = this.#append({ type: 'event', packet: packed, opts, request }, (entry, offset = noOffset) => {
       this.#emits.delete(owed)
       for (const local of receivers) if (!local.owed.delete(owed)) receivers.delete(local)
-      if (entry) write(this.#writerFor(receivers), this.#packetOf(entry as Broadcast, offset))
+      if (entry?.type === 'event') deliver(receivers, entry, offset)
     })
-    this.#emits.set(owed, { target: data.opts, receivers })
+    this.#emits.set(owed, { target: opts, receivers })
     for (const local of receivers) local.owed.add(owed)
   }
 
-  #receiversOf({ rooms, except }: Target): Set<Local> {
+  #receiveEvent(event: Entry<'event'>, offset: string): void {
+    const { opts, request } = event
+    const receivers = this.#findReceivers(opts)
+    if (request === undefined) {
+      // A client that is owed a later event must get this one first, or its offset would skip it.
+      for (const [local, rooms] of this.#leaving) if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
+      this.#write(receivers, event, offset)
+      return
+    }
+    const onAck = (response: unknown): void =>
+      void this.#append({ type: 'reply', to: request, ack: this.#shared.writer.pack(['ack', response]) })
+    this.#write(receivers, event, offset, onAck)
+    this.#reply(request, [receivers.size])
+  }
+
+  #findReceivers({ rooms, except }: Target): Set<Local> {
     const receivers = new Set<Local>()
     for (const ids of rooms.length === 0 ? [this.#locals.keys()] : rooms.map((room) => this.rooms.get(room) ?? []))
       for (const id of ids) {
@@ -294,42 +288,101 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
     return receivers
   }
 
-  #writerFor(receivers: ReadonlySet<Local>): Adapter | undefined {
-    if (receivers.size === 0) return undefined
-    this.#writer.sids = new Map()
-    for (const { socket } of receivers) this.#writer.sids.set(socket.id, socket.rooms as Set<Room>)
-    return this.#writer
+  /** Sends an event. With `onAck`, it returns the id under which the sockets wait for their acknowledgements. */
+  #write(
+    receivers: Iterable<Pick<Local, 'socket'>>,
+    event: Entry<'event'>,
+    offset: string,
+    onAck?: (response: unknown) => void,
+  ): number | undefined {
+    const id = onAck ? this.nsp._ids++ : event.packet.id
+    let packet: Packet | undefined
+    let send: Owed | undefined
+    for (const { socket } of receivers) {
+      packet ??= { ...this.#toPacket(event, offset), id }
+      send ??= this.#shared.writer.prepare(this.nsp.name, packet, event.opts.flags)
+      if (onAck && id !== undefined) socket.acks.set(id, onAck)
+      socket.notifyOutgoingListeners(packet)
+      send(socket)
+    }
+    return id
   }
 
-  /** A client takes the last argument of any event for its offset if that is a text. So volatile events get one, too. */
-  #packetOf({ data: { packet, requestId } }: Broadcast, offset: string): Packet {
-    const { id, data = [] } = packet as Packet
-    const hasOffset = this.#shared.history && id === undefined && requestId === undefined
-    return { ...(packet as Packet), data: hasOffset ? [...data, offset] : data }
+  /** A client takes the last argument of any event for its offset if that is a text. So such a volatile event needs one, too. */
+  #toPacket({ packet, opts, request }: Entry<'event'>, offset: string): Packet {
+    const data = this.#shared.writer.unpack(packet.data)
+    const isPlain = this.#shared.history && packet.id === undefined && request === undefined
+    const hasOffset = isPlain && (!opts.flags.volatile || typeof data.at(-1) === 'string')
+    return { type: packet.type, data: hasOffset ? [...data, offset] : data }
   }
 
-  #connected(socket: Socket): void {
-    const local: Local = { socket, send: socket.packet.bind(socket), owed: new Set() }
-    const replay = this.#restored.get(socket.id)
-    this.#restored.delete(socket.id)
-    socket.conn.off('flush', joinWrites).on('flush', joinWrites)
-    if (replay && !this.#catchUp(local, replay)) return
-    socket.packet = (packet, flags) => this.#sendInOrder(local, packet, flags)
-    this.#locals.set(socket.id, local)
-    this.#byPid.set(socket.pid, local)
-    this.#change(local)
+  /** Sends an event of a replay. Without an event, it sends only the offset. */
+  #sendOffset(socket: Socket, offset: string, event?: Entry<'event'>): void {
+    const packet = event ? this.#toPacket(event, offset) : { type: packetTypes.event, data: [offsetEvent, offset] }
+    this.#shared.writer.prepare(this.nsp.name, packet)(socket)
   }
 
-  /** Sends the missed events. If the session has changed while middlewares ran, the client has to try again. */
+  /**
+   * Asks the servers that may have the session to close its socket and to write its latest data. When they have
+   * replied or are dead, this server has read all that the client has, and all that is known about its session.
+   */
+  async #claim(pid: string, offset: string): Promise<Replay | undefined> {
+    const { log, peers, history, sessions } = this.#shared
+    const key = sessionKey({ nsp: this.nsp.name, pid })
+    const { id, expect, outcome } = peers.open(timeouts.claimMs)
+    let isStored = false
+    this.#append({ type: 'claim', pid, request: id }, (entry) => {
+      isStored = entry !== undefined
+      expect(history?.findTrail(key)?.holders ?? [])
+      if (entry) this.receive(entry, offset)
+      sessions?.handOver(key)
+    })
+    const { error } = await outcome
+    if (error || !isStored) return undefined
+    await log.drain()
+    // A client that has given up and tried again meanwhile belongs to its later attempt.
+    return history?.findTrail(key)?.claim === id ? history.replay(key, offset) : undefined
+  }
+
+  /** With `cleanupEmptyChildNamespaces`, Socket.IO would close this namespace although a client is on its way in. */
+  #deferCleanup(): void {
+    const { nsp } = this
+    const removeAndCleanUp = nsp._remove
+    nsp._remove = (socket) => {
+      Object.getPrototypeOf(nsp)._remove.call(nsp, socket)
+      if (this.#claiming + nsp._preConnectSockets.size === 0) removeAndCleanUp.call(nsp, socket)
+    }
+  }
+
+  #connect(socket: Socket): void {
+    const { id: sid, pid } = socket
+    const replay = this.#restored.get(sid)
+    const epoch = Math.max(Date.now(), (replay?.session.epoch ?? 0) + 1)
+    const local: Local = { socket, held: { nsp: this.nsp.name, sid, pid, epoch, source: socket }, owed: new Set() }
+    this.#restored.delete(sid)
+    if (this.#isClosed || (replay && !this.#catchUp(local, replay))) {
+      // The client is not told that it has connected. It tries again, and then finds a live namespace and its new state.
+      socket.packet = () => {}
+      process.nextTick(() => socket.conn.close())
+      return
+    }
+    socket.packet = (packet, flags) => {
+      if (packet.type !== packetTypes.connect) return this.#sendInOrder(local, packet, flags)
+      this.#shared.writer.prepare(this.nsp.name, packet)(socket)
+      for (const { offset, event } of replay?.missed.splice(0) ?? []) this.#sendOffset(socket, offset, event)
+    }
+    this.#shared.writer.watch(socket.conn)
+    this.#shared.sessions?.hold(local.held)
+    this.#locals.set(sid, local)
+    this.#byPid.set(pid, local)
+  }
+
+  /** Adds the events that came while middlewares ran. Returns false if the session has changed meanwhile. */
   #catchUp(local: Local, replay: Replay): boolean {
     const stateOf = ({ claims, rooms }: Replay): string => JSON.stringify([claims, ...rooms])
     const before = stateOf(replay)
     replay.advance()
-    if (replay.hasEnded || stateOf(replay) !== before) {
-      local.socket.conn.close()
-      return false
-    }
-    for (const data of replay.missed) local.send({ type: packetTypes.event, data })
+    if (replay.hasEnded || stateOf(replay) !== before) return false
     for (const [owed, { target, receivers }] of this.#emits) {
       if (!isTarget(target, replay.rooms)) continue
       receivers.add(local)
@@ -340,73 +393,74 @@ export class CarillonAdapter extends ClusterAdapterWithHeartbeat {
 
   /** An acknowledgement also waits until a join is stored. Otherwise the client could recover without that room. */
   #sendInOrder(local: Local, packet: Packet, flags?: BroadcastFlags): void {
-    if (packet.type === packetTypes.disconnect) this.#sendOwed(local)
+    const { log, writer } = this.#shared
+    if (packet.type === packetTypes.disconnect) sendOwed(local)
     else this.#storeChanged()
-    if (local.owed.size === 0) return void local.send(packet, flags)
-    const text = encode(packet)
-    const owed: Owed = ({ send }) => send(decode(JSON.parse(text)), flags)
-    local.owed.add(owed)
-    this.#shared.log.afterPending(() => local.owed.delete(owed) && owed(local))
-  }
-
-  #sendOwed(local: Local): void {
-    for (const owed of local.owed) owed(local)
-    local.owed.clear()
+    const send = writer.prepare(this.nsp.name, packet, flags)
+    if (local.owed.size === 0) return void send(local.socket)
+    local.owed.add(send)
+    log.afterPending(() => local.owed.delete(send) && send(local.socket))
   }
 
   /** The changes of one moment share an entry. */
   #change(local: Local | undefined): void {
-    if (!local || !this.#shared.history) return
+    if (!local || !this.#shared.sessions) return
     if (this.#changed.size === 0) queueMicrotask(() => this.#storeChanged())
     this.#changed.add(local)
   }
 
+  /** Writes the changed sessions, and gives each client the offset of its entry. */
   #storeChanged(): void {
-    for (const local of this.#changed) this.#store(local, 'open')
-  }
-
-  /** Writes the session, and gives the client the offset of that entry. */
-  #store(local: Local, state: SessionEntry['state']): void {
-    const { socket, owed } = local
-    const { id: sid, pid, rooms, data } = socket
-    const entry = { type: 'session', uid: this.uid, nsp: this.#name, state, sid, pid, rooms: [...rooms], data } as const
-    const mark: Owed = () => {}
-    this.#changed.delete(local)
-    owed.add(mark)
-    clearTimeout(local.timer)
-    local.timer = setTimeout(() => this.#change(local), historyLimits.refreshMs).unref()
-    this.#shared.log.append(this.#encodeSession(entry), (_, offset = noOffset) => {
-      if (owed.delete(mark)) local.send({ type: packetTypes.event, data: [offsetEvent, offset] })
-    })
-  }
-
-  /** A session whose data cannot be written must not return with older data. */
-  #encodeSession(entry: SessionEntry): string {
-    try {
-      return encode(entry)
-    } catch (cause) {
-      this.#shared.onError(
-        new TypeError('socket.data or a room cannot be written as JSON, so the client cannot recover', { cause }),
-      )
-      return encode({ ...entry, state: 'ended', rooms: [], data: undefined })
+    for (const local of this.#changed) {
+      const { socket, held, owed } = local
+      const mark: Owed = () => {}
+      this.#changed.delete(local)
+      owed.add(mark)
+      clearTimeout(local.timer)
+      local.timer = setTimeout(() => this.#change(local), historyLimits.refreshMs).unref()
+      this.#shared.sessions?.write(held, 'open', [...socket.rooms], (_, offset = noOffset) => {
+        if (owed.delete(mark)) this.#sendOffset(socket, offset)
+      })
     }
   }
 
-  /** Closes the connection without writing the session. The client connects again, if it is still there. */
+  /** Closes the connection, and drops what its client is owed. The client connects again, if it is still there. */
   #release(local: Local, offset?: string): void {
-    if (offset !== undefined && this.#shared.history)
-      local.send({ type: packetTypes.event, data: [offsetEvent, offset] })
-    this.#remove(local)
+    if (offset !== undefined && this.#shared.history) this.#sendOffset(local.socket, offset)
+    local.owed.clear()
     // A dead connection would close only after its time limit.
     local.socket._onclose('transport close')
     local.socket.conn.close()
   }
 
-  #remove(local: Local): void {
+  #disconnect(local: Local): void {
+    const { socket, held, mayReturn } = local
+    this.#storeChanged()
     clearTimeout(local.timer)
-    local.owed.clear()
-    this.#changed.delete(local)
-    this.#locals.delete(local.socket.id)
-    this.#byPid.delete(local.socket.pid)
+    this.#locals.delete(socket.id)
+    this.#byPid.delete(socket.pid)
+    // Events that leave early have no offset, which would keep a client from recovering.
+    if (mayReturn) this.#leaving.set(local, new Set(socket.rooms))
+    else sendOwed(local)
+    this.#shared.sessions?.write(held, mayReturn ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))
   }
+}
+
+const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): Target => ({
+  rooms: [...rooms],
+  except: [...except],
+  flags,
+})
+
+/** Returns what `fetchSockets` tells other servers about a socket. The store of express-session has circular references. */
+const describe = ({ socket: { id, handshake, rooms, data } }: Local): object => ({
+  id,
+  handshake: { ...handshake, sessionStore: undefined },
+  rooms: [...rooms],
+  data,
+})
+
+const sendOwed = ({ socket, owed }: Local): void => {
+  for (const send of owed) send(socket)
+  owed.clear()
 }

@@ -1,10 +1,11 @@
 import { randomBytes } from 'node:crypto'
-import type { BroadcastFlags, ClusterMessage, ClusterResponse, Room } from 'socket.io-adapter'
+import type { BroadcastFlags, Room } from 'socket.io-adapter'
 
 /** A packet of Socket.IO. An event has its name and arguments in `data`, and an `id` if it wants an acknowledgement. */
 export interface Packet {
   readonly type: number
   readonly data?: readonly unknown[]
+  readonly nsp?: string
   id?: number | undefined
 }
 
@@ -15,30 +16,40 @@ export interface Target {
   readonly flags: BroadcastFlags
 }
 
-/** The server that wrote an entry, and its namespace. */
-interface Source {
-  readonly uid: string
-  readonly nsp: string
-}
-
-/** The state of a socket from this position on. `closed`: it may return. `ended`: it has left or was disconnected. */
-export interface SessionEntry extends Source {
+/**
+ * A record of one session. `open` has the rooms of its socket from this position on, and `changed` only newer data.
+ * After `closed` the client may return. After `ended` it has left, was disconnected, or has missed something.
+ */
+export interface SessionFields {
   readonly type: 'session'
-  readonly state: 'open' | 'closed' | 'ended'
+  readonly state: 'open' | 'changed' | 'closed' | 'ended'
   readonly sid: string
   readonly pid: string
-  readonly rooms: readonly Room[]
-  readonly data: unknown
+  /** Rises with each recovery, so that late records of the client's former server can be ignored. */
+  readonly epoch: number
+  readonly rooms?: readonly Room[] | undefined
+  readonly data?: unknown
 }
 
-/** The client of this session has returned to the server `uid`. */
-interface ClaimEntry extends Source {
-  readonly type: 'claim'
-  readonly pid: string
-}
+/** An entry with a `request` id expects a `reply` from the other servers. */
+export type Fields =
+  | { readonly type: 'event'; readonly opts: Target; readonly packet: Packet; readonly request?: string | undefined }
+  | { readonly type: 'join' | 'leave'; readonly opts: Target; readonly rooms: Room[] }
+  | { readonly type: 'disconnect'; readonly opts: Target; readonly close: boolean }
+  | { readonly type: 'fetch'; readonly opts: Target; readonly request: string }
+  | { readonly type: 'serverEvent'; readonly args: unknown[]; readonly request?: string | undefined }
+  /** `values` complete the reply of a server. The acknowledgements of its clients follow later, each as an `ack`. */
+  | { readonly type: 'reply'; readonly to: string; readonly values?: unknown[]; readonly ack?: readonly unknown[] }
+  /** The client of this session has returned to the server that writes the claim. */
+  | { readonly type: 'claim'; readonly pid: string; readonly request: string }
+  | { readonly type: 'heartbeat' | 'goodbye' }
+  | SessionFields
 
-/** What the servers write into their common log. */
-export type Entry = ClusterMessage | ClusterResponse | SessionEntry | ClaimEntry
+/** What the servers write into their common log. `uid` names the server, and `nsp` the namespace. */
+export type Entry<Type = Fields['type']> = Fields & { readonly type: Type; readonly uid: string; readonly nsp: string }
+
+/** A session belongs to one namespace, whatever a returning client says. */
+export const sessionKey = ({ nsp, pid }: { readonly nsp: string; readonly pid: string }): string => `${pid} ${nsp}`
 
 /** The event that a client gets for each entry of its session. It only carries the offset. */
 export const offsetEvent = 'carillon:offset'
@@ -55,14 +66,14 @@ const bytesOf = (value: unknown): Buffer | undefined => {
 
 /**
  * Returns an object as JSON. If it holds bytes, they become base64 after a random marker, which no other text can
- * imitate. The result is then a list of the marker and the JSON.
+ * imitate. The result is then a list of the marker and the JSON. With a fixed marker, results can be compared.
  */
-export const encode = (object: object): string => {
+export const encode = (object: object, createMarker = randomId): string => {
   let marker: string | undefined
   const json = JSON.stringify(object, function (this: { readonly [name: string]: unknown }, name, value) {
     const bytes = typeof value === 'object' ? bytesOf(this[name]) : undefined
     if (!bytes) return value
-    marker ??= randomId()
+    marker ??= createMarker()
     return marker + bytes.toString('base64')
   })
   return marker === undefined ? json : JSON.stringify([marker, json])

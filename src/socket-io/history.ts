@@ -1,5 +1,5 @@
-import { MessageType, type Room } from 'socket.io-adapter'
-import { type Entry, isTarget, offsetEvent, type Packet, type SessionEntry } from './entry.js'
+import type { Room } from 'socket.io-adapter'
+import { type Entry, isTarget, sessionKey } from './entry.js'
 import { type Batch, entriesOf, offsetOf } from './log.js'
 
 export const historyLimits = {
@@ -14,8 +14,8 @@ interface Kept {
   readonly batch: Batch
   /** Counts the batches that this server has read. */
   readonly number: number
-  /** The sessions that have a position in it. */
-  readonly pids: string[]
+  /** The keys of the sessions that have a position in it. */
+  readonly sessions: string[]
   /** Set by the first replay. Until then only the text is kept, which costs the garbage collector much less. */
   entries?: readonly Entry[]
   next?: Kept
@@ -36,15 +36,16 @@ const isAfter = (kept: Kept, index: number, other: Position): boolean =>
 
 /** Follows one session through the log, and collects the events that its client has missed. */
 export class Replay {
-  /** Each event is a list of its name, its arguments and its offset. */
-  readonly missed: unknown[][] = []
-  session: SessionEntry
+  /** The offsets that the client has missed, each with its event. A record of the session has no event. */
+  readonly missed: { readonly offset: string; readonly event: Entry<'event'> | undefined }[] = []
+  session: Entry<'session'>
   rooms: Set<Room>
   /** How often the client has returned to a server since the start of the replay. */
   claims = 0
   /** When a server noticed that the client had gone, in calendar milliseconds. */
   closedAt = Number.POSITIVE_INFINITY
   hasEnded = false
+  /** The server whose local events are meant for the client. */
   #owner: string
   #kept: Kept
   #index: number
@@ -56,7 +57,7 @@ export class Replay {
   ) {
     this.#kept = start.kept
     this.#index = start.index
-    this.session = entriesIn(start.kept)[start.index] as SessionEntry
+    this.session = entriesIn(start.kept)[start.index] as Entry<'session'>
     this.rooms = new Set(this.session.rooms)
     this.#owner = this.session.uid
   }
@@ -77,7 +78,7 @@ export class Replay {
 
   #take(entry: Entry): void {
     switch (entry.type) {
-      case MessageType.BROADCAST:
+      case 'event':
         if (isAfter(this.#kept, this.#index, this.offset)) this.#takeEvent(entry)
         break
       case 'session':
@@ -89,44 +90,50 @@ export class Replay {
         this.claims++
         break
       // These calls also apply to a client that is away.
-      case MessageType.SOCKETS_JOIN:
-      case MessageType.SOCKETS_LEAVE:
-        if (!isTarget(entry.data.opts, this.rooms)) break
-        for (const room of entry.data.rooms)
-          this.rooms[entry.type === MessageType.SOCKETS_JOIN ? 'add' : 'delete'](room)
+      case 'join':
+      case 'leave':
+        if (!isTarget(entry.opts, this.rooms)) break
+        for (const room of entry.rooms) this.rooms[entry.type === 'join' ? 'add' : 'delete'](room)
         break
-      case MessageType.DISCONNECT_SOCKETS:
-        this.hasEnded ||= isTarget(entry.data.opts, this.rooms)
+      case 'disconnect':
+        this.hasEnded ||= isTarget(entry.opts, this.rooms)
         break
       default:
     }
   }
 
-  #takeEvent({ uid, data: { opts, packet, requestId } }: Extract<Entry, { type: MessageType.BROADCAST }>): void {
-    const { id, data = [] } = packet as Packet
-    const isReplayed = id === undefined && requestId === undefined && !opts.flags.volatile
-    if (isReplayed && (!opts.flags.local || uid === this.#owner) && isTarget(opts, this.rooms)) this.#miss(data)
+  #takeEvent(event: Entry<'event'>): void {
+    const { uid, opts, packet, request } = event
+    const isReplayed = packet.id === undefined && request === undefined && !opts.flags.volatile
+    if (isReplayed && (!opts.flags.local || uid === this.#owner) && isTarget(opts, this.rooms)) this.#miss(event)
   }
 
-  #miss(event: readonly unknown[]): void {
-    this.missed.push([...event, offsetOf(this.#kept.batch, this.#index)])
+  #miss(event?: Entry<'event'>): void {
+    this.missed.push({ offset: offsetOf(this.#kept.batch, this.#index), event })
   }
 
-  /** A server may write about a session before it has read the claim of another. Only an end counts then. */
-  #takeSession(entry: SessionEntry): void {
+  /** A former server may still write about a session, if it was wrongly taken for dead. Only an end counts then. */
+  #takeSession(entry: Entry<'session'>): void {
     this.hasEnded ||= entry.state === 'ended'
-    if (entry.uid !== this.#owner) return
+    if (entry.epoch < this.session.epoch) return
     this.session = entry
+    if (entry.state === 'closed') this.closedAt = this.#kept.batch.at
+    if (entry.state !== 'open') return
+    this.closedAt = Number.POSITIVE_INFINITY
     this.rooms = new Set(entry.rooms)
-    if (isAfter(this.#kept, this.#index, this.offset)) this.#miss([offsetEvent])
-    this.closedAt = entry.state === 'closed' ? this.#kept.batch.at : Number.POSITIVE_INFINITY
+    if (isAfter(this.#kept, this.#index, this.offset)) this.#miss()
   }
 }
 
-/** The entries of a session, and the server that has claimed it last. */
+/** What a server knows about one session without reading its entries again. */
 interface Trail {
+  /** Where the session was written with its rooms. A replay starts at one of these. */
   readonly positions: Position[]
-  owner?: string
+  epoch: number
+  /** The server of that epoch, and those that have claimed the session since. Any of them may have its socket. */
+  holders: string[]
+  /** The request id of the latest claim. */
+  claim?: string
 }
 
 /** The recent batches of all servers. Each server keeps its own copy, so a returning client costs the bus no read. */
@@ -141,7 +148,7 @@ export class History {
   constructor(private readonly awayMs: number) {}
 
   add(batch: Batch, entries: readonly Entry[]): void {
-    const kept = { batch, number: (this.#newest?.number ?? 0) + 1, pids: [] }
+    const kept = { batch, number: (this.#newest?.number ?? 0) + 1, sessions: [] }
     if (this.#newest) this.#newest.next = kept
     this.#newest = kept
     this.#oldest ??= kept
@@ -158,26 +165,35 @@ export class History {
   }
 
   /** Returns the replay up to now. Returns nothing if the offset is unknown, or if the session cannot go on from there. */
-  replay(nsp: string, pid: string, offset: string): Replay | undefined {
+  replay(session: string, offset: string): Replay | undefined {
     const [key = '', digits] = offset.split('.')
     const [kept, index] = [this.#byKey.get(key), Number(digits)]
     if (!kept || !entriesIn(kept)[index]) return undefined
     const from = { kept, index }
-    const start = this.#trails.get(pid)?.positions.findLast((each) => !isAfter(each.kept, each.index, from))
-    const replay = start && new Replay(start, from)
-    if (replay?.session.nsp !== nsp) return undefined
+    const start = this.#trails.get(session)?.positions.findLast((each) => !isAfter(each.kept, each.index, from))
+    if (!start) return undefined
+    const replay = new Replay(start, from)
     replay.advance()
     return replay.hasEnded || Date.now() - replay.closedAt > this.awayMs ? undefined : replay
   }
 
+  findTrail(key: string): Readonly<Trail> | undefined {
+    return this.#trails.get(key)
+  }
+
   #note(entry: Entry, position: Position): void {
-    if (entry.type !== 'session' && entry.type !== 'claim') return
-    const trail = this.#trails.get(entry.pid)
-    if (entry.type === 'claim') Object.assign(trail ?? {}, { owner: entry.uid })
-    else if (entry.uid === (trail?.owner ?? entry.uid) || entry.state === 'ended') {
-      if (trail) trail.positions.push(position)
-      else this.#trails.set(entry.pid, { positions: [position] })
-      position.kept.pids.push(entry.pid)
+    if (entry.type !== 'claim' && !(entry.type === 'session' && entry.state === 'open')) return
+    const key = sessionKey(entry)
+    const trail = this.#trails.get(key) ?? { positions: [], epoch: 0, holders: [entry.uid] }
+    if (entry.type === 'claim') {
+      trail.holders = [...trail.holders.filter((uid) => uid !== entry.uid), entry.uid]
+      trail.claim = entry.request
+    } else if (entry.epoch >= trail.epoch) {
+      trail.epoch = entry.epoch
+      trail.holders = trail.holders.slice(Math.max(0, trail.holders.indexOf(entry.uid)))
+      trail.positions.push(position)
+      position.kept.sessions.push(key)
+      this.#trails.set(key, trail)
     }
   }
 
@@ -185,10 +201,10 @@ export class History {
     this.#oldest = kept.next
     this.#size -= kept.batch.text.length
     this.#byKey.delete(kept.batch.key)
-    for (const pid of kept.pids) {
-      const positions = this.#trails.get(pid)?.positions
+    for (const key of kept.sessions) {
+      const positions = this.#trails.get(key)?.positions
       positions?.shift()
-      if (positions?.length === 0) this.#trails.delete(pid)
+      if (positions?.length === 0) this.#trails.delete(key)
     }
   }
 }

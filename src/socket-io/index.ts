@@ -1,9 +1,14 @@
-import { type Adapter, MessageType } from 'socket.io-adapter'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import type { Adapter } from 'socket.io-adapter'
 import type { Bus } from '../client/public.js'
 import type { Node } from '../node/embedded.js'
-import { CarillonAdapter, type Namespace, type Shared } from './adapter.js'
+import { CarillonAdapter, type Shared } from './adapter.js'
+import { type Entry, sessionKey } from './entry.js'
 import { History } from './history.js'
 import { Log } from './log.js'
+import { Peers } from './peers.js'
+import { Sessions } from './sessions.js'
+import { type Namespace, Writer } from './writer.js'
 
 export interface AdapterOptions {
   /** The channel of all servers of one application. Default: `socket.io`. */
@@ -17,55 +22,97 @@ export interface AdapterOptions {
 /** A node also tells when the node of another server has left. */
 type AnyBus = Bus & Partial<Pick<Node, 'name' | 'on' | 'off'>>
 
+/** How long `io.close()` waits for a bus that does not respond. */
+const closeMs = 5000
+
 /** One server of Socket.IO. Its namespaces share one subscription, from the first one until the last one closes. */
 class Server implements Shared {
   readonly log: Log
+  readonly peers: Peers
+  readonly writer: Writer
   readonly history: History | undefined
-  readonly onError: Shared['onError']
+  readonly sessions: Sessions | undefined
   readonly adapters = new Map<string, CarillonAdapter>()
-  /** The embedded node of each server that has one. */
-  readonly #nodes = new Map<string, string>()
+  /** Closed adapters whose last sockets may still be owed events, and so need the earlier events of other servers. */
+  readonly #draining = new Set<CarillonAdapter>()
+  #closing: Promise<void> | undefined
 
   constructor(
     private readonly bus: AnyBus,
     { channel = 'socket.io', batchMs = 10, onError = (error) => console.error('carillon:', error) }: AdapterOptions,
-    awayMs: number | undefined,
+    io: Namespace['server'],
   ) {
-    this.onError = onError
-    this.history = awayMs === undefined ? undefined : new History(awayMs)
+    const awayMs = io._opts.connectionStateRecovery?.maxDisconnectionDuration
     this.log = new Log(
       bus,
       { channel, batchMs, awayMs: awayMs ?? 0 },
       {
-        batch: (batch, entries) => {
-          if (batch.node !== undefined) this.#nodes.set(batch.uid, batch.node)
+        batch: (batch, entries, isLive) => {
+          this.peers.read(batch, entries, isLive)
           this.history?.add(batch, entries)
         },
-        entry: (entry, offset) => this.adapters.get(entry.nsp)?.receive(entry, offset),
+        entry: (entry, offset) => this.#receive(entry, offset),
         gap: () => this.history?.clear(),
         lost: () => {
+          this.sessions?.spoilAll()
           for (const adapter of this.adapters.values()) adapter.releaseAll()
         },
         error: onError,
       },
     )
+    this.peers = new Peers(this.log)
+    this.writer = new Writer(io)
+    this.history = awayMs === undefined ? undefined : new History(awayMs)
+    this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
     bus.on?.('memberLeft', this.#memberLeft)
-  }
-
-  /** Without this, requests such as `fetchSockets` would wait for a dead server until its heartbeats are overdue. */
-  readonly #memberLeft = (name: string): void => {
-    for (const [uid, node] of this.#nodes) {
-      if (node !== name) continue
-      this.#nodes.delete(uid)
-      for (const [nsp, adapter] of this.adapters) adapter.onMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp })
-    }
+    bus.on?.('memberJoined', this.peers.beat)
   }
 
   async closed(adapter: CarillonAdapter): Promise<void> {
     if (this.adapters.get(adapter.nsp.name) === adapter) this.adapters.delete(adapter.nsp.name)
-    await new Promise<void>((resolve) => this.log.afterPending(resolve))
+    this.#draining.add(adapter)
+    this.log.afterPending(() => this.#draining.delete(adapter))
     if (this.adapters.size > 0) return
+    this.#closing ??= this.#close()
+    await this.#closing
+  }
+
+  /** Without this, requests such as `fetchSockets` would wait for a dead server until its heartbeats are overdue. */
+  readonly #memberLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
+
+  #receive(entry: Entry, offset: string): void {
+    const adapter = this.adapters.get(entry.nsp)
+    if (entry.type === 'reply') return void this.peers.takeReply(entry)
+    const to = 'request' in entry ? entry.request : undefined
+    try {
+      if (!to && 'opts' in entry)
+        for (const old of this.#draining) if (old.nsp.name === entry.nsp) old.receive(entry, offset)
+      adapter?.receive(entry, offset)
+    } finally {
+      // A listener for `disconnect` that throws must not keep a returning client waiting.
+      const mustReply = entry.type === 'claim' ? this.#handOver(sessionKey(entry)) : !adapter
+      if (to && mustReply) this.log.append(entry.nsp, { type: 'reply', to })
+    }
+  }
+
+  /** Returns true if the server that claims this session waits for this one. */
+  #handOver(key: string): boolean {
+    return Boolean(this.sessions?.handOver(key) || this.history?.findTrail(key)?.holders.includes(this.log.uid))
+  }
+
+  async #close(): Promise<void> {
+    const store = async (): Promise<void> => {
+      // Listeners for `disconnect` may still emit, ask other servers, or change the data of their sockets.
+      await this.log.drain()
+      this.sessions?.handOverAll()
+      this.peers.close()
+      await this.log.drain()
+    }
+    await Promise.race([store(), sleep(closeMs, undefined, { ref: false })])
+    // Engine.IO discards what it has not written yet.
+    await nextTurn()
     this.bus.off?.('memberLeft', this.#memberLeft)
+    this.bus.off?.('memberJoined', this.peers.beat)
     await this.log.close()
   }
 }
@@ -86,9 +133,8 @@ export const createAdapter = <Channels extends object>(
   // Socket.IO calls this with `new`, which an arrow function does not allow.
   return function adapterFor(namespace) {
     const nsp = namespace as Namespace
-    const awayMs = nsp.server._opts.connectionStateRecovery?.maxDisconnectionDuration
     const known = servers.get(nsp.server)
-    const server = known?.adapters.size ? known : new Server(bus as unknown as AnyBus, options, awayMs)
+    const server = known?.adapters.size ? known : new Server(bus as unknown as AnyBus, options, nsp.server)
     const adapter = new CarillonAdapter(nsp, server)
     servers.set(nsp.server, server)
     server.adapters.set(nsp.name, adapter)

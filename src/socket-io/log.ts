@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bus, Event, Subscription } from '../client/public.js'
-import { decode, type Entry, randomId } from './entry.js'
+import { decode, type Entry, encode, type Fields, randomId } from './entry.js'
 
 /** A message on the channel: the entries that one server wrote in one moment, or a part of their text. */
 interface Part {
@@ -37,8 +37,8 @@ interface LogOptions {
 }
 
 export interface LogListener {
-  /** Gets every batch, also those from before the start, ahead of its entries. */
-  batch(batch: Batch, entries: readonly Entry[]): void
+  /** Gets every batch ahead of its entries. `isLive` is false for those from before the start. */
+  batch(batch: Batch, entries: readonly Entry[], isLive: boolean): void
   /** Gets the new entries of other servers. */
   entry(entry: Entry, offset: string): void
   /** The next batch does not follow the previous one. */
@@ -53,10 +53,18 @@ export const logLimits = {
   partSize: 2 ** 17,
   /** A server that was silent for this long no longer counts in keys. Running servers write every 5 s. */
   activeMs: 60_000,
+  /** The pause after the bus has refused a publish or the subscription. */
+  retryMs: 1000,
+  /** Clients wait through such a refusal for this long. Then they are told that they have missed events. */
+  refusedMs: 30_000,
 }
 
 /** Sums of tags below this are exact. */
 const tagsMax = 2 ** 48 - 1
+
+/** A refusal may pass, as when a reload of the nodes has lacked a key. One that is about the request itself does not. */
+const mayPass = (error: unknown): boolean =>
+  Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)
 
 export const entriesOf = ({ text }: Batch): readonly Entry[] => (JSON.parse(text) as Entry[]).map(decode)
 
@@ -66,10 +74,11 @@ export const offsetOf = ({ key }: Batch, index: number): string => `${key}.${ind
  * The entries of all servers on one channel, in the order of the bus.
  * 1. One batch of this server is on its way at a time. Entries that are written meanwhile form the next one.
  * 2. It begins a few minutes in the past. Entries before its own first batch are history, and have no effect.
+ * 3. It outlasts refusals: only closing the log or the bus ends it.
  */
 export class Log {
   readonly uid = randomId()
-  readonly #subscription: Subscription<unknown>
+  #subscription: Subscription<unknown> | undefined
   /** Own entries that have not returned, by their number. */
   readonly #pending = new Map<number, Returned>()
   /** The parts so far of the latest batch of each server. */
@@ -87,25 +96,22 @@ export class Log {
     private readonly options: LogOptions,
     private readonly listener: LogListener,
   ) {
-    // A session is written once a minute, and the keys of its offsets depend on the minute before that.
-    const terms = {
-      from: `last:${Math.ceil((options.awayMs + 2 * logLimits.activeMs) / 1000)}s`,
-      onError: listener.error,
-    }
-    this.#subscription = bus.subscribe<Part>(options.channel, (event) => this.#receive(event), terms)
-    const ended = (): void => {
-      this.#hasEnded = true
-      this.#lose()
-    }
-    this.#subscription.done.then(ended, ended)
+    void this.#read()
+      .catch(listener.error)
+      .finally(() => {
+        this.#hasEnded = true
+        this.#lose()
+      })
   }
 
-  /** Takes a result of `encode`. */
-  append(text: string, returned: Returned = () => {}): void {
+  /** Returns the text of the entry. Throws if it cannot be written as JSON. */
+  append(nsp: string, fields: Fields, returned: Returned = () => {}): string {
+    const text = encode({ uid: this.uid, nsp, ...fields })
     this.#unsent.push(text)
     this.#pending.set(this.#written++, returned)
     if (!this.#isSending) setImmediate(() => void this.#send())
     this.#isSending = true
+    return text
   }
 
   /** Calls back when all own entries so far have returned, or may be lost. */
@@ -119,8 +125,37 @@ export class Log {
       })
   }
 
-  close(): Promise<void> {
-    return this.#subscription.close()
+  /** Resolves when all own entries so far have returned, or may be lost. */
+  drain(): Promise<void> {
+    return new Promise((resolve) => this.afterPending(resolve))
+  }
+
+  async close(): Promise<void> {
+    this.#hasEnded = true
+    await this.#subscription?.close()
+  }
+
+  /** Subscribes again after each error, from where the last subscription ended. */
+  async #read(): Promise<void> {
+    // A session is written once a minute, and the keys of its offsets depend on the minute before that.
+    let from = `last:${Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)}s`
+    let refusedAt = Number.POSITIVE_INFINITY
+    while (!this.#hasEnded) {
+      const terms = { from, onError: this.listener.error }
+      const subscription = this.bus.subscribe<Part>(this.options.channel, (event) => this.#receive(event), terms)
+      this.#subscription = subscription
+      try {
+        await subscription.ready
+        refusedAt = Number.POSITIVE_INFINITY
+        return await subscription.done
+      } catch (error) {
+        if (Object(error).name === 'ClosedError') return
+        from = subscription.cursor
+      }
+      refusedAt = Math.min(refusedAt, performance.now())
+      if (performance.now() - refusedAt > logLimits.refusedMs) this.#lose()
+      await sleep(logLimits.retryMs)
+    }
   }
 
   async #send(): Promise<void> {
@@ -129,16 +164,26 @@ export class Log {
       const text = `[${this.#unsent}]`
       this.#unsent = []
       const pause = this.options.batchMs > 0 && sleep(this.options.batchMs)
-      try {
-        if (this.#hasEnded) this.#lose()
-        else await this.#publish(first, text)
-      } catch (error) {
-        this.listener.error(error)
-        this.#lose()
-      }
+      if (!(await this.#publishPatiently(first, text))) this.#lose()
       await pause
     }
     this.#isSending = false
+  }
+
+  /** Returns false if the batch may be lost. A refused batch was not stored whole, so it is safe to repeat. */
+  async #publishPatiently(first: number, text: string): Promise<boolean> {
+    const endMs = performance.now() + logLimits.refusedMs
+    while (!this.#hasEnded) {
+      try {
+        await this.#publish(first, text)
+        return true
+      } catch (error) {
+        this.listener.error(error)
+        if (!mayPass(error) || performance.now() > endMs) break
+      }
+      await sleep(logLimits.retryMs)
+    }
+    return false
   }
 
   #publish(first: number, text: string): Promise<unknown> {
@@ -177,7 +222,7 @@ export class Log {
     // The first own batches may have been in that gap.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
-    this.listener.batch(batch, entries)
+    this.listener.batch(batch, entries, this.#isLive)
     if (this.#isLive) for (const [i, entry] of entries.entries()) this.#pass(entry, offsetOf(batch, i), first + i)
   }
 

@@ -158,6 +158,92 @@ test('a namespace may come and go at run time', async (t) => {
   }
 })
 
+test('the first and the last socket of a namespace find those at other servers', async (t) => {
+  const node = await embed(t)
+  const servers = await startServers(t, [node, node, node], { cleanupEmptyChildNamespaces: true })
+  const found = new Inbox<number>()
+  for (const { io } of servers)
+    io.of(/^\/team-\d$/).on('connection', async (socket) => {
+      socket.on('disconnect', async () => found.put((await socket.nsp.fetchSockets()).length))
+      const answers = socket.nsp.timeout(30_000).emitWithAck('ask')
+      found.put((await socket.nsp.fetchSockets()).length)
+      found.put((await answers).length)
+    })
+  const [ann, bo] = [new Visitor(t, '/team-7'), new Visitor(t, '/team-7')]
+  for (const { client } of [ann, bo]) client.on('ask', (answer) => answer())
+  await ann.visit(servers[0])
+  await found.first(2)
+  await bo.visit(servers[1])
+  await found.first(4)
+  bo.client.disconnect()
+  t.same(await found.first(5), [1, 1, 2, 2, 1])
+})
+
+test('the first request of a new server reaches all others', async (t) => {
+  const node = await embed(t)
+  const first = await startServer(t, node)
+  first.io.on('ask', (answer) => answer('first'))
+  await new Visitor(t).visit(first)
+  const { io } = await startServer(t, node)
+  const [sockets, answers] = await Promise.all([io.fetchSockets(), io.serverSideEmitWithAck('ask')])
+  t.same([sockets.length, answers], [1, ['first']])
+})
+
+test('a listener for connect that is older than the adapter reaches its socket', async (t) => {
+  const server = await startServer(t, await embed(t))
+  const adapter = server.io.adapter()
+  await server.io.sockets.adapter.close()
+  server.io.sockets.prependListener('connect', (socket) => {
+    socket.emit('e', 1)
+    server.io.emit('e', 2)
+  })
+  server.io.adapter(adapter as never)
+  t.same(await (await new Visitor(t).visit(server)).upTo(2), [1, 2])
+})
+
+test('volatile events of one batch reach an idle client, and none pile up for a busy one', async (t) => {
+  const server = await startServer(t, await embed(t))
+  const visitor = await new Visitor(t).visit(server)
+  for (const n of [1, 2, 3]) server.io.volatile.emit('e', n)
+  t.same(await visitor.upTo(3), [1, 2, 3])
+  await server.io.fetchSockets()
+  visitor.socket.conn.transport.writable = false
+  server.io.volatile.emit('e', 4)
+  await server.io.fetchSockets()
+  visitor.socket.conn.transport.writable = true
+  server.io.emit('e', 5)
+  t.same(await visitor.upTo(5), [5])
+})
+
+test('after attachApp, events arrive, and a private one goes to no other client', async (t) => {
+  const node = await embed(t)
+  const [a, b] = await startServers(t, [node, node])
+  // uWebSockets.js is not on npm. What matters is that attachApp changes the prototype of all adapters.
+  const app = { any: () => app, ws: () => app, get: () => app, publish: () => t.fail('an event went to a topic') }
+  const { engine } = a.io
+  a.io.attachApp(app)
+  a.io.engine = engine
+  for (const { io } of [a, b])
+    io.engine.on('connection', ({ transport }) => Object.assign(transport.socket, { subscribe() {}, unsubscribe() {} }))
+  const [ann, bo] = [await new Visitor(t).visit(a), await new Visitor(t).visit(a)]
+  ann.socket.join('user:ann')
+  ann.socket.emit('e', 1)
+  a.io.to('user:ann').emit('e', 2)
+  await a.io.fetchSockets()
+  b.io.to('user:ann').emit('e', 3)
+  b.io.emit('e', 4)
+  t.same([await ann.upTo(4), await bo.upTo(4), a.errors], [[1, 2, 3, 4], [4], []])
+})
+
+test('values that are no JSON are reported where they arise', async (t) => {
+  const node = await embed(t)
+  const [a, b] = await startServers(t, [node, node], { connectionStateRecovery: undefined as never })
+  t.throws(() => a.io.serverSideEmit('tell', 1n), TypeError)
+  ;(await new Visitor(t).visit(b)).socket.data.n = 1n
+  await t.rejects(a.io.timeout(100).fetchSockets(), /timeout/)
+  t.match(await until('an error', () => b.errors[0]), { message: /BigInt/ })
+})
+
 test('a listener that throws is reported, and keeps no event from others', async (t) => {
   const node = await embed(t)
   const [first, second] = await startServers(t, [node, node])
@@ -182,6 +268,16 @@ test('Socket.IO still has the private members that the adapter uses', async (t) 
   t.match(String(prototype.ack), /\.packet\(/, 'and so does an acknowledgement')
   t.equal(server.io._opts.connectionStateRecovery?.maxDisconnectionDuration, 120_000, 'server._opts')
   t.type(Object(socket.conn.transport).socket._socket.cork, 'function', 'the stream below a WebSocket')
+  t.type(inner['acks'], Map, 'socket.acks')
+  for (const [owner, name] of [
+    [socket, 'notifyOutgoingListeners'],
+    [socket.client, 'writeToEngine'],
+    [socket.nsp, '_remove'],
+    [socket.nsp, '_onServerSideEmit'],
+    [socket.nsp.adapter, '_encode'],
+  ] as const)
+    t.type(Object(owner)[name], 'function', name)
+  t.match(socket.nsp, { _ids: Number, _preConnectSockets: Map }, 'the members of a namespace')
   socket._onclose('transport close')
   t.equal(socket.connected, false, 'socket._onclose')
 })

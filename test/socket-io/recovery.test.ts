@@ -1,7 +1,12 @@
+import { createServer, request } from 'node:http'
 import { type Test, test } from 'tap'
+import { connect } from '../../src/client/index.js'
 import type { Bus } from '../../src/index.js'
 import { historyLimits } from '../../src/socket-io/history.js'
-import { embed } from '../support/embedded.js'
+import { logLimits } from '../../src/socket-io/log.js'
+import { peerLimits } from '../../src/socket-io/peers.js'
+import { sessionLimits } from '../../src/socket-io/sessions.js'
+import { embed, serve } from '../support/embedded.js'
 import { until } from '../support/until.js'
 import { type Served, startServer, startServers, Visitor } from './servers.js'
 
@@ -16,10 +21,27 @@ const twoServers = async (t: Test, connectionStateRecovery = {}) => {
 /** Resolves when the other server has read all that this one has written. */
 const settled = (server: Served): Promise<unknown> => server.io.fetchSockets()
 
-const withLimit = (t: Test, limits: Partial<typeof historyLimits>): void => {
-  const before = { ...historyLimits }
-  Object.assign(historyLimits, limits)
-  t.teardown(() => Object.assign(historyLimits, before))
+const withLimit = <Limits extends object>(t: Test, limits: Limits, changed: Partial<Limits>): void => {
+  const before = { ...limits }
+  Object.assign(limits, changed)
+  t.teardown(() => Object.assign(limits, before))
+}
+
+/** Returns a bus whose publishes wait from `hold` until `release`, as those of a blocked or dead server do. */
+const withBrake = (t: Test, bus: Bus) => {
+  let held: Promise<void> | undefined
+  const brake = {
+    bus: {
+      subscribe: bus.subscribe.bind(bus),
+      publish: (channel: string, message: object) => Promise.resolve(held).then(() => bus.publish(channel, message)),
+    } as Bus,
+    hold(): void {
+      held = new Promise((resolve) => Object.assign(brake, { release: resolve }))
+      t.teardown(() => brake.release())
+    },
+    release(): void {},
+  }
+  return brake
 }
 
 test('a new server reads only the minutes in which clients can recover', async (t) => {
@@ -40,6 +62,7 @@ for (const isSilent of [false, true])
       a.io.to('x').emit('e', 1)
       await visitor.upTo(1)
       await visitor.cut(isSilent)
+      old.data.user = 'bo'
       a.io.to('x').emit('e', 2)
       old.emit('e', Buffer.of(3))
       a.io.volatile.emit('e', 'volatile')
@@ -53,9 +76,150 @@ for (const isSilent of [false, true])
       await visitor.visit(servers[where])
       b.io.to('x').emit('e', 5)
       t.same(await visitor.upTo(5), [2, Buffer.of(3), 4, 5])
-      t.match(visitor.socket, { recovered: true, id: old.id, data: { user: 'ann', avatar: Buffer.of(1) } })
+      t.match(visitor.socket, { recovered: true, id: old.id, data: { user: 'bo', avatar: Buffer.of(1) } })
       t.same([visitor.client.recovered, old.connected, (await a.io.fetchSockets()).length], [true, false, 1])
     })
+
+test('a returning client waits for a slow server, which has the logout', async (t) => {
+  const node = await embed(t)
+  const brake = withBrake(t, node)
+  const [a, b] = await startServers(t, [brake.bus, node])
+  a.io.on('connection', (socket) => Object.assign(socket.data, { user: 'ann' }))
+  const visitor = await new Visitor(t).visit(a)
+  const old = visitor.socket
+  brake.hold()
+  old.data.user = null
+  await visitor.cut(true)
+  const returned = visitor.visit(b)
+  await until('the old socket is closed', () => old.disconnected)
+  brake.release()
+  await returned
+  t.match(visitor.socket, { recovered: true, data: { user: null } })
+})
+
+test('a client of a dead server recovers the data of the last check', async (t) => {
+  withLimit(t, sessionLimits, { checkMs: 10 })
+  withLimit(t, peerLimits, { heartbeatMs: 50, silenceMs: 400, checkMs: 20 })
+  const node = await embed(t)
+  const brake = withBrake(t, node)
+  const [a, b] = await startServers(t, [brake.bus, node])
+  const visitor = await new Visitor(t).visit(a)
+  visitor.socket.data.user = 'stored by the check'
+  for await (const { message } of node.subscribe<{ text: string }>('socket.io', { from: 'earliest' }))
+    if (message?.text.includes('stored by the check')) break
+  brake.hold()
+  await visitor.cut(true)
+  await visitor.visit(b)
+  t.match(visitor.socket, { recovered: true, data: { user: 'stored by the check' } })
+
+  // The server was only frozen, and what it writes about the session now is out of date.
+  visitor.socket.data.user = 'newer'
+  brake.release()
+  await settled(a)
+  await visitor.cut()
+  t.match((await visitor.visit(a)).socket, { recovered: true, data: { user: 'newer' } })
+})
+
+for (const skipMiddlewares of [true, false])
+  test(`the only client of a child namespace returns to a live one, ${skipMiddlewares ? 'without' : 'with'} middlewares`, async (t) => {
+    const node = await embed(t)
+    const options = { cleanupEmptyChildNamespaces: true, connectionStateRecovery: { skipMiddlewares } }
+    const [a, b] = await startServers(t, [node, node], options)
+    a.io.of(/^\/team-\d$/).use((_socket, next) => setImmediate(next))
+    const visitor = await new Visitor(t, '/team-7').visit(a)
+    await visitor.cut(true)
+    await visitor.visit(a)
+    a.io.of('/team-7').emit('e', 1)
+    await settled(a)
+    b.io.of('/team-7').emit('e', 2)
+    t.same([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
+    visitor.client.disconnect()
+    await until('no namespace', () => !a.io._nsps.has('/team-7'))
+  })
+
+test('the last events before a close arrive once, in order with those of other servers', async (t) => {
+  const node = await embed(t)
+  const brake = withBrake(t, node)
+  const [a, b] = await startServers(t, [brake.bus, node])
+  const [visitor, witness] = [await new Visitor(t).visit(a), await new Visitor(t).visit(b)]
+  brake.hold()
+  a.io.emit('e', 2)
+  a.io.emit('e', 3)
+  const closed = a.io.close()
+  b.io.emit('e', 1)
+  await witness.upTo(1)
+  brake.release()
+  await Promise.all([closed, until('a disconnect', () => visitor.client.disconnected)])
+  t.same(visitor.got, [1, 2, 3])
+  await visitor.visit(b)
+  b.io.emit('e', 4)
+  t.same([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
+})
+
+test('a socketsLeave that crosses the disconnect of its socket still counts', async (t) => {
+  const node = await embed(t)
+  const brake = withBrake(t, node)
+  const [a, b] = await startServers(t, [brake.bus, node])
+  const visitor = await new Visitor(t).visit(a)
+  visitor.socket.join('staff')
+  await settled(a)
+  brake.hold()
+  await visitor.cut()
+  b.io.socketsLeave('staff')
+  await b.io
+    .timeout(50)
+    .fetchSockets()
+    .catch(() => {})
+  brake.release()
+  t.same([...(await visitor.visit(b)).socket.rooms], [visitor.socket.id])
+})
+
+test('a server outlasts a bus that refuses it for a while', async (t) => {
+  withLimit(t, logLimits, { retryMs: 20 })
+  const node = await embed(t, { listen: '127.0.0.1:0' })
+  let isRefusing = false
+  const proxy = createServer((incoming, response) => {
+    if (isRefusing) return void response.writeHead(401).end()
+    const { method, headers } = incoming
+    const forwarded = request(`${node.url}${incoming.url}`, { method, headers }, (answer) =>
+      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers)),
+    )
+    incoming.pipe(forwarded).on('error', () => response.destroy())
+  })
+  const { host } = await serve(t, proxy)
+  const client = connect({ servers: [`http://${host}`], discover: false, transport: 'poll' })
+  t.teardown(() => client.close())
+  const [a, b] = await startServers(t, [client, node])
+  const visitor = await new Visitor(t).visit(a)
+  const refuse = async (): Promise<void> => {
+    isRefusing = true
+    b.io.emit('e', 'ends the poll')
+    await visitor.upTo('ends the poll')
+    a.errors.length = 0
+    await until('a refusal', () => a.errors.length > 1)
+  }
+
+  await refuse()
+  b.io.emit('e', 1)
+  a.io.emit('e', 2)
+  await until('more refusals', () => a.errors.length > 6)
+  isRefusing = false
+  t.same([await visitor.upTo(2), visitor.client.connected], [[1, 2], true], 'a short refusal loses nothing')
+
+  await refuse()
+  withLimit(t, logLimits, { refusedMs: 0 })
+  await until('a disconnect', () => visitor.client.disconnected)
+  isRefusing = false
+  await until('an answer', () =>
+    a.io
+      .timeout(200)
+      .fetchSockets()
+      .catch(() => false),
+  )
+  await visitor.visit(a)
+  b.io.emit('e', 3)
+  t.same([visitor.client.recovered, await visitor.upTo(3)], [false, [3]], 'after a long one, its clients are told')
+})
 
 test('a replay follows the joins and leaves of the session', async (t) => {
   const { a, b, visitor } = await twoServers(t)
@@ -135,7 +299,7 @@ test('a volatile event does not spoil the offset', async (t) => {
 })
 
 test('a quiet client stays recoverable for longer than the history is kept', async (t) => {
-  withLimit(t, { refreshMs: 100 })
+  withLimit(t, historyLimits, { refreshMs: 100 })
   const { b, visitor } = await twoServers(t, { maxDisconnectionDuration: 2000 })
   const offsets = new Set()
   await until('new offsets', () => offsets.add(visitor.session._lastOffset).size > 22, 30_000)
@@ -185,7 +349,7 @@ const unrecoverable: { readonly [why: string]: Spoil } = {
     await visitor.cut()
   },
   'more events than a server keeps': afterCut(({ t, a }) => {
-    withLimit(t, { size: 10_000 })
+    withLimit(t, historyLimits, { size: 10_000 })
     a.io.to('nobody').emit('e', 'x'.repeat(10_000))
   }),
 }
