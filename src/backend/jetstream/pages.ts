@@ -130,6 +130,7 @@ const pull = (
   new Promise((resolve, reject) => {
     const inbox = nats.transport.createInbox()
     const packets: StreamMessage[] = []
+    let bytesLeft = limits.max_bytes ?? Number.POSITIVE_INFINITY
     const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
     const end = (error?: Error | null): void => {
       clearTimeout(timer)
@@ -143,7 +144,10 @@ const pull = (
         if (error || message.headers?.code) return end(error)
         const delivered = deliveredOf(message.reply)
         if (delivered) packets.push({ ...delivered, batch: decodeBatch(message.data, database) })
-        if (delivered?.pending === 0 || packets.length === limits.batch) end()
+        // NATS 2.9 sends no status if the messages have exactly `max_bytes`, in which it counts subjects and headers.
+        const { subject, reply = '', headers, data } = message
+        bytesLeft -= Buffer.byteLength(`${subject}${reply}${headers ?? ''}`) + data.length
+        if (delivered?.pending === 0 || packets.length === limits.batch || bytesLeft <= 0) end()
       },
     })
     const request = JSON.stringify({ no_wait: true, ...limits })

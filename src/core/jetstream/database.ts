@@ -10,7 +10,7 @@ import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, sto
 import { OwnPublisher } from '../results.js'
 import { History, type SharedState } from './history.js'
 import type { Batch, DatabaseEvent, LogRequest, StreamMessage } from './port.js'
-import { type CommittedMessage, StreamLog } from './stream-log.js'
+import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { outageMs, StreamReader } from './stream-reader.js'
 
 /** After a lease could not be written, new members are refused for this long. Then the next one makes another attempt. */
@@ -39,7 +39,8 @@ export class Database {
   readonly #receivedMs = new WeakMap<Poll, number>()
   /** True once this node has written to the stream. Its leases and lists may replace a deleted stream, but create no first one. */
   #isWritten = false
-  #wasRefusing = false
+  /** Whom it refused at the last tick. Those who wait must poll again whenever that changes. */
+  #refused: 'all' | 'members' | undefined
   /**
    * While no node had the database open, nobody removed the members whose leases ended. So if it has lists when it is
    * opened, their readers wait until this time, which is infinite until the leases are known. Otherwise it is 0.
@@ -162,10 +163,12 @@ export class Database {
       const start = order.before(poll, follow.stream?.first ?? 1)
       // The cursor may come from a stream that another node has just created. A gap is due only after a new check.
       const receivedMs = this.#receivedMs.get(poll) ?? Number.POSITIVE_INFINITY
-      if (order.metNewer && follow.checkedMs < receivedMs) {
+      const isLost = follow.endsBefore(order.lastRead)
+      if ((order.metNewer || isLost) && follow.checkedMs < receivedMs) {
         this.#postpone(poll)
         follow.check()
-      } else if (!start) subscribers.poll(poll)
+      } else if (isLost) this.poll({ ...poll, from: { cursor: lostCursor } })
+      else if (!start) subscribers.poll(poll)
       else if (subscribers.park(poll)) this.history.read(poll, start)
     }
   }
@@ -208,9 +211,9 @@ export class Database {
     this.history.tick()
     this.publishing.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
-    const isRefusing = (this.failure ?? this.leases?.leaseFailure) !== undefined
-    if (isRefusing && !this.#wasRefusing) this.order.deferAll()
-    this.#wasRefusing = isRefusing
+    const refused = this.failure ? 'all' : this.leases?.leaseFailure && 'members'
+    if (refused && refused !== this.#refused) this.order.deferAll()
+    this.#refused = refused
     if (this.#correctedMs === 0 || nowMs < this.#correctedMs) return
     this.#correctedMs = 0
     this.changed()

@@ -33,6 +33,9 @@ export const seqAfter = (place: number): number => Math.floor((place + 1) / plac
 /** Stands for the stream of a database that has none yet. Its cursors continue at the beginning of the first stream. */
 const noStream = makeStreamId(0, 0)
 
+/** A cursor of a stream that is gone. It gives a gap, and then the messages from the oldest one on. */
+export const lostCursor = formatPosition({ time: 1, origins: [makeStreamId(0, 1)], seqs: [1] })
+
 /** A message in the order, and the message whose key it repeats. */
 export interface CommittedMessage {
   readonly entry: Entry
@@ -52,6 +55,8 @@ export class StreamLog {
   origin: OriginLog
   /** True if the cursor that `before` was last given names a newer stream than this one. */
   metNewer = false
+  /** The last stream message that the subscriber with that cursor has read. */
+  lastRead = 0
   #defersAll = false
   /** Age of the message that is being read, by the clocks of the servers and of this node. */
   #ageMs = 0
@@ -140,6 +145,7 @@ export class StreamLog {
   before(poll: Poll, first: number): ReadPosition | undefined {
     this.metNewer = false
     const start = this.store.subscribers.builder.startOf(poll)
+    this.lastRead = start ? Math.floor(this.reached(start) / placesEach) : 0
     if (!start || poll.from === 'now') return undefined
     // A Tryton client shows every message, so one with an id of another log gets no more than the mesh would keep.
     if (start.missed && poll.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs

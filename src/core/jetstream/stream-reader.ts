@@ -71,6 +71,8 @@ export class StreamReader {
   #deletedUpTo = 0
   /** At the last check, this message was in the stream and not read yet. 0 if there was none. */
   #stuckAt = 0
+  /** The last message that this node had read when it sent the latest `open` request. */
+  #readAtOpen = 0
 
   constructor(readonly database: StreamListener) {}
 
@@ -115,8 +117,17 @@ export class StreamReader {
     return this.state === 'loading' || this.state === 'following'
   }
 
+  /**
+   * True if a stream with one replica did not reach this message at its last check, and this node has not read it.
+   * If someone had read it before that check, the server has lost it. A new leader of several replicas may only be late.
+   */
+  endsBefore(seq: number): boolean {
+    return this.stream?.replicas === 1 && seq > Math.max(this.stream.last, this.next - 1)
+  }
+
   /** Opens the stream, even if an earlier request has no answer yet. */
   open(): void {
+    this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
     this.#openingMs = this.#nowMs
     this.#ask({ is: 'open', database: this.database.name, creates: this.creates })
   }
@@ -202,7 +213,9 @@ export class StreamReader {
       this.#openingMs = undefined
       this.#checkAtMs = this.#nowMs + this.#checkMs
       this.reason = ''
-      if (this.stream && this.stream.id !== stream?.id) this.#forget(this.stream)
+      // After a power failure, a single server may lack its newest messages, and gives their numbers to new ones.
+      const hasShrunk = stream?.replicas === 1 && stream.last < this.#readAtOpen
+      if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
       if (stream) this.#follow(stream)
       else this.#awaitStream()
       this.database.changed()

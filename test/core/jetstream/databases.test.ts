@@ -268,3 +268,16 @@ test('subscribers that a proxy routes by database are not evened out', (t) => {
   t.same(weights(), [1, 1])
   t.end()
 })
+
+test('subscribers are refused when their stream fails after that of the leases', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
+  site.pass(2000)
+  site.log.leaderless.add(leaseDatabaseOf('main'))
+  site.pass(2000)
+  site.log.leaderless.add('main')
+  site.pass(outageMs + 1000)
+  t.match([node.refusals.get(member), node.refusals.get(other)], [{ code: 'not_ready' }, { code: 'not_ready' }])
+  t.end()
+})

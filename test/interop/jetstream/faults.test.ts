@@ -2,8 +2,9 @@ import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { deliveredOf } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
-import { toPage } from '../../../src/backend/jetstream/pages.js'
+import { fetchPage, toPage } from '../../../src/backend/jetstream/pages.js'
 import { streamOf } from '../../../src/backend/jetstream/streams.js'
+import { connect as connectClient } from '../../../src/client/index.js'
 import type { Stream, StreamMessage } from '../../../src/core/jetstream/port.js'
 import type { Node } from '../../../src/node/node.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
@@ -145,4 +146,43 @@ test('three nodes begin a database at once on three servers', async (t) => {
     const published = await Promise.all(nodes.map((node) => publishTo(node, `new-${i}`, [{ channel: 'a', text: i }])))
     t.match(published, [{ copies: 2 }, { copies: 2 }, { copies: 2 }])
   }
+})
+
+test('a page ends when its messages have exactly the size that was asked for', async (t) => {
+  const { servers, server, node } = await begin(t)
+  for (const text of [1, 2, 3]) await send(node, text)
+  const connection = await connect({ servers: server.url })
+  t.teardown(() => connection.close())
+  const access = { nats: await loadNats(), connection, manager: await manage(t, servers) }
+  const range = { prefix: 'carillon', database: 'main', from: 1, until: 3, channels: undefined }
+  // NATS counts subjects and headers, too. So this tries every size until a second message fits.
+  for (let bytes = 100, end = 1; end === 1; bytes++) ({ end } = await fetchPage({ ...access, ...range, bytes }))
+  t.pass()
+})
+
+test('subscribers get a gap when a server has lost its newest messages, as in a power failure', async (t) => {
+  const { server, node } = await begin(t)
+  await send(node, 1)
+  await server.end('SIGTERM')
+  const restore = server.backUp()
+  await server.start()
+  await until('it takes messages again', async () => 'ids' in (await send(node, 2, 'k')), 30_000)
+  for (const text of [3, 4, 5]) await send(node, text)
+  const { cursor } = await read(node, 'earliest')
+  const client = connectClient({ servers: [node.url], discover: false })
+  t.teardown(() => client.close())
+  const events: unknown[] = []
+  await client.subscribe('a', (event) => void events.push(event.message?.['n'] ?? 'gap')).ready
+  await server.end()
+  restore()
+  await server.start()
+  await until('the subscriber hears of the loss', () => events.length > 0, 30_000)
+  await client.publish('a', { n: 6 })
+  await until('the subscriber has the new message', () => events.includes(6))
+  t.equal(events[0], 'gap')
+  const later = await startNode(t, { jetstream: server.url, name: 'later' })
+  await ready(later)
+  const page = await read(later, cursor)
+  t.match(page, { gap: 'unknown_origin', texts: { length: 2 } }, 'a node that never had the lost messages')
+  t.match(await read(later, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
 })

@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -81,6 +81,16 @@ export class NatsServer {
   /** Replaces a text in the configuration, for the next start. */
   configure(old: string, text: string): void {
     writeFileSync(this.#config, readFileSync(this.#config, 'utf8').replace(old, text))
+  }
+
+  /** Copies the stored messages, and returns a function that puts the copy back. The server must not be running. */
+  backUp(): () => void {
+    const [store, copy] = [join(this.#folder, 'store'), join(this.#folder, 'copy')]
+    cpSync(store, copy, { recursive: true })
+    return () => {
+      rmSync(store, { recursive: true })
+      cpSync(copy, store, { recursive: true })
+    }
   }
 
   /** Resolves when all threads have stopped. Until then the server may still answer. */
