@@ -111,6 +111,8 @@ export class Leases {
     seat.news = undefined
     if (subscribers.size > 0 || news === 'asked') {
       seat.dueMs = nowMs + leftMs - presenceTimeoutMs * renewedBelow
+      // A new token may carry new `info`, which others should see before the lease is due for renewal.
+      if (news === 'asked' && this.find(database, name)?.ring.at(0)?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(presenceTimeoutMs)
     } else {
       // A close only shortens the lease. A node that has another subscriber of this member then renews it.
