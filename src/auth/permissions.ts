@@ -1,6 +1,7 @@
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
+import { fits } from '../json/fields.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { TokenClaims } from './revoked-tokens.js'
 
@@ -59,6 +60,9 @@ export const checkUserSubject = (claims: Claims): void => {
 
 const quoted = (channel: string): string => JSON.stringify(channel)
 
+/** Maximum size of a subject that each of its messages carries. */
+export const senderBytes = 256
+
 /** What one token or API key permits. */
 export class Permissions implements Identity {
   readonly publish: Patterns
@@ -68,6 +72,7 @@ export class Permissions implements Identity {
   readonly info: unknown
   readonly isAdmin: boolean
   readonly subject: string | undefined
+  readonly isSender: boolean
   readonly payer: string | undefined
 
   /** Throws BusError for invalid claims. */
@@ -79,6 +84,9 @@ export class Permissions implements Identity {
     this.info = claims.info
     this.isAdmin = claims.admin === true
     this.subject = idOf(claims, 'sub')
+    this.isSender = claims.sender === true
+    if (this.isSender && !fits(this.subject ?? '', senderBytes))
+      throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
     // The databases of the token count, and not that of a request. Otherwise one token could have many budgets.
     this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
   }

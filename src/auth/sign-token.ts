@@ -12,6 +12,8 @@ export interface TokenClaims {
   readonly patterns?: boolean
   /** What lists of members show about the user: at most 512 bytes as JSON. */
   readonly info?: object
+  /** Subscribers see `sub` as the `sender` of each message that this token publishes. `sub` is then at most 256 bytes. */
+  readonly sender?: boolean
   /** Patterns of the databases that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly databases?: string | readonly string[]
   /** May see the state of the nodes. */

@@ -46,13 +46,20 @@ export class Tickets {
 
   /** Issues a ticket with the permissions of the token, except administration. */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
-    const { publish, subscribe, databases, readsPatterns, info, expires, subject, source } = permissions
+    const { publish, subscribe, databases, readsPatterns, isSender, info, expires, subject, source } = permissions
     const [key] = this.#keys
     if (!key) throw new Error('there is always a key')
     // Rounded up, so that the ticket lasts at least as long as `expires_in` says.
     const now = Math.ceil(nowMs / 1000)
     const rights = { publish: publish.all, subscribe: subscribe.all, databases: databases.all }
-    const claims = { ...rights, ...(readsPatterns && { patterns: true }), info, until: expires, source }
+    const claims = {
+      ...rights,
+      ...(readsPatterns && { patterns: true }),
+      sender: isSender || undefined,
+      info,
+      until: expires,
+      source,
+    }
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
     // The publish rate limit counts by subject.

@@ -8,6 +8,7 @@ interface PresenceFlags extends ServerFlags {
   readonly watch: boolean
   readonly member?: string
   readonly info?: object
+  readonly state?: object
 }
 
 /** Returns listeners that print one line for each list, with the differences to the line before it. */
@@ -23,17 +24,19 @@ const printers = (): PresenceOptions<object> => {
 }
 
 const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
-  const { server: servers, database, timeout, member, info } = flags
-  if (info !== undefined && member === undefined) throw new Failure(2, '--info needs --member')
+  const { server: servers, database, timeout, member, info, state } = flags
+  if ((info ?? state) && member === undefined) throw new Failure(2, `--${info ? 'info' : 'state'} needs --member`)
   const stays = flags.watch || member !== undefined
   // The command reports the error that ends it.
   const client = clientFor({ servers, database, discover: stays, onError: () => {} })
   const listeners = stays ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
-  const release = onInterrupt(() => {})
+  // Closing the client makes its member leave.
+  const release = onInterrupt(() => client.close())
   try {
     const watched = client.presence<object>(room, { member, info, connectMs: timeout * 1000, ...listeners })
+    if (state) await outcomeOf(watched.ready.then(() => watched.update(state)))
     await outcomeOf(stays ? watched.done : watched.ready)
-    await print(JSON.stringify({ count: watched.count, members: watched.members }))
+    if (!stays) await print(JSON.stringify({ count: watched.count, members: watched.members }))
   } finally {
     release()
     await client.close()
@@ -51,4 +54,5 @@ export const command = (): Command =>
     .option('--watch', 'go on, and print a line after each change', false)
     .option('--member <id>', 'be present under this id, and watch')
     .option('--info <json>', 'what others see of this member', objectFrom)
+    .option('--state <json>', 'the status of this member, which others see beside its info', objectFrom)
     .action(presence)

@@ -27,11 +27,11 @@ const reportGap = ({ reason, oldest }: Gap): void => {
 }
 
 /** Prints the message exactly as published. Parsing and serializing would change large numbers. */
-const lineOf = ({ channel, channels, text = '', late, traceparent }: Message): string => {
+const lineOf = ({ channel, channels, text = '', late, traceparent, sender }: Message): string => {
   // Line breaks occur only between the tokens of JSON, because strings escape them.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
-  const trace = traceparent === undefined ? '' : `,"traceparent":"${traceparent}"`
-  return `${JSON.stringify({ channel, channels }).slice(0, -1)},"message":${oneLine}${late ? ',"late":true' : ''}${trace}}`
+  const rest = JSON.stringify({ late: late || undefined, traceparent, sender }).slice(1)
+  return `${JSON.stringify({ channel, channels }).slice(0, -1)},"message":${oneLine}${rest === '}' ? '' : ','}${rest}`
 }
 
 const follow = async (subscription: Subscription, count: number): Promise<void> => {

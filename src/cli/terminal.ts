@@ -42,10 +42,10 @@ export const ignoreClosedOutput = (): void => {
   process.stdout.removeAllListeners('error').on('error', ignore)
 }
 
-/** Makes Ctrl-C exit at once with status 130, after calling `lastWords`. Returns a function that undoes this. */
-export const onInterrupt = (lastWords: () => void): (() => void) => {
-  const end = (): void => {
-    lastWords()
+/** Makes Ctrl-C exit with status 130 as soon as `lastWords` is done. Returns a function that undoes this. */
+export const onInterrupt = (lastWords: () => unknown): (() => void) => {
+  const end = async (): Promise<void> => {
+    await lastWords()
     process.exit(130)
   }
   process.once('SIGINT', end)

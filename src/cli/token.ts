@@ -14,6 +14,7 @@ interface TokenFlags {
   readonly databases?: readonly string[]
   readonly admin: boolean
   readonly patterns?: true
+  readonly sender?: true
   readonly info?: object
   readonly subject?: string
   readonly id?: string
@@ -64,6 +65,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
     ...(subject === undefined ? {} : { sub: subject }),
     ...(patterns && { patterns }),
     ...(info && { info }),
+    ...(flags.sender && { sender: true }),
     jti: flags.id,
     iss: issuer,
     aud: audience,
@@ -89,6 +91,7 @@ export const command = (): Command =>
     .option('--databases <pattern...>', 'databases of the token; default: main')
     .option('--admin', 'the token may see the state of the nodes', false)
     .option('--subject <text>', 'user of the token (sub)')
+    .option('--sender', 'subscribers see the subject as the sender of its messages')
     .option('--info <json>', 'what others see of the subject in a room', objectFrom)
     .option('--id <text>', 'id by which the token can be revoked (jti)')
     .option('--issuer <text>', 'issuer (iss)')

@@ -1,13 +1,13 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event, Gap, Message } from './core/event.js'
-import type { Interest } from './core/feed.js'
+import type { Interest, PageState } from './core/feed.js'
 import { type Input, Machine } from './core/machine.js'
 import type { Effect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, jsonOf, type Publish, type Published, type PublishOptions } from './core/outbox.js'
 import type { Io, Open } from './io.js'
-import { Presence, type PresenceOptions } from './presence.js'
+import { Presence, type PresenceOptions, type Session } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
 /** The type of the messages of each channel, as in `{ orders: Order; [user: `user:${string}`]: Note }`. */
@@ -81,6 +81,18 @@ const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 /** Stands in for the page's address outside a page. A client with this address refuses to be used. */
 const noPage = 'http://no-page.invalid'
 
+/** Reports when a browser leaves, freezes and restores the page, until the signal aborts. */
+const watchPage = (signal: AbortSignal, changed: (state: PageState) => void): void => {
+  let isLeft = false
+  const listener = ({ type }: { readonly type: string }): void => {
+    if (type.startsWith('page')) isLeft = type === 'pagehide'
+    changed(isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active')
+  }
+  // The last two are events of the document that do not bubble, so the window must capture them.
+  for (const type of ['pagehide', 'pageshow', 'freeze', 'resume'])
+    (globalThis as Partial<EventTarget>).addEventListener?.(type, listener, { capture: true, signal })
+}
+
 /** Timers overflow after 24 days. */
 const timerMaxMs = 2 ** 31 - 1
 
@@ -96,6 +108,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
+  /** By channel and member. */
+  readonly #sessions = new Map<string, Session>()
+  readonly #closed = new AbortController()
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #isTickQueued = false
@@ -118,6 +133,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       report: (error, onError, isHandled) => this.#report(error, onError, isHandled),
       closeMs: options.attemptMs,
     }
+    watchPage(this.#closed.signal, (state) => this.#step({ type: 'page', state }))
     given.signal?.addEventListener('abort', this.#abort)
     if (given.signal?.aborted) this.#abort()
   }
@@ -147,7 +163,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#publish(channel, () => checkJson(json), options)
   }
 
-  #publish(channel: Names<string>, json: () => string, options: PublishOptions): Promise<Published> {
+  #publish(
+    channel: Names<string>,
+    json: () => string,
+    options: PublishOptions,
+    presence?: Publish['presence'],
+  ): Promise<Published> {
     const { signal } = options
     let cancel = (): void => {}
     const published = new Promise<Published>((resolve, reject) => {
@@ -155,7 +176,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       this.#checkPage()
       signal?.throwIfAborted()
       checkOptions('publish', options, knownOptions.publish)
-      const publish: Publish = { channel, json: json(), options, resolve, reject }
+      const publish: Publish = { channel, json: json(), options, presence, resolve, reject }
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })
@@ -248,8 +269,24 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const info: unknown = options.info === undefined ? undefined : JSON.parse(JSON.stringify(options.info))
     if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
       throw new TypeError('info must be an object')
-    const interest = { channels: [`presence:${room}`], member, info }
-    return new Presence(this.#owner, (handler, terms) => this.#subscribe(interest, handler, terms), options)
+    const channel = `presence:${room}`
+    const session = member === undefined ? undefined : this.#enter(channel, member)
+    const interest = { channels: [channel], member, session: session?.id, info, isState: true } as const
+    const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
+    return this.#track(new Presence(this.#owner, subscribe, options, session))
+  }
+
+  #enter(channel: string, member: string): Session {
+    const key = `${channel}\0${member}`
+    const session: Session = this.#sessions.get(key) ?? {
+      id: randomText(),
+      users: 0,
+      send: (field, json, options) => this.#publish(channel, () => json, options, [field, member, session.id]),
+      forget: () => this.#sessions.delete(key),
+    }
+    this.#sessions.set(key, session)
+    session.users++
+    return session
   }
 
   #subscribe<Events>(
@@ -261,7 +298,11 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#checkPage()
     if (typeof (options.from ?? '') !== 'string')
       throw new TypeError("from must be 'now', 'earliest', 'last', 'last:N' or a cursor")
-    const subscription = new Subscription(this.#owner, interest, options, handler)
+    return this.#track(new Subscription(this.#owner, interest, options, handler))
+  }
+
+  /** Closes the subscription or room with the client, unless it has ended before. */
+  #track<Open extends Pick<Subscription, 'close' | 'done'>>(subscription: Open): Open {
     const forget = (): void => void this.#subscriptions.delete(subscription)
     this.#subscriptions.add(subscription)
     subscription.done.then(forget, forget)
@@ -269,13 +310,14 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Closes all subscriptions, and resolves when their cursors are saved. Their running handlers may still publish.
+   * Closes all subscriptions and leaves all rooms, and resolves when the cursors are saved. Running handlers may still publish.
    * Publishes that are unfinished after that fail, with `UnknownOutcomeError` if they were sent.
    */
   async close(): Promise<void> {
     this.#options.signal?.removeEventListener('abort', this.#abort)
     if (this.#state === 'open') this.#state = 'closing'
     await Promise.all([...this.#subscriptions].map((subscription) => subscription.close()))
+    this.#closed.abort()
     this.#state = 'closed'
     this.#step({ type: 'close' })
   }

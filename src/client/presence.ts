@@ -1,13 +1,15 @@
-import { CarillonError } from './core/errors.js'
+import { CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import type { Status } from './core/feed.js'
+import { jsonOf, type PublishOptions } from './core/outbox.js'
 import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
 /** Someone who is present in a room. All connections with the same `id` are one member. */
 export interface Member<Info = Content> {
   readonly id: string
   readonly info?: Info
+  /** What the member has last set with `update`. Unlike `info`, it is the member's own word. */
+  readonly state?: Content
 }
 
 /** Who is in a room. A room with more members than `--presence-members` has its `count`, and an empty list. */
@@ -26,6 +28,8 @@ export interface PresenceOptions<Info = Content>
   readonly onJoin?: ((member: Member<Info>) => unknown) | undefined
   /** Called for each member of the previous list that has left. */
   readonly onLeave?: ((member: Member<Info>) => unknown) | undefined
+  /** Called for each member that stays, and whose `state` differs from the previous list. */
+  readonly onUpdate?: ((member: Member<Info>) => unknown) | undefined
   /** Called with the first list, even an empty one, and after each change. */
   readonly onChange?: ((room: Room<Info>) => unknown) | undefined
 }
@@ -35,30 +39,65 @@ type List<Info> = Pick<Room<Info>, 'count'> & Partial<Room<Info>>
 
 type Subscribe = (handler: Handler, options: SubscribeOptions) => Subscription
 
+export const leaveLimits = {
+  /** A room that is opened again within this time is not left, as when React runs an effect again. */
+  delayMs: 100,
+  /** How long the client tries to reach a node. After that, the member is removed as after a lost connection. */
+  timeoutMs: 3000,
+}
+
+/**
+ * One stay of a member in a room, across connections and nodes. A leave names its session, and each later stay has a
+ * new one. So a leave that is delayed can neither end a later join nor affect another tab.
+ */
+export interface Session {
+  readonly id: string
+  /** The `Presence` objects of one client that share it. Once the last one is gone, the session is never used again. */
+  users: number
+  send(field: 'state' | 'leave', json: string, options: PublishOptions): Promise<unknown>
+  forget(): void
+}
+
 /**
  * The members of a room. Each list is compared with the previous one that this client has seen, so `onJoin` and
  * `onLeave` alternate for each member, even if lists were skipped.
  */
 export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #owner: Owner
-  readonly #subscribe: Subscribe
   readonly #options: PresenceOptions<Info>
+  readonly #session: Session | undefined
   readonly #ready = deferred()
   readonly #done = deferred()
-  #subscription: Subscription
+  readonly #subscription: Subscription
   #room: Room<Info> = { count: 0, members: [] }
   /** The JSON of `#room`, once there is a list. Nodes repeat lists that have not changed. */
   #text = ''
   /** The members of the last list that named them. */
   #known = new Map<string, Member<Info>>()
+  /** The latest state of the own member, from any tab, and the number of updates that are under way. */
+  #state: object | undefined
+  #updates = 0
   #isClosed = false
+  #hasGrace = false
 
   /** Use `Client.presence` to create it. */
-  constructor(owner: Owner, subscribe: Subscribe, options: PresenceOptions<Info>) {
+  constructor(owner: Owner, subscribe: Subscribe, options: PresenceOptions<Info>, session?: Session) {
+    const { signal, connectMs, onStatus, onError } = options
     this.#owner = owner
-    this.#subscribe = subscribe
     this.#options = options
-    this.#subscription = this.#follow()
+    this.#session = session
+    // A gap comes without a later list only if the node has none, and then the room is empty.
+    const handler = (event: Event): void => {
+      if (event.type === 'message') this.#show(event.message as Content as List<Info>)
+      else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
+    }
+    const end = async (error?: unknown): Promise<void> => {
+      this.#isClosed = true
+      if (session) await this.#release(session, error === undefined && !this.#hasGrace)
+      for (const each of [this.#ready, this.#done]) each.settle(error)
+    }
+    this.#subscription = subscribe(handler, { from: 'last', signal, connectMs, onStatus, onError })
+    this.#subscription.done.then(end, end)
   }
 
   /** The current members. The array never changes: a change replaces it. */
@@ -80,63 +119,69 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     return this.#done.promise
   }
 
-  /** Stops watching. The member leaves some seconds later, unless it has another connection. */
-  close(): Promise<void> {
+  /**
+   * Sets the state that others see of this member: a JSON object of at most 512 bytes, which replaces the previous one.
+   * It lasts as long as the member, and the latest update of any tab counts. Rejects like `Client.publish`.
+   */
+  async update(state: object): Promise<void> {
+    if (!this.#session) throw new TypeError('update needs the option member')
+    if (this.#isClosed) throw new ClosedError('this room is closed')
+    const json = jsonOf(state)
+    this.#updates++
+    try {
+      await this.#session.send('state', json, {})
+      this.#state = JSON.parse(json)
+    } finally {
+      this.#updates--
+    }
+  }
+
+  /**
+   * Stops watching, and the member leaves unless it has another connection. Resolves when a node has confirmed that, or
+   * after 3 seconds. With `grace`, the member stays as after a lost connection, for a program that is about to return.
+   */
+  close({ grace = false }: { readonly grace?: boolean | undefined } = {}): Promise<void> {
     this.#isClosed = true
-    return this.#subscription.close()
+    this.#hasGrace ||= grace
+    void this.#subscription.close()
+    return this.done.catch(() => {})
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }
 
-  /** Subscribes from the newest list on. */
-  #follow(): Subscription {
-    const { signal, connectMs, onStatus, onError } = this.#options
-    let hasList = false
-    let isCaughtUp = false
-    const handler = (event: Event): void => {
-      if (event.type === 'message') {
-        hasList = true
-        this.#show(event.message as Content as List<Info>)
-      } else if (isCaughtUp) {
-        // The missing list may have been the last one of a room that is empty now.
-        this.#subscription = this.#follow()
-        void subscription.close()
-      }
-    }
-    const onCaughtUp = (): void => {
-      isCaughtUp = true
-      if (!hasList) this.#show({ count: 0, members: [] })
-    }
-    const end = (error?: unknown): void => {
-      if (subscription === this.#subscription) for (const each of [this.#ready, this.#done]) each.settle(error)
-    }
-    const subscription: Subscription = this.#subscribe(handler, {
-      from: 'last',
-      signal,
-      connectMs: this.#text === '' ? connectMs : undefined,
-      onStatus: (status: Status) => subscription === this.#subscription && onStatus?.(status),
-      onError,
-      onCaughtUp,
-    })
-    subscription.done.then(end, end)
-    return subscription
+  async #release(session: Session, leaves: boolean): Promise<void> {
+    await new Promise((resolve) => setTimeout(resolve, leaveLimits.delayMs))
+    if (--session.users > 0) return
+    session.forget()
+    if (leaves) await session.send('leave', 'true', { timeoutMs: leaveLimits.timeoutMs }).catch(() => {})
   }
 
   #show({ count, members }: List<Info>): void {
-    const { onJoin, onLeave, onChange } = this.#options
+    const { onJoin, onLeave, onUpdate, onChange } = this.#options
     const room = { count, members: members ?? [] }
     const text = JSON.stringify(room)
+    this.#restoreState(room.members.find(({ id }) => id === this.#options.member))
     if (text === this.#text) return
     const before = this.#known
     this.#room = room
     this.#text = text
     if (members) this.#known = new Map(members.map((member) => [member.id, member]))
     for (const [id, member] of before) if (!this.#known.has(id)) this.#call(onLeave, member)
-    for (const [id, member] of this.#known) if (!before.has(id)) this.#call(onJoin, member)
+    for (const [id, member] of this.#known)
+      if (!before.has(id)) this.#call(onJoin, member)
+      else if (JSON.stringify(member.state) !== JSON.stringify(before.get(id)?.state)) this.#call(onUpdate, member)
     this.#call(onChange, room)
     this.#ready.settle()
+  }
+
+  /** The cluster forgets a state when its member leaves: after a long outage, a frozen tab, or a restart of all nodes. */
+  #restoreState(own: Member<Info> | undefined): void {
+    if (!own || this.#updates > 0) return
+    this.#state = own.state ?? this.#state
+    // If this fails, the next list tries again.
+    if (this.#state && !own.state) this.update(this.#state).catch(() => {})
   }
 
   /** Does not wait for the listener, because a paused subscription would make its member leave. */

@@ -1,9 +1,9 @@
 import { listChannels } from './channels/channel-list.js'
 import type { PresenceListener } from './channels/channels.js'
 import type { MessageStore } from './channels/message-store.js'
-import { leaseDatabaseOf, leaseName } from './channels/names.js'
+import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
 import { Usage } from './channels/usage.js'
-import type { Refusal } from './errors.js'
+import { overloaded, type Refusal } from './errors.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
 import type { NodeInfo } from './peer-messages.js'
@@ -12,7 +12,7 @@ import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
 import type { ChannelList, Effect, Input, Membership, Now, Poll, Publish, Status, Subscriber } from './protocol.js'
 import { stopping } from './publishing.js'
-import { Results } from './results.js'
+import { ForwardedPublisher, Results } from './results.js'
 
 /** What a log receives from the engine. */
 export interface LogContext {
@@ -85,6 +85,8 @@ const nothing: Effect[] = []
 /** How often old messages and idle channels are removed, and leases and lists are published. */
 const sweepMs = 250
 
+const outdated = overloaded('publish_queue', 'this node was paused, so the request may be out of date: send it again')
+
 export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | 'now'> {
   readonly Log: new (options: LogContext) => ReplicatedLog
 }
@@ -109,14 +111,14 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#rooms = new Rooms(options, this.#results, (database) => this.#log.announces?.(database) ?? true)
+    this.#leases = new Leases(options, (database, name) => this.#log.storeOf(database)?.channels.find(database, name))
+    this.#rooms = new Rooms(options, this.#results, this.#leases, (database) => this.#log.announces?.(database) ?? true)
     const onPresence: PresenceListener = (channel, isKept) => {
       this.#leases.changed(channel)
       this.#rooms.changed(channel, isKept)
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
     this.#log = new Log({ self: this.id, options, random, now, ...shared })
-    this.#leases = new Leases(options, (database, name) => this.#log.storeOf(database)?.channels.find(database, name))
   }
 
   /** True if this node has all messages that it should have, and takes requests. */
@@ -162,6 +164,7 @@ export class Engine {
     this.#results.nowMs = now.ms
     this.#results.work = 0
     this.#log.begin(now)
+    this.#leases.begin(now.ms)
     this.#take(input, now.ms)
     for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.slabs.endStep()
     return this.#effects
@@ -204,17 +207,38 @@ export class Engine {
         log.leave()
         break
       default:
-        log.receive(input)
+        if (!this.#refusesForward(input)) log.receive(input)
     }
   }
 
   /** A payer is charged at the node that it has asked, even if that is an observer. The log never learns who it is. */
   #publish(publish: Publish): void {
     const { messages, payer } = publish
-    const charged = payer === undefined ? undefined : this.#reserve(messages[0]?.database ?? '', messages, payer)
-    const refusal = this.#log.draining ? stopping : charged
+    const database = messages[0]?.database ?? ''
+    let refusal: Refusal | undefined
+    if (this.#log.draining) refusal = stopping
+    else if (isLeaseDatabase(database)) refusal = this.#admitPresence(database, publish)
+    else if (payer !== undefined) refusal = this.#reserve(database, messages, payer)
     if (refusal) this.#results.refuse(publish, refusal)
     else this.#log.publish(publish)
+  }
+
+  /** Checks the states and leaves of a client. It also pays for the copy by which the announcer keeps a state. */
+  #admitPresence(database: string, { messages, payer }: Publish): Refusal | undefined {
+    if (this.#leases.mayBeOutdated) return outdated
+    const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
+    const copies = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
+    return this.#reserve(database, [...messages, ...copies], payer)
+  }
+
+  /** Refuses leases and states of an observer that may have waited through a long pause of this node. */
+  #refusesForward(input: LogInput): boolean {
+    if (input.type !== 'received' || input.message.type !== 'forward' || !this.#leases.mayBeOutdated) return false
+    const { observer, number, messages } = input.message
+    if (!isLeaseDatabase(messages[0]?.database ?? '')) return false
+    const publisher = new ForwardedPublisher(input.from, { observer, number })
+    this.#results.published(publisher, { ok: false, ...outdated, unknown: false })
+    return true
   }
 
   #subscribe(poll: Poll): void {
@@ -236,7 +260,7 @@ export class Engine {
 
   #reserveRooms({ subscriber: { payer }, database, memberships }: Poll): Refusal | undefined {
     if (!memberships) return undefined
-    const leases = memberships.map(({ channel, id }) => ({ channel: leaseName(channel, id) }))
+    const leases = memberships.map((membership) => ({ channel: leaseName(membership) }))
     return this.#reserve(leaseDatabaseOf(database), leases, payer) ?? this.#reserve(database, memberships, payer)
   }
 

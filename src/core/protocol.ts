@@ -50,6 +50,8 @@ export type From =
 export interface Membership {
   readonly channel: string
   readonly id: string
+  /** Names one stay of the member, such as one tab, across its connections. Clients without one share a lease. */
+  readonly session?: string | undefined
   /** The member as lists show it: a JSON object with one character for each byte. */
   readonly entry: string
 }

@@ -1,7 +1,7 @@
 // What a request may do, whether it came over HTTP or on a WebSocket: who sent it, their rights, and their budget.
 import type { IncomingHttpHeaders } from 'node:http'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
-import { isPatternName, namesIn, plainName } from '../core/channels/names.js'
+import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { Effect, Membership, Outcome, Poll, Publish } from '../core/protocol.js'
 import { refuse } from '../json/fields.js'
@@ -51,6 +51,11 @@ export type Authorized = Pick<Poll, 'channels' | 'memberships'>
 /** True if a client may be present under any name. Otherwise it is present as the subject of its token. */
 export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
 
+const checkSubject = (identity: Identity, member: string): void => {
+  if (!isUnnamed(identity) && member !== identity.subject)
+    throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
+}
+
 /** Returns the channels that a client gets when it asks for these. Throws BusError if it lacks a right. */
 export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
   if (!identity.readsPatterns && channels.some(isPatternName))
@@ -59,8 +64,7 @@ export const checkAccess = (identity: Identity, { channels, memberships }: Autho
       'patterns need a token with the claim "patterns": true, or an API key with patterns',
     )
   for (const { channel, id } of memberships ?? []) {
-    if (!isUnnamed(identity) && id !== identity.subject)
-      throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
+    checkSubject(identity, id)
     identity.checkPublish?.(channel)
   }
   return identity.reads(channels)
@@ -181,14 +185,19 @@ export abstract class BusRequest implements ResultHandler {
   /** Hands messages to the core. Throws BusError if the client may not publish them, or publishes too fast. */
   publish({ messages, ack, minCopies, format }: PublishCommand): void {
     const { authenticator, publishRate, bus, options } = this.context
-    if (authenticator) this.#authorizePublish([...new Set(messages.flatMap(({ channel }) => namesIn(channel)))])
+    if (authenticator) this.#authorizePublish(messages)
     if (options.publishRate > 0) publishRate.charge(countOf(messages), this)
     this.#format = format
     bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
   }
 
-  #authorizePublish(channels: readonly string[]): void {
+  /** A state or a leave needs the same rights as being present. */
+  #authorizePublish(messages: Publish['messages']): void {
+    const names = messages.flatMap(({ channel }) => namesIn(channel))
+    const members = isLeaseDatabase(messages[0]?.database ?? '') ? names.map(splitPresenceName) : undefined
+    const channels = [...new Set(members?.map(([room]) => room) ?? names)]
     try {
+      for (const [, member] of members ?? []) checkSubject(this.identity, member)
       for (const channel of channels) this.identity.checkPublish?.(channel)
     } catch (error) {
       this.deny('publish', error, channels)

@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
-import { isPresenceName, joinNames } from '../core/channels/names.js'
+import { isLeaseDatabase, isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { Claim, NewMessage, Unfinished } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
@@ -19,6 +19,7 @@ import {
   wholeOf,
   wrongType,
 } from '../json/fields.js'
+import { bodyOf } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { channelsOf } from './subscribing.js'
 import { traceparentOf } from './traceparent.js'
@@ -74,12 +75,15 @@ export interface Source {
   readonly database: string
   /** The subject of the publisher's token. */
   readonly subject?: string | undefined
+  /** The attribute that names the subject to subscribers, if the token asks for that. */
+  readonly sender?: string | undefined
 }
 
 export const sourceOf = ({ context, database, identity }: BusRequest): Source => ({
   options: context.options,
   database,
   subject: identity.subject,
+  sender: identity.isSender ? `,"sender":${bodyOf(JSON.stringify(identity.subject))}` : undefined,
 })
 
 /** Names up to these lengths are kept as they are. A subject appears in the log when its keys are evicted. */
@@ -129,7 +133,7 @@ export interface Item {
 
 const checkPublishable = (channel: string): string => {
   if (!isPresenceName(channel)) return channel
-  throw new BusError('bad_channel', 'only nodes publish to presence: channels; subscribe with member to be present')
+  throw new BusError('bad_channel', 'only nodes publish messages to presence: channels; members send state or leave')
 }
 
 const channelOf = ({ channel, channels }: Item): string | undefined => {
@@ -154,9 +158,9 @@ const ttlOf = (reader: JsonReader): number | undefined => {
 /** Creates a message for the core. Throws BusError if a part is missing. */
 export const toNewMessage = (item: Item, source: Source, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
-  const channel = channelOf(item)
+  const channel = isLeaseDatabase(source.database) ? item.channel : channelOf(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
-  const { database, options } = source
+  const { database, options, sender } = source
   const { producer } = defaults
   const { head, tail, ownId } = message
   const newMessage: Unfinished<NewMessage> = { database, channel, head, tail }
@@ -170,7 +174,8 @@ export const toNewMessage = (item: Item, source: Source, defaults: Defaults = {}
     newMessage.number = producer.number++
   }
   const trace = traceparent ?? defaults.traceparent
-  if (trace !== undefined) newMessage.attributes = detachString(`,"traceparent":"${trace}"`)
+  if (trace !== undefined) newMessage.attributes = detachString(`,"traceparent":"${trace}"${sender ?? ''}`)
+  else if (sender !== undefined) newMessage.attributes = sender
   if (ttl !== undefined) newMessage.ttlMs = Math.ceil(ttl * 1000)
   return newMessage
 }

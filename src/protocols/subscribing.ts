@@ -34,20 +34,24 @@ export interface Interest {
   readonly channels?: readonly string[] | undefined
   readonly patterns?: readonly string[] | undefined
   readonly member?: string | undefined
+  readonly session?: string | undefined
   /** As JSON. */
   readonly info?: string | undefined
+}
+
+/** Returns the text of a JSON object. */
+export const objectTextOf = (reader: JsonReader, name: string): string => {
+  if (reader.kind !== 'object') wrongType(reader, `${name} must be an object`)
+  const { at } = reader
+  reader.skip()
+  return Buffer.from(reader.own(at, reader.at), 'latin1').toString()
 }
 
 export const interestReaders = {
   patterns: (reader: JsonReader) => listOf(reader, 'patterns', () => textOf(reader, 'a pattern')),
   member: (reader: JsonReader) => (isNull(reader) ? undefined : textOf(reader, 'member')),
-  info: (reader: JsonReader): string | undefined => {
-    if (isNull(reader)) return undefined
-    if (reader.kind !== 'object') wrongType(reader, 'info must be an object')
-    const { at } = reader
-    reader.skip()
-    return Buffer.from(reader.own(at, reader.at), 'latin1').toString()
-  },
+  session: (reader: JsonReader) => (isNull(reader) ? undefined : textOf(reader, 'session')),
+  info: (reader: JsonReader) => (isNull(reader) ? undefined : objectTextOf(reader, 'info')),
 }
 
 /** Returns the channels and patterns as one list for the core. Throws BusError for an invalid pattern. */
@@ -69,10 +73,15 @@ const parseInfo = (text: string): unknown => {
   }
 }
 
+/** Throws BusError for an invalid name of a member or a session. */
+export const checkMember = (id: string, session: string | undefined, { memberBytes }: HttpOptions): void => {
+  if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
+  if (session !== undefined && !/^[\w-]{1,64}$/.test(session)) refuse('session is 1 to 64 letters, digits, - or _')
+}
+
 /** Returns the member as lists show it. A user cannot choose what others read about them. */
 const entryOf = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
-  const { infoBytes, memberBytes } = context.options
-  if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
+  const { infoBytes } = context.options
   if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
     throw new BusError('forbidden', 'with a token, info comes from its claim info: put it there')
   const text = identity.info === undefined ? given : JSON.stringify(identity.info)
@@ -85,13 +94,14 @@ const entryOf = (id: string, given: string | undefined, { identity, context }: B
 
 const membershipsOf = (
   request: BusRequest,
-  { channels = [], member, info }: Interest,
+  { channels = [], member, session, info }: Interest,
 ): readonly Membership[] | undefined => {
-  if (member === undefined) return info === undefined ? undefined : refuse('info needs member')
+  if (member === undefined) return (info ?? session) === undefined ? undefined : refuse('info and session need member')
+  checkMember(member, session, request.context.options)
   const entry = entryOf(member, info, request)
   const rooms = channels.filter(isPresenceName)
   if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
-  return rooms.map((channel) => ({ channel, id: member, entry }))
+  return rooms.map((channel) => ({ channel, id: member, session, entry }))
 }
 
 /** Returns what the core takes of a subscriber. Throws BusError if that is invalid, or the client lacks a right. */

@@ -14,6 +14,7 @@ const reloadMaxMs = 3000
 /** One connection of a member, like the tab of a browser. */
 interface Tab {
   readonly client: Client
+  readonly room: Presence
   readonly transport: TransportName
 }
 
@@ -81,7 +82,10 @@ export class Room {
       const next = action === 'change tabs' ? await this.#open(member, random) : undefined
       if (signal.aborted) return
       const leaves = action === 'leave' && performance.now() < leaveByMs
-      if (!next) recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport: tab.transport })
+      recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport: tab.transport })
+      if (next) recorder.add({ type: 'member', member, phase: 'connected', transport: next.transport })
+      // A reload sends no leave. Of the other tabs, half say goodbye and half lose their connection.
+      void tab.room.close({ grace: !(next || leaves) || random.chance(0.5) })
       this.#clients.delete(tab.client)
       await tab.client.close()
       if (leaves) {
@@ -94,19 +98,20 @@ export class Room {
 
   /** Resolves when the member is connected, or the run ends. */
   async #open(member: string, random: Prng): Promise<Tab> {
-    const { targets, room, recorder } = this.context
+    const { targets, recorder } = this.context
     const transport = random.pick(transports)
     const client = this.#connect(
       targets.map(({ url }) => url),
       transport,
     )
-    const connected = client.presence(room, { member }).ready.then(() => {
+    const room = client.presence(this.context.room, { member })
+    const connected = room.ready.then(() => {
       this.#present.add(member)
       recorder.add({ type: 'member', member, phase: 'connected', transport })
     })
     // The client reports a refusal itself.
     await Promise.race([connected.catch(() => {}), this.#stopped])
-    return { client, transport }
+    return { client, room, transport }
   }
 
   #connect(servers: readonly string[], transport: TransportName): Client {

@@ -158,6 +158,13 @@ export const manyLives = (hosts: number, lives: number, prng: Prng): Fault[] => 
   return [...faults, ...others.map(leave)]
 }
 
+/** One node stands still again and again, like a program with a long handler. It is too short a time to be excluded. */
+export const pausesInARow = (hosts: number, untilMs: number, prng: Prng): Fault[] => {
+  const [host, forMs, everyMs] = [prng.below(hosts), prng.pick([700, 1700, 1700]), prng.between(5500, 9000)]
+  const count = prng.chance(0.8) ? Math.floor(untilMs / everyMs) : 0
+  return Array.from({ length: count }, (_, i) => ({ kind: 'pause', host, atMs: (i + 1) * everyMs, forMs }))
+}
+
 const crash = (host: number, span: Span, prng: Prng): Fault => ({
   kind: 'crash',
   host,

@@ -1,3 +1,4 @@
+import { joinPresenceName, leaseDatabaseOf } from '../../src/core/channels/names.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Answer, Membership } from '../../src/core/protocol.js'
 import type { Prng } from '../../src/verify/prng.js'
@@ -11,43 +12,128 @@ import type { World } from './world.js'
 const database = 'presence'
 const channel = 'presence:room'
 const never = Number.NEGATIVE_INFINITY
-/** Joins and leaves may take this long, besides the lease. */
+const notYet = Number.POSITIVE_INFINITY
+/** Joins, updates and leaves may take this long, besides the lease. */
 const announceMs = 2000
 /** After a fault, lists are right again within this time. */
 const repairMs = 3000
-/** A client notices a paused node after this time, and goes to another one. */
+/** A client notices a paused node after this time, and goes to another one. Its request stays in the socket. */
 const silenceMs = 1500
+const checkMs = 250
+
+/** One call of `update`. Its state is `{ number }`. */
+interface Update {
+  readonly number: number
+  readonly sentMs: number
+  confirmedMs: number
+  /** When a watcher first saw that its member had left after it. */
+  erasedMs: number
+}
+
+interface Listed {
+  readonly id: string
+  readonly state?: { readonly number: number }
+}
 
 /** One tab: it is a member for a while, by a stream or by polls. It goes to another node when its own fails. */
 class Tab {
   subscription: Subscription | undefined
   /** Since when a node has served it without a break, and when one last did. */
-  servedSinceMs = Number.POSITIVE_INFINITY
+  servedSinceMs = notYet
   servedMs = never
-  /** When it has closed its connection at a node that could tell the others. */
-  closedMs: number | undefined
+  /** When each of its sessions ends at the latest, as `docs/presence.md` promises. The last is the current one. */
+  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number }[] = []
   isOpen = true
   #life: Life | undefined
-  readonly #memberships: readonly Membership[]
+  #published = 0
+  #isPublishing = false
 
   constructor(
     private readonly presence: Presence,
     readonly id: string,
+    private readonly name: string,
     readonly isStream: boolean,
   ) {
-    this.#memberships = [{ channel, id, entry: JSON.stringify({ id }) }]
     this.#connect()
+  }
+
+  get #session(): string {
+    return `${this.name}-${this.ends.length}`
+  }
+
+  get #memberships(): readonly Membership[] {
+    return [{ channel, id: this.id, session: this.#session, entry: JSON.stringify({ id: this.id }) }]
   }
 
   /** A client with polls just stops, as a phone does that loses its network. */
   close(): void {
+    this.#endSession()
     this.isOpen = false
-    if (this.subscription && this.#life && this.presence.isCalm) this.closedMs = this.presence.world.nowMs
     this.subscription?.cut()
   }
 
+  /** Calls `room.close()`. A proxy may hide from the node that the connection has ended. */
+  leave(): void {
+    const { world, prng, timeoutMs } = this.presence
+    const name = joinPresenceName(channel, this.id, this.#session, 'left')
+    const hiddenMs = prng.chance(0.4) ? prng.between(0, timeoutMs) : 0
+    const end = { closedMs: world.nowMs + hiddenMs, isNoticed: false, leftMs: notYet }
+    this.ends.push(end)
+    this.isOpen = false
+    world.schedule.after(hiddenMs, () => this.subscription?.cut())
+    const send = (): void => {
+      if (this.#isPublishing) world.schedule.after(100, send)
+      else this.#publish(name, 'left', () => Object.assign(end, { leftMs: world.nowMs }))
+    }
+    send()
+  }
+
   reload(): void {
+    if (!this.isOpen || !this.subscription) return
+    this.#endSession()
     this.#again(this.subscription, this.presence.prng.between(0, 3000))
+  }
+
+  update(): void {
+    const { world, prng } = this.presence
+    if (!this.isOpen) return
+    world.schedule.after(prng.scaled(500, 60_000), () => this.update())
+    if (this.#isPublishing) return
+    const update = this.presence.addUpdate(this.id)
+    const name = joinPresenceName(channel, this.id, '', 'update')
+    this.#publish(name, `{"number":${update.number}}`, () => Object.assign(update, { confirmedMs: world.nowMs }))
+  }
+
+  #endSession(): void {
+    const { isCalm, world } = this.presence
+    const isNoticed = this.subscription !== undefined && this.#life !== undefined && isCalm
+    this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })
+  }
+
+  /** Tries one node after the other, as a producer that numbers its messages. */
+  #publish(name: string, tail: string, confirmed: () => void, number = this.#published++): void {
+    const { world, prng, timeoutMs } = this.presence
+    const claim = { subject: this.id, key: this.name, settled: number }
+    const message = { database: leaseDatabaseOf(database), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
+    this.#isPublishing = true
+    new Request(world, {
+      host: prng.pick(world.hosts),
+      patienceMs: silenceMs,
+      deadlineMs: notYet,
+      lost: 0.05,
+      input: (publisher) => ({
+        type: 'publish',
+        publisher,
+        messages: [{ ...message, claim, number }],
+        ack: 'all',
+        minCopies: 1,
+      }),
+      got: (result) => {
+        this.#isPublishing = !(typeof result === 'object' && result.type === 'published' && result.outcome.ok)
+        if (this.#isPublishing) world.schedule.after(100, () => this.#publish(name, tail, confirmed, number))
+        else confirmed()
+      },
+    })
   }
 
   /** Is called a few times a second. */
@@ -116,12 +202,11 @@ class Tab {
   }
 }
 
-/** Follows the lists from node to node, as the client library does. */
+/** Follows the lists from node to node. Like the client library, it starts each connection with that node's list. */
 class Watcher {
   subscription: Subscription | undefined
-  members: readonly string[] = []
-  sinceMs = Number.POSITIVE_INFINITY
-  #cursor: string | undefined
+  members: readonly Listed[] = []
+  sinceMs = notYet
 
   constructor(private readonly presence: Presence) {
     this.#connect()
@@ -133,7 +218,7 @@ class Watcher {
       if (this.subscription !== subscription) return
       subscription.cut()
       this.subscription = undefined
-      this.sinceMs = Number.POSITIVE_INFINITY
+      this.sinceMs = notYet
       world.schedule.after(prng.scaled(1, 300), () => this.#connect())
     }
     const subscription: Subscription = new Subscription(world, prng, {
@@ -141,14 +226,17 @@ class Watcher {
       database,
       channels: [channel],
       limit: 10,
-      from: () => (this.#cursor === undefined ? { last: 1 } : { cursor: this.#cursor }),
+      from: () => ({ last: 1 }),
       emitted: () => {},
-      placed: () => {},
+      placed: () => {
+        if (this.subscription !== subscription) return
+        this.sinceMs = world.nowMs
+        this.members = []
+      },
       got: (answer) => {
         this.sinceMs = Math.min(this.sinceMs, world.nowMs)
-        this.#cursor = answer.gap ? undefined : answer.cursor
-        if (answer.gap) again()
-        else this.#take(answer)
+        if (answer.gap && answer.gap.oldest === undefined) this.members = []
+        this.#take(answer)
       },
       ended: again,
     })
@@ -159,23 +247,27 @@ class Watcher {
   #take({ messages }: Answer): void {
     for (const { tail, late } of messages) {
       if (late) throw new Violation('presence', `a late list is delivered: ${tail}`)
-      const members = JSON.parse(`{${tail}`).members.map(({ id }: { id: string }) => id)
-      for (const id of this.members) if (!members.includes(id)) this.presence.left(id)
+      const members: readonly Listed[] = JSON.parse(`{${tail}`).members
+      for (const { id } of this.members) if (!members.some((member) => member.id === id)) this.presence.left(id)
       this.members = members
     }
   }
 }
 
-/** Members come and go in one room. It finds ghosts, false leaves, and members that nobody sees. */
+/**
+ * Members come and go in one room, and set their states. It finds ghosts, false leaves, members that nobody sees, and
+ * states that are lost, out of date or left over. Lists are judged between the faults, too.
+ */
 export class Presence {
+  readonly timeoutMs: number
+  readonly #graceMs: number
   readonly #tabs: Tab[] = []
   readonly #watchers: readonly Watcher[]
-  readonly #timeoutMs: number
-  readonly #graceMs: number
-  /** When a node was last down, paused, cut off or changing its view. */
-  #troubleMs = 0
-  /** When a node last started or resumed. It then removes nobody for a while. */
-  #cautiousMs = 0
+  /** The periods in which a node was down, paused, cut off or changing its view. */
+  readonly #troubles = [{ fromMs: 0, toMs: 0 }]
+  readonly #updates = new Map<string, Update[]>()
+  /** Since when each member has been present without a break, if that is certain. */
+  readonly #heldSince = new Map<string, number>()
 
   constructor(
     readonly world: World,
@@ -184,18 +276,24 @@ export class Presence {
     lastMs: number,
   ) {
     const { presenceTimeoutMs, presenceGraceMs } = { ...coreDefaults, ...world.scenario.core }
-    this.#timeoutMs = presenceTimeoutMs
+    this.timeoutMs = presenceTimeoutMs
     this.#graceMs = presenceGraceMs
     this.#watchers = [new Watcher(this), new Watcher(this)]
-    // Ann stays. The others may have two tabs.
-    for (const id of ['ann', 'bo', 'bo', 'cy', 'cy', 'di'])
-      world.schedule.at(id === 'ann' ? 0 : prng.between(0, lastMs), () => {
-        const tab = new Tab(this, id, prng.chance(0.7))
+    // Ann stays. The others may have several tabs, at the same time or one after the other.
+    for (const [i, id] of ['ann', 'bo', 'bo', 'bo', 'cy', 'cy', 'di'].entries())
+      world.schedule.at(id === 'ann' ? 0 : prng.between(0, lastMs * prng.pick([0.4, 1])), () => {
+        const tab = new Tab(this, id, `tab${i}`, prng.chance(0.7))
         this.#tabs.push(tab)
         world.schedule.after(prng.between(2000, 20_000), () => tab.reload())
-        if (id !== 'ann') world.schedule.after(prng.between(3000, 30_000), () => tab.close())
+        if (prng.chance(0.7)) world.schedule.after(prng.scaled(1, 10_000), () => tab.update())
+        if (id === 'ann') return
+        world.schedule.after(prng.between(3000, 25_000), () => (prng.chance(0.5) ? tab.close() : tab.leave()))
       })
     this.#check()
+  }
+
+  get #troubleMs(): number {
+    return this.#troubles.at(-1)?.toMs ?? 0
   }
 
   get isCalm(): boolean {
@@ -208,71 +306,112 @@ export class Presence {
   }
 
   troubled(): void {
-    this.#troubleMs = this.world.nowMs
+    const { nowMs } = this.world
+    const last = this.#troubles.at(-1)
+    if (last && nowMs - last.toMs <= checkMs + 1) last.toMs = nowMs
+    else this.#troubles.push({ fromMs: nowMs - checkMs, toMs: nowMs })
   }
 
   died(life: Life): void {
     for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.died(life)
   }
 
+  addUpdate(id: string): Update {
+    const updates = this.#updates.get(id) ?? []
+    const update = { number: updates.length, sentMs: this.world.nowMs, confirmedMs: notYet, erasedMs: notYet }
+    this.#updates.set(id, [...updates, update])
+    return update
+  }
+
   /** A watcher has got a list without this member. */
   left(id: string): void {
-    const { nowMs, scenario } = this.world
-    const isCut = scenario.faults.some(({ kind }) => kind === 'partition')
-    const sinceMs = nowMs - this.#timeoutMs
-    if ((isCut && this.views.splitSince(sinceMs)) || this.views.amnesiaMs > 0) return
-    const tabs = this.#tabs.filter((tab) => tab.id === id)
-    // A watcher may be behind.
+    if (this.#mayHaveSplit(this.world.nowMs - this.timeoutMs)) return
+    if (this.#holderOf(id)) throw new Violation('false leave', `${id} leaves, and has a tab at a node that serves`)
+  }
+
+  /** Lists may differ while the network is split, and after all nodes have lost their memory. */
+  #mayHaveSplit(sinceMs: number): boolean {
+    const isCut = this.world.scenario.faults.some(({ kind }) => kind === 'partition')
+    return (isCut && this.views.splitSince(sinceMs)) || this.views.amnesiaMs > 0
+  }
+
+  /** Returns a tab that has kept this member present for so long that even a watcher that is behind must know. */
+  #holderOf(id: string): Tab | undefined {
+    const { nowMs } = this.world
     const stays = (tab: Tab): boolean =>
       tab.isOpen && tab.servedSinceMs < nowMs - 2 * this.#graceMs && tab.servedMs > nowMs - this.awayMaxMs
-    if (tabs.some(stays)) throw new Violation('false leave', `${id} leaves, and has a tab at a node that serves`)
+    return this.#tabs.find((tab) => tab.id === id && stays(tab))
+  }
+
+  #isWell(life: Life): boolean {
+    const { world, views } = this
+    if (!life.engine.ready || life.host.pausedUntilMs > world.nowMs || life.resumedMs > world.nowMs - checkMs)
+      return false
+    if (!life.host.isObserver) return views.of(life).members.length === world.members.length
+    return life.engine.status(life.now(world.nowMs)).observer?.isCaughtUp === true
   }
 
   #check(): void {
     const { world, views } = this
-    const { nowMs, lives, members, hosts } = world
-    world.schedule.after(250, () => this.#check())
+    const { nowMs, lives, hosts } = world
+    world.schedule.after(checkMs, () => this.#check())
     for (const tab of this.#tabs) tab.check()
-    const isWell = (life: Life): boolean =>
-      life.engine.ready &&
-      life.host.pausedUntilMs <= nowMs &&
-      (life.host.isObserver || views.of(life).members.length === members.length)
+    for (const { id } of this.#tabs) {
+      const sinceMs = this.#holderOf(id)?.servedSinceMs
+      this.#heldSince.set(id, sinceMs === undefined ? notYet : Math.min(sinceMs, this.#heldSince.get(id) ?? notYet))
+    }
     const isUp = hosts.every(({ life, abandoned }) => life || abandoned)
-    if (
-      !isUp ||
-      !lives.every(isWell) ||
-      !views.reach.isWhole ||
-      world.scenario.faults.some(({ atMs }) => atMs <= nowMs && nowMs < world.scenario.healMs)
-    )
-      this.troubled()
-    if (lives.some(({ engine, resumedMs }) => !engine.ready || resumedMs > nowMs - 250)) this.#cautiousMs = nowMs
+    const isCut = hosts.some((from) => hosts.some((to) => from !== to && world.network.blocked(from, to)))
+    if (isCut || !isUp || !views.reach.isWhole || !lives.every((life) => this.#isWell(life))) this.troubled()
     if (!this.isCalm) return
     for (const watcher of this.#watchers) if (watcher.sinceMs < nowMs - 1000) this.#judge(watcher.members)
   }
 
-  #judge(listed: readonly string[]): void {
+  #judge(listed: readonly Listed[]): void {
     const { nowMs } = this.world
-    for (const { id, isOpen, servedSinceMs } of this.#tabs)
-      if (isOpen && servedSinceMs < nowMs - announceMs && !listed.includes(id))
+    for (const { id, isOpen, servedSinceMs, servedMs } of this.#tabs) {
+      if (listed.some((member) => member.id === id)) continue
+      if (isOpen && servedSinceMs < nowMs - announceMs && servedMs > nowMs - this.awayMaxMs)
         throw new Violation('presence', `${id} has been there for ${nowMs - servedSinceMs} ms, and is not listed`)
-    for (const id of listed) {
-      const tabs = this.#tabs.filter((tab) => tab.id === id)
-      // The last lease counts.
-      const { isOpen, closedMs, servedMs } = tabs.reduce((a, b) =>
-        a.isOpen || (!b.isOpen && a.servedMs > b.servedMs) ? a : b,
-      )
-      const isClosed =
-        closedMs !== undefined && this.#troubleMs < closedMs && tabs.every((tab) => tab.servedMs <= closedMs)
-      const leaseMs = isClosed
-        ? closedMs + this.#graceMs
-        : Math.max(servedMs, closedMs ?? 0, this.#lastTroubleOf(servedMs)) + this.#timeoutMs
-      const dueMs = Math.max(leaseMs, this.#cautiousMs + this.#graceMs) + announceMs + 500
-      if (!isOpen && nowMs > dueMs) throw new Violation('ghost', `${id} is listed ${nowMs - dueMs} ms too long`)
+      for (const update of this.#updates.get(id) ?? [])
+        if (update.confirmedMs < nowMs - this.#graceMs - announceMs) update.erasedMs = Math.min(update.erasedMs, nowMs)
+    }
+    for (const member of listed) {
+      const tabs = this.#tabs.filter(({ id }) => id === member.id)
+      const dueMs = Math.max(...tabs.map((tab) => this.#dueOf(tab)))
+      if (nowMs > dueMs) throw new Violation('ghost', `${member.id} is listed ${nowMs - dueMs} ms too long`)
+      this.#judgeState(member)
     }
   }
 
-  /** A node that was paused or cut off may still hold a connection that its client has left. */
-  #lastTroubleOf(servedMs: number): number {
-    return Math.min(this.#troubleMs, servedMs + this.#timeoutMs)
+  /** Returns when nobody may see this tab any more. */
+  #dueOf({ isOpen, ends }: Tab): number {
+    if (isOpen) return notYet
+    const endsMs = ends.map(({ closedMs, isNoticed, leftMs }) => {
+      // The shorter lease is written a moment after the close, so a fault in that moment can still lose it.
+      const isShortened = isNoticed && !this.#troubles.some(({ fromMs }) => Math.abs(fromMs - closedMs) < 2 * checkMs)
+      return Math.min(leftMs, this.#delayed(closedMs + (isShortened ? this.#graceMs : this.timeoutMs) + 2 * checkMs))
+    })
+    return Math.max(...endsMs) + announceMs
+  }
+
+  /** Only the last fault that began before the end of a lease delays the leave. Later ones do not. */
+  #delayed(endMs: number): number {
+    const trouble = this.#troubles.findLast(({ fromMs }) => fromMs <= endMs)
+    return Math.max(endMs, (trouble?.toMs ?? 0) + this.#graceMs)
+  }
+
+  #judgeState({ id, state }: Listed): void {
+    const updates = this.#updates.get(id) ?? []
+    const latest = updates.findLast(({ confirmedMs }) => confirmedMs < this.world.nowMs - announceMs)
+    const shown = state && updates[state.number]
+    if (shown && shown.erasedMs < this.world.nowMs - announceMs)
+      throw new Violation('state', `${id} has left, and returns with the state ${shown.number}`)
+    if (!latest) return
+    if (shown && shown.confirmedMs < latest.sentMs)
+      throw new Violation('state', `${id} has the state ${shown.number} after ${latest.number}`)
+    const isHeld =
+      (this.#heldSince.get(id) ?? notYet) < latest.sentMs && !this.#mayHaveSplit(latest.sentMs - this.timeoutMs)
+    if (!shown && isHeld) throw new Violation('state', `${id} has stayed, and has lost the state ${latest.number}`)
   }
 }

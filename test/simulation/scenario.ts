@@ -1,6 +1,6 @@
 import type { CoreOptions } from '../../src/core/options.js'
 import { Prng } from '../../src/verify/prng.js'
-import { type Fault, type FaultKind, faultKinds, manyLives, planFaults } from './faults.js'
+import { type Fault, type FaultKind, faultKinds, manyLives, pausesInARow, planFaults } from './faults.js'
 
 /** Delays and faults of the network. */
 export interface Conditions {
@@ -75,7 +75,7 @@ interface Tuning {
   readonly everyMs?: (prng: Prng) => number
   readonly longestMs?: (prng: Prng) => number
   readonly faultyMs?: (prng: Prng) => number
-  /** Instead of what follows from the kinds. */
+  /** Besides what follows from the kinds. */
   readonly faults?: (hosts: number, prng: Prng) => readonly Fault[]
   readonly longerRetention?: (prng: Prng) => number
   readonly jumpMostMs?: number
@@ -298,6 +298,19 @@ export const profiles: { readonly [name: string]: Tuning } = {
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
+  /** Short pauses follow each other beside splits and long pauses. Leases are short, so that a seed costs little. */
+  ghosts: {
+    ...withPresence,
+    kinds: (prng) => prng.pick([['pause'], ['partition'], ['pause', 'partition', 'crash', 'leave']] as const),
+    faults: (hosts, prng) => pausesInARow(hosts, 45_000, prng),
+    hosts: (prng) => prng.pick([1, 2, 3, 3]),
+    observers: (prng) => prng.pick([0, 1]),
+    everyMs: (prng) => prng.between(12_000, 40_000),
+    longestMs: (prng) => prng.pick([8000, 40_000]),
+    faultyMs: () => 42_000,
+    core: (prng) => ({ ...withPresence.core?.(prng), presenceTimeoutMs: 16_000, presenceGraceMs: 7000 }),
+    load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 3000, paddingMost: 0, hasPresence: true }),
+  },
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
     hosts: (prng) => prng.whole(2, 5),
@@ -345,9 +358,10 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
     abandon: prng.fork('abandon').chance(0.3) ? prng.fork('abandon').below(hosts) : 0,
     conditions: { ...conditionsOf(prng.fork('conditions')), ...tuning.conditions?.(prng.fork('lossy')) },
     load: { ...loadOf(prng.fork('load')), ...tuning.load?.(prng.fork('load')) },
-    faults:
-      tuning.faults?.(hosts, prng.fork('plan')) ??
-      planFaults({ kinds: tuning.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
+    faults: [
+      ...(tuning.faults?.(hosts, prng.fork('plan')) ?? []),
+      ...planFaults({ kinds: tuning.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
+    ],
   }
 }
 

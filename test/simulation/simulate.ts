@@ -36,8 +36,8 @@ const afterHealMs = 1500
 /** By then the cluster must be one: the longest time out for a flapping node is 30 s. */
 const settleMs = 60_000
 const drainMs = 20_000
-/** Members go on coming and leaving, and the lease of the last one ends. */
-const presenceMs = 35_000
+/** Members go on coming and leaving for this long, and then the lease of the last one ends. */
+const presenceMs = 11_000
 const stepMs = 200
 
 export const simulate = (options: Options): Verdict => {
@@ -60,7 +60,7 @@ const unfold = (run: Run): void => {
   run.inject.heal(abandon)
   schedule.run(healMs + afterHealMs)
   run.publishing = false
-  if (run.presence) schedule.run(healMs + presenceMs)
+  if (run.presence) schedule.run(healMs + presenceMs + run.presence.timeoutMs)
   settle(run, healMs + afterHealMs + settleMs)
   const agree = askEveryNode(run)
   settle(run, schedule.nowMs + settleMs)

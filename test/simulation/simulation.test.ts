@@ -32,6 +32,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['featuresmajority', 5],
   ['presence', 8],
   ['presencesplits', 8],
+  ['ghosts', 20],
 ]
 
 test('no seed breaks a promise', { timeout: 600_000 }, async (t) => {

@@ -347,6 +347,10 @@ test('a member that has left must vanish in time', (t) => {
   t.same([late(17_000), late(19_000)], [{}, { ghost: 1 }], 'a new announcer waits')
   const changed = (ms: number) => room().member('ann', 'left').wait(10_000).whole().wait(ms).end().found
   t.same([changed(17_000), changed(19_000)], [{}, { ghost: 1 }], 'also after a change of views without a fault')
+  const stuttering = room().member('ann', 'left')
+  for (let i = 0; i < 14; i++)
+    stuttering.wait(7300).fault('pause', 'node-1', 'begin').wait(1700).fault('pause', 'node-1', 'end')
+  t.same(stuttering.end().found, { ghost: 1 }, 'pauses in a row are no excuse')
   t.same(room().member('ann', 'left').list().wait(60_000).list('ann').end().found, { ghost: 1 }, 'and must not return')
   t.end()
 })

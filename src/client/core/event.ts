@@ -20,6 +20,8 @@ export interface Message<Body = Content, Channel extends string = string> {
   readonly late: boolean
   /** Trace of the publisher (W3C Trace Context). */
   readonly traceparent?: string
+  /** The verified `sub` of the publisher's token. Present only if that token has the claim `"sender": true`. */
+  readonly sender?: string
   /** The JSON of `message` exactly as published. Present only with the option `text`. */
   readonly text?: string
 }
@@ -46,7 +48,8 @@ export type Event<Body = Content> = Message<Body> | Gap
 /** What a node sends on any transport. Each type has some of these members. */
 export interface Frame
   extends Partial<
-    Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent'> & Pick<Gap, 'reason' | 'oldest'>
+    Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent' | 'sender'> &
+      Pick<Gap, 'reason' | 'oldest'>
   > {
   readonly type?: string
   readonly subscription?: number
@@ -68,13 +71,19 @@ export const frameOf = (text: string): Frame | undefined => {
 
 /** Returns the event in a frame, if it has one. With the `text` of the frame, a message gets its own text. */
 export const eventOf = (frame: Frame, text: string | undefined): Event | undefined => {
-  const { type, channel = '', channels, message, late = false, traceparent, reason = '', oldest } = frame
+  const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
   const own = text === undefined ? undefined : memberOf(text, 'message')
   const event = { type, channel, message, id: message.message_id, late } as const
-  if ((channels ?? traceparent ?? own) === undefined) return event
-  return { ...event, ...(channels && { channels }), ...(traceparent && { traceparent }), ...(own && { text: own }) }
+  if ((channels ?? traceparent ?? sender ?? own) === undefined) return event
+  return {
+    ...event,
+    ...(channels && { channels }),
+    ...(traceparent && { traceparent }),
+    ...(sender && { sender }),
+    ...(own && { text: own }),
+  }
 }
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.

@@ -1,6 +1,6 @@
 import type { Backlog } from './backlog.js'
 import { type CarillonError, RefusedError } from './errors.js'
-import { elementsOf, eventOf, type Frame, frameOf } from './event.js'
+import { elementsOf, eventOf, type Frame, frameOf, type Gap } from './event.js'
 import { Failover } from './failover.js'
 import { type Failure, failureOfFrame, failureOfReply, type HttpReply, parseJson, tooFast } from './failure.js'
 import type { Attempt, Exchange, Network } from './network.js'
@@ -22,8 +22,17 @@ export interface Interest {
   readonly patterns?: readonly string[] | undefined
   /** Who is present on the presence channels while the subscription is requested. */
   readonly member?: string | undefined
+  readonly session?: string | undefined
   readonly info?: unknown
+  /**
+   * True if only the newest message counts, as in a room. Each connection then starts from `last`, because a cursor
+   * would keep what a dead node has said. A gap with the reason `empty` says that the node has no message.
+   */
+  readonly isState?: true
 }
+
+/** `left`: the browser keeps the page for its back button. `frozen`: the browser has stopped a tab in the background. */
+export type PageState = 'active' | 'frozen' | 'left'
 
 /** A subscription as the shell hands it over. */
 export interface Subscriber extends Interest {
@@ -58,6 +67,9 @@ interface Entry {
   readonly callsBefore: number
   /** The call of the token function that it waits for. See `Tokens.askForNewer`. */
   awaitedCall: number
+  /** Only for a state: when it was last requested from `last`, and whether the answer to that is still to come. */
+  stateMs?: number
+  awaitsState?: boolean
 }
 
 /** One WebSocket, event stream or poll. */
@@ -87,6 +99,8 @@ export const feedLimits = {
 }
 
 const isMember = ({ subscriber }: Entry): boolean => subscriber.member !== undefined
+
+const noState: Gap = { type: 'gap', reason: 'empty' }
 
 /** `from` is the position before the frame. A subscription from `now` starts at the present. */
 const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
@@ -128,6 +142,7 @@ export class Feed {
   /** How many subscriptions may be requested before a node has accepted them. See `#endRefused`. */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
+  #page: PageState = 'active'
 
   constructor(
     private readonly network: Network,
@@ -175,6 +190,18 @@ export class Feed {
   /** Call it when a backlog has room again. */
   review(): void {
     this.#reviewMs = 0
+  }
+
+  /**
+   * A page that was left holds no connection, and a frozen one is in no room. Otherwise the browser would keep its
+   * members present by answering pings. The subscriptions continue from their cursors when the page is active again.
+   */
+  setPage(state: PageState): void {
+    const connection = this.#connection
+    const holdsMember = connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
+    this.#page = state
+    if (state === 'left' || (state === 'frozen' && holdsMember)) this.#disconnect(this.#server)
+    this.review()
   }
 
   /** Leaves this server if it is in use: for an observer, or because of a failure. */
@@ -233,6 +260,7 @@ export class Feed {
     for (const entry of this.#entries.values()) {
       const { connectByMs, retryMs, awaitedCall, server, subscriber } = entry
       const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settled && !subscriber.backlog.isFull
+      if (this.#page === 'left' || (this.#page === 'frozen' && isMember(entry))) continue
       if (connectByMs <= nowMs) this.#end(entry, this.#failover.timedOut(false))
       else if (isReady && (server !== undefined || unproven++ < this.#unprovenMax)) wanted.add(entry)
       for (const ms of [connectByMs, retryMs])
@@ -278,13 +306,19 @@ export class Feed {
 
   /** Gives a subscription a new number, so that frames from an earlier position no longer count. */
   #request(connection: Pick<Connection, 'entries' | 'numbers'>, entry: Entry): object {
-    const { channels, patterns, member, info, backlog } = entry.subscriber
+    const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
+    const { now, options } = this.network
+    // Behind a proxy, any poll may reach another node. But a poll from `last` cannot wait, so it is only sent now and then.
+    const isDue =
+      entry.server === undefined || entry.server !== this.#server || now.ms >= (entry.stateMs ?? 0) + options.waitMs
+    if (isState && (isDue || entry.awaitsState || this.#transports[this.#level] !== 'poll'))
+      Object.assign(entry, { stateMs: now.ms, awaitsState: true })
     const subscription = connection.numbers++
     connection.entries.delete(entry.number ?? -1)
     connection.entries.set(subscription, entry)
     entry.number = subscription
     entry.state = 'pending'
-    return { subscription, channels, patterns, member, info, from: backlog.end }
+    return { subscription, channels, patterns, member, session, info, from: entry.awaitsState ? 'last' : backlog.end }
   }
 
   /** A node answers a request at once, and then sends heartbeats. */
@@ -322,7 +356,9 @@ export class Feed {
       const isKnown = [...wanted].every(({ server }) => server === attempt.server)
       if (isKnown) for (const entry of wanted) entry.state = 'on'
       // A poll that waits would not tell a subscription that it has caught up.
-      const ms = isKnown && [...wanted].every(({ subscriber }) => subscriber.backlog.hasReachedPresent) ? waitMs : 0
+      const isCurrent = ({ subscriber, awaitsState }: Entry): boolean =>
+        subscriber.backlog.hasReachedPresent && !awaitsState
+      const ms = isKnown && [...wanted].every(isCurrent) ? waitMs : 0
       const body = JSON.stringify({ subscriptions, limit: feedLimits.pollLimit, timeout: ms / 1000 })
       const answered = (reply: HttpReply): void => this.#polled(connection, reply)
       const progress = (): void => {
@@ -373,7 +409,8 @@ export class Feed {
   /** Returns false if the frame is dropped. */
   #feed(connection: Connection, entry: Entry, frame: Frame, text: string): boolean {
     const { backlog, withText } = entry.subscriber
-    const event = eventOf(frame, withText ? text : undefined)
+    const isPresent = showsPresent(frame, connection.transport, backlog.end)
+    const event = eventOf(frame, withText ? text : undefined) ?? (isPresent && entry.awaitsState ? noState : undefined)
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
@@ -385,7 +422,8 @@ export class Feed {
       return false
     }
     if (frame.type === 'heartbeat') this.patience = Math.max(1, this.patience / 2)
-    if (showsPresent(frame, connection.transport, backlog.end)) backlog.reachPresent()
+    if (isPresent) backlog.reachPresent()
+    if (event) entry.awaitsState = false
     if (event) backlog.add(event, cursor, text.length)
     else backlog.advance(cursor)
     if (!connection.isLive) this.#worked(connection)

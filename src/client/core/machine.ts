@@ -1,6 +1,6 @@
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
-import { Feed, type Subscriber } from './feed.js'
+import { Feed, type PageState, type Subscriber } from './feed.js'
 import { type Effect, Network, type NetworkInput, type Now } from './network.js'
 import type { ClientOptions } from './options.js'
 import { Outbox, type Publish } from './outbox.js'
@@ -11,6 +11,7 @@ type UserInput =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: Subscriber }
   /** A backlog that was full has room again. */
   | { readonly type: 'resume' }
+  | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: Publish }
   | { readonly type: 'cancel'; readonly publish: Publish; readonly reason: unknown }
   /** Ends all publishes. The shell ends the subscriptions first. */
@@ -32,6 +33,8 @@ export class Machine {
   readonly #tokens: Tokens
   readonly #feed: Feed
   readonly #outbox: Outbox
+  /** States and leaves need requests of their own, and must not wait behind other messages. */
+  readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery
 
   /** `random` returns a number in [0, 1), and `createId` a text that is unique in the world. Throws TypeError for invalid servers or an invalid token. */
@@ -46,6 +49,7 @@ export class Machine {
     this.#tokens = new Tokens(network)
     this.#feed = new Feed(network, this.#tokens)
     this.#outbox = new Outbox(network, this.#tokens, createId, onPublishTrouble)
+    this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
     this.#discovery = new Discovery(network, this.#tokens, this.#feed)
   }
 
@@ -76,10 +80,11 @@ export class Machine {
     if (input.type === 'subscribe') this.#feed.add(input.subscriber)
     else if (input.type === 'unsubscribe') this.#feed.remove(input.subscriber)
     else if (input.type === 'resume') this.#feed.review()
-    else if (input.type === 'publish') this.#outbox.add(input.publish)
+    else if (input.type === 'page') this.#feed.setPage(input.state)
+    else if (input.type === 'publish') (input.publish.presence ? this.#presenceOutbox : this.#outbox).add(input.publish)
     else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
     else {
-      this.#outbox.cancel(new ClosedError())
+      for (const outbox of [this.#outbox, this.#presenceOutbox]) outbox.cancel(new ClosedError())
       this.#discovery.close()
     }
     network.wakeAt = network.now.ms
@@ -92,9 +97,11 @@ export class Machine {
     network.expire()
     this.#feed.evaluate()
     this.#outbox.evaluate()
+    this.#presenceOutbox.evaluate()
     this.#discovery.evaluate(!this.#outbox.isEmpty)
     // The last subscription may have ended in this step, after it had asked for a later one.
-    if (this.#feed.isEmpty && this.#outbox.isEmpty) network.wakeAt = Number.POSITIVE_INFINITY
+    if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty)
+      network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()
   }
 }

@@ -39,6 +39,8 @@ export interface Publish {
   readonly channel: string | readonly string[]
   /** The message as JSON text. */
   readonly json: string
+  /** Set for a state or a leave of this member. `json` is then the value of that field. */
+  readonly presence?: readonly [field: 'state' | 'leave', member: string, session: string] | undefined
   readonly options: PublishOptions
   resolve(published: Published): void
   reject(error: unknown): void
@@ -50,7 +52,7 @@ interface Item {
   key: string | undefined
   /** Its number among the messages of the current producer, once it was sent. */
   number: number | undefined
-  /** The members of the message's JSON object, except for its key and its content. */
+  /** The members of the message's JSON object without its key, up to the colon before its content. */
   readonly text: string
   /** JSON members that apply to a whole request. Only messages with equal ones share a request. */
   readonly terms: string
@@ -148,7 +150,10 @@ export class Outbox {
       return
     }
     const target = `${Array.isArray(channel) ? '"channels":' : '"channel":'}${JSON.stringify(channel) ?? null}`
-    const text = (traceparent ?? ttlMs) ? target + toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000 }) : target
+    const [field = 'message', member, session] = publish.presence ?? []
+    const more =
+      (traceparent ?? ttlMs ?? member) ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, member, session }) : ''
+    const text = `${target}${more},"${field}":`
     const terms = (ack ?? minCopies) === undefined ? '' : toMembers({ ack, min_copies: minCopies })
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false, hasRenewed: false })
@@ -194,7 +199,7 @@ export class Outbox {
     for (const item of batch) {
       if (item.key === undefined) item.number ??= producer.next++
       const start = item.key === undefined ? ',{' : `,{"key":${JSON.stringify(item.key)},`
-      parts.push(start, item.text, ',"message":', item.publish.json, '}')
+      parts.push(start, item.text, item.publish.json, '}')
     }
     const [sequence, settled] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
     if (sequence !== undefined) producer.id ||= this.createId()

@@ -9,7 +9,7 @@ import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
 import { Glob } from './glob.js'
-import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName } from './names.js'
+import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
 import { costs, Usage } from './usage.js'
 
 /** Floors live this many retention times. Then `evictedUpTo` of the origin replaces them. */
@@ -23,8 +23,9 @@ const patternIdleMs = 60_000
 /**
  * What one payer may have at a node: leases and patterns together, and patterns that overlap. The node renews each
  * lease again and again, and tests each new channel against all patterns whose text before the star begins its name.
+ * States and tombstones count as well, but only `withStates` refuses them, so that a member can always leave its rooms.
  */
-export const standingLimits = { count: 1000, overlappingPatterns: 64 }
+export const standingLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
 /** Returns the most of these prefixes with which one name can begin. */
 const countOverlap = (prefixes: readonly string[]): number => {
@@ -115,10 +116,12 @@ export class Channels extends ChannelMap {
   }
 
   #checkStanding(payer: string, names: readonly string[]): Refusal | undefined {
-    const { count, overlappingPatterns } = standingLimits
+    const { overlappingPatterns } = standingLimits
+    const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
+    const count = isJoin ? standingLimits.count : standingLimits.withStates
     const own = this.usage.standingOf(payer) ?? new Set()
     if (own.size + names.length > count)
-      return overBudget(`a subject has at most ${count} rooms and patterns at a node: unused ones end in a minute`)
+      return overBudget(`a subject has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
     if (added.length === 0) return undefined
     const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]

@@ -1,3 +1,5 @@
+import type { Membership } from '../protocol.js'
+
 // Clients cannot put control characters into names, so the node uses them for its own purposes.
 
 const patternMark = '\u0003'
@@ -35,4 +37,22 @@ export const isLeaseDatabase = (database: string): boolean => database.endsWith(
 export const publicDatabaseOf = (database: string): string =>
   isLeaseDatabase(database) ? database.slice(0, -1) : database
 
-export const leaseName = (presence: string, member: string): string => `${presence}\0${member}`
+/**
+ * What a channel in the database of leases holds. A session has a `lease`, and a tombstone once it has `left`. A member
+ * has the latest `update` of its state, and the announcer's `copy` of that update.
+ */
+export type PresenceKind = 'lease' | 'left' | 'update' | 'copy'
+
+/** The name of such a channel in its parts. The session is empty if a client names none, and for a state. */
+export type PresenceName = readonly [room: string, member: string, session: string, kind: PresenceKind]
+
+export const joinPresenceName = (...parts: PresenceName): string => parts.join('\0')
+
+export const splitPresenceName = (name: string): PresenceName => name.split('\0') as unknown as PresenceName
+
+export const leaseName = ({ channel, id, session = '' }: Membership): string =>
+  joinPresenceName(channel, id, session, 'lease')
+
+/** Returns the name of the channel of another kind that belongs to the same session or state. */
+export const siblingName = (name: string, kind: PresenceKind): string =>
+  name.slice(0, name.lastIndexOf('\0') + 1) + kind

@@ -23,7 +23,8 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
 export const retentionsOf = (options: CoreOptions): ((database: string, name: string) => Retention) => {
   const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
   const usual = { count: options.retentionCount, isState: false }
-  const lease = { count: 1, isState: true, pinnedMs: options.presenceTimeoutMs }
+  // A tombstone must outlast the connections of its session, and a proxy may hold those open for two timeouts.
+  const lease = { count: 1, isState: true, pinnedMs: 2 * options.presenceTimeoutMs }
   const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
   return (database, name) => {
     if (isLeaseDatabase(database)) return lease

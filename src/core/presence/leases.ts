@@ -1,5 +1,5 @@
 import type { Channel } from '../channels/channel.js'
-import { leaseDatabaseOf, leaseName } from '../channels/names.js'
+import { leaseDatabaseOf, leaseName, siblingName } from '../channels/names.js'
 import { detachString } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Membership, Poll, Subscriber } from '../protocol.js'
@@ -8,7 +8,13 @@ import type { OwnPublishes, Writer } from './own-publishes.js'
 /** A lease is renewed when less than this part of its time is left. */
 const renewedBelow = 0.75
 
-/** A member of one presence channel that has subscribers on this node. */
+/**
+ * A node that takes no step for this long was paused. The same time after a pause or a view change is enough to read
+ * the requests that have waited, and to get the leases of other nodes into the order.
+ */
+export const settleMs = 1500
+
+/** A session in one presence channel that has subscribers on this node. */
 interface Seat extends Writer {
   readonly key: string
   /** The channel of its lease. */
@@ -24,17 +30,40 @@ interface Seat extends Writer {
 
 /**
  * Keeps the members of this node's subscribers present. A lease is a message with a time to live, on a channel of its
- * own. It belongs to a member and not to a node or connection, so it needs no cleanup after a crash, and several tabs
- * share it. The last lease in the order counts.
+ * own. It belongs to a session and not to a node or connection, so it needs no cleanup after a crash, and follows its
+ * client to another node. The last lease in the order counts.
  */
 export class Leases {
   readonly #seats = new Map<string, Seat>()
   readonly #bySubscriber = new WeakMap<Subscriber, readonly Seat[]>()
+  #awakeMs = Number.POSITIVE_INFINITY
+  #lastPause = { fromMs: 0, settledMs: Number.NEGATIVE_INFINITY }
 
   constructor(
     private readonly options: CoreOptions,
     private readonly find: (database: string, name: string) => Channel | undefined,
   ) {}
+
+  /** Is called before each step, to notice when the process has been paused. */
+  begin(nowMs: number): void {
+    if (nowMs - this.#awakeMs > settleMs) this.#lastPause = { fromMs: this.#awakeMs, settledMs: nowMs + settleMs }
+    this.#awakeMs = nowMs
+  }
+
+  /** How long a request that is read now may have waited in its socket. */
+  get #requestAgeMs(): number {
+    return this.#awakeMs < this.#lastPause.settledMs ? this.#awakeMs - this.#lastPause.fromMs : 0
+  }
+
+  /** True just after a long pause. Requests may then come from members that have since left at another node. */
+  get mayBeOutdated(): boolean {
+    return this.#requestAgeMs > Math.min(this.options.presenceGraceMs, this.options.presenceTimeoutMs / 2)
+  }
+
+  /** True if the session of this lease has left. That is final, whatever the order of its leases and its tombstone. */
+  hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
+    return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
+  }
 
   /** Some node has written this lease, or it is gone. */
   changed({ database, name }: Channel): void {
@@ -44,8 +73,8 @@ export class Leases {
 
   /** Returns how many of these memberships are joins: no node holds a lease for them, or is about to write one. */
   countJoins(database: string, memberships: readonly Membership[], nowMs: number): number {
-    return memberships.filter(({ channel, id }) => {
-      const lease = this.find(leaseDatabaseOf(database), leaseName(channel, id))
+    return memberships.filter((membership) => {
+      const lease = this.find(leaseDatabaseOf(database), leaseName(membership))
       return (lease?.ring.at(0)?.expiresMs ?? lease?.reservedUntilMs ?? 0) <= nowMs
     }).length
   }
@@ -62,8 +91,9 @@ export class Leases {
     }
   }
 
-  #seatOf(database: string, { channel, id, entry }: Membership): Seat {
-    const key = detachString(`${database}\0${leaseName(channel, id)}`)
+  #seatOf(database: string, membership: Membership): Seat {
+    const { entry } = membership
+    const key = detachString(`${database}\0${leaseName(membership)}`)
     const seat = this.#seats.get(key) ?? {
       key,
       database: key.slice(0, database.length),
@@ -109,13 +139,18 @@ export class Leases {
     const write = (ttlMs: number): void =>
       out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
     seat.news = undefined
-    if (subscribers.size > 0 || news === 'asked') {
-      seat.dueMs = nowMs + leftMs - presenceTimeoutMs * renewedBelow
-      // A new token may carry new `info`, which others should see before the lease is due for renewal.
-      if (news === 'asked' && this.find(database, name)?.ring.at(0)?.tail !== seat.entry) seat.dueMs = nowMs
-      if (seat.dueMs <= nowMs) write(presenceTimeoutMs)
+    if (this.mayBeOutdated) {
+      if (subscribers.size === 0) this.#seats.delete(seat.key)
+    } else if (this.hasLeft(seat)) {
+      // A proxy may keep the connection open. After a network split, its last lease could outlive the tombstone.
+      if (leftMs > 0) write(1)
+      this.#seats.delete(seat.key)
+    } else if (subscribers.size > 0 || news === 'asked') {
+      const ttlMs = presenceTimeoutMs - this.#requestAgeMs
+      seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
+      if (seat.dueMs <= nowMs) write(ttlMs)
     } else {
-      // A close only shortens the lease. A node that has another subscriber of this member then renews it.
+      // A close only shortens the lease. A node that has another subscriber of this session then renews it.
       if (news === 'closed' && leftMs > presenceGraceMs) write(presenceGraceMs)
       this.#seats.delete(seat.key)
     }

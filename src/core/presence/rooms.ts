@@ -1,23 +1,33 @@
 import type { Channel } from '../channels/channel.js'
-import { isLeaseDatabase, publicDatabaseOf } from '../channels/names.js'
+import {
+  isLeaseDatabase,
+  joinPresenceName,
+  leaseDatabaseOf,
+  publicDatabaseOf,
+  splitPresenceName,
+} from '../channels/names.js'
+import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
+import { type Leases, settleMs } from './leases.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** Minimum time between two lists of a room. */
 const listPauseMs = 1000
-/** Leases that waited for a view change or a silent member are in the order after this time. */
-const settleMs = 1500
 /** Leases and listed members that one step looks at. Other rooms wait for the next step. */
 const checkedMax = 20_000
+/** Larger members are replaced by their count, because NATS refuses a message above 1 MiB by default. */
+export const listBytesMax = 750_000
 
-/** One presence channel, with the channels of its leases. */
+const never = Number.NEGATIVE_INFINITY
+
+/** One presence channel, with the channels of its leases, tombstones and states. */
 interface Room extends Writer {
   readonly database: string
   readonly name: string
   list: Channel | undefined
-  /** Those that had not ended at its last check, and newer ones. */
-  readonly leases: Set<Channel>
+  /** The value is true for a lease that was running at the last check. */
+  readonly records: Map<Channel, boolean>
   /** When its list may have become wrong. */
   dueMs: number
   listedMs: number
@@ -29,6 +39,33 @@ interface Room extends Writer {
 interface List {
   readonly count: number
   readonly members?: readonly { readonly id: string }[]
+}
+
+/** The latest state of a member. */
+interface State {
+  /** The Lamport time of its update. */
+  readonly version: number
+  /** A JSON object. It is empty once the member has left. */
+  readonly text: string
+  readonly writtenMs: number
+}
+
+/** What the records of a room say, by the ids of its members. */
+interface Census {
+  /** One running lease of each present member. */
+  readonly leases: Map<string, Entry>
+  /** When the last lease of each member ends or has ended. Sessions that have left do not count. */
+  readonly ends: Map<string, number>
+  readonly states: Map<string, State>
+}
+
+/**
+ * A time in which this node could not see the renewals of other nodes. A lease that was still running at `fromMs`
+ * counts until `untilMs`. One that had ended before is over, so faults in a row cannot keep a member for ever.
+ */
+interface Outage {
+  readonly fromMs: number
+  readonly untilMs: number
 }
 
 // Messages have one character for each byte.
@@ -44,13 +81,15 @@ export class Rooms {
   /** The rooms that the current round has yet to look at. */
   #round: Iterator<Room> | undefined
   #term: string | undefined
-  #awakeMs = Number.NEGATIVE_INFINITY
-  /** Until then nobody is removed, because other nodes may have leases that this one has not seen. */
-  #cautiousUntilMs = 0
+  /** When `announce` was last called, and when it was last called with a term. */
+  #awakeMs: number | undefined
+  #announcedMs = never
+  #outages: readonly Outage[] = []
 
   constructor(
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
+    private readonly leases: Pick<Leases, 'hasLeft'>,
     /** On JetStream, each database has its own announcer. */
     private readonly announces: (database: string) => boolean = () => true,
   ) {}
@@ -60,36 +99,37 @@ export class Rooms {
     const database = publicDatabaseOf(channel.database)
     const name = isLease ? channel.name.slice(0, channel.name.indexOf('\0')) : channel.name
     const key = `${database}\0${name}`
-    const never = Number.NEGATIVE_INFINITY
     const room = this.#rooms.get(key) ?? {
       database,
       name,
       list: undefined,
-      leases: new Set<Channel>(),
+      records: new Map<Channel, boolean>(),
       dueMs: never,
       listedMs: never,
       staleMs: never,
       isWriting: false,
     }
     // A renewal changes no list.
-    const isRenewal = isKept && room.leases.has(channel)
+    const isRenewal = isKept && room.records.get(channel) === true
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
     if (!isLease) room.list = isKept ? channel : undefined
-    else if (isKept) room.leases.add(channel)
-    else room.leases.delete(channel)
-    if (room.list || room.leases.size > 0) this.#rooms.set(key, room)
+    else if (isKept) room.records.set(channel, isRenewal)
+    else room.records.delete(channel)
+    if (room.list || room.records.size > 0) this.#rooms.set(key, room)
     else this.#rooms.delete(key)
   }
 
   /** Is called while this node is ready. `term` is undefined unless this node is the announcer. It changes when other nodes may have announced. */
   announce(term: string | undefined, nowMs: number, out: OwnPublishes): void {
-    // This node is new, was paused, or was cut off from its log.
-    if (nowMs - this.#awakeMs > settleMs) this.#cautiousUntilMs = nowMs + this.options.presenceGraceMs
+    const { presenceGraceMs, presenceTimeoutMs } = this.options
+    const awakeMs = this.#awakeMs ?? nowMs - presenceGraceMs
     this.#awakeMs = nowMs
-    if (term === undefined) {
-      this.#cautiousUntilMs = Math.max(this.#cautiousUntilMs, nowMs + settleMs)
-      return
-    }
+    // This node is new, was paused, or was cut off from its log. Clients need time to return, too.
+    if (nowMs - awakeMs > settleMs) this.#addOutage(awakeMs, Math.min(presenceGraceMs, nowMs - awakeMs + settleMs))
+    if (term === undefined) return
+    // The order has stood still, or another node was the announcer.
+    if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), settleMs)
+    this.#announcedMs = nowMs
     if (term !== this.#term) this.#repeatAll(nowMs)
     this.#term = term
     this.#round ??= this.#rooms.values()
@@ -107,8 +147,15 @@ export class Rooms {
         room.listedMs = nowMs + this.options.presenceGraceMs
         this.results.contain(error)
       }
-      left -= room.leases.size + 4
+      left -= room.records.size + 4
+      // Updates in a very large room change no list, and would otherwise have it read in every round.
+      if (room.records.size > checkedMax / 10) room.listedMs = nowMs
     }
+  }
+
+  #addOutage(fromMs: number, forMs: number): void {
+    const nowMs = this.#awakeMs ?? 0
+    this.#outages = [...this.#outages.filter(({ untilMs }) => untilMs > nowMs), { fromMs, untilMs: nowMs + forMs }]
   }
 
   /** After a split, subscribers have the list of one side. Those of the other side come late and are not delivered. */
@@ -119,55 +166,104 @@ export class Rooms {
     }
   }
 
+  /** Lists and states are published again after this time, so that they never expire while they have members. */
+  get #refreshMs(): number {
+    return Math.min(this.options.presenceTimeoutMs, this.options.retentionMs / 2)
+  }
+
   #check(room: Room, nowMs: number, out: OwnPublishes): void {
-    const { presenceTimeoutMs, retentionMs } = this.options
+    const { presenceTimeoutMs, presenceMembersMax } = this.options
     const last = room.list?.ring.at(0)
     const before = last ? parse<List>(`{${last.tail}`) : { count: 0 }
-    const members = this.#membersOf(room, nowMs)
-    const isCautious = nowMs < this.#cautiousUntilMs
-    if (isCautious) {
-      for (const member of before.members ?? []) if (!members.has(member.id)) members.set(member.id, stringify(member))
-      room.dueMs = Math.min(room.dueMs, this.#cautiousUntilMs)
+    const { leases, ends, states } = this.#takeCensus(room, nowMs)
+    // A lease is dropped one timeout after its end at the earliest.
+    const forgottenMs = nowMs - presenceTimeoutMs - settleMs
+    const isSpared = (id: string): boolean => !leases.has(id) && this.#spares(room, ends.get(id) ?? forgottenMs, nowMs)
+    const earlier = new Map(before.members?.map((member) => [member.id, member]))
+    const spared = [...(before.members ? earlier : ends).keys()].filter(isSpared)
+    // Without names, nobody knows which of the spared members the last count included.
+    const most = before.members ? Number.POSITIVE_INFINITY : Math.max(before.count, leases.size)
+    const count = Math.min(leases.size + spared.length, most)
+    for (const [id, state] of states) {
+      const isPresent = leases.has(id) || isSpared(id)
+      this.#keepState(room, id, state, isPresent ? 'present' : earlier.has(id) ? 'left' : 'absent', out)
     }
-    const count = isCautious ? Math.max(members.size, before.count) : members.size
-    // A list with members must never expire, or a new subscriber would see nobody.
-    const refreshMs = (last?.bornMs ?? nowMs) + Math.min(presenceTimeoutMs, retentionMs / 2)
+    const refreshMs = (last?.bornMs ?? nowMs) + this.#refreshMs
     if (count > 0) room.dueMs = Math.min(room.dueMs, refreshMs)
     const isStale = last !== undefined && (last.bornMs <= room.staleMs || (count > 0 && nowMs >= refreshMs))
-    if (!isStale && count === before.count && (before.members?.every(({ id }) => members.has(id)) ?? true)) return
-    const isListed = count === members.size && count <= this.options.presenceMembersMax
-    const tail = isListed ? listTail(members, before) : `"count":${count}}`
+    const hasNames = count <= presenceMembersMax && (before.members !== undefined || count === leases.size)
+    const ids = hasNames ? [...leases.keys(), ...spared.filter((id) => earlier.has(id))].sort() : []
+    const entryOf = (id: string): string => {
+      const [entry, state] = [leases.get(id)?.tail, states.get(id)?.text]
+      return entry && state ? `${entry.slice(0, -1)},"state":${state}}` : (entry ?? stringify(earlier.get(id)))
+    }
+    const members = ids.map(entryOf).join()
+    const isListed = hasNames && members.length <= listBytesMax
+    const content = isListed ? `"count":${count},"members":[${members}],` : `"count":${count}}`
+    if (!isStale && (last ? last.tail.startsWith(content) : count === 0)) return
+    const tail = isListed ? content + changesText(ids, earlier) : content
     out.add(room, { database: room.database, channel: room.name, head: '', tail })
     room.listedMs = nowMs
     room.dueMs = nowMs
   }
 
-  /** Returns the entry of each member by its id, and notes when the first lease ends. */
-  #membersOf(room: Room, nowMs: number): Map<string, string> {
-    const members = new Map<string, string>()
+  /** True if a lease that has ended at this time still counts. The room is then checked again when that is over. */
+  #spares(room: Room, endMs: number, nowMs: number): boolean {
+    const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
+    if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
+    return outage !== undefined
+  }
+
+  /** Reads the records of a room, and notes when the first lease ends. */
+  #takeCensus(room: Room, nowMs: number): Census {
+    const { leases, ends, states }: Census = { leases: new Map(), ends: new Map(), states: new Map() }
     room.dueMs = Number.POSITIVE_INFINITY
-    for (const channel of room.leases) {
-      const lease = channel.ring.at(0)
-      if (!lease || lease.expiresMs <= nowMs) {
-        room.leases.delete(channel)
+    for (const channel of room.records.keys()) {
+      const record = channel.ring.at(0)
+      const [, id, , kind] = splitPresenceName(channel.name)
+      if (!record) continue
+      if (kind === 'update' || kind === 'copy') {
+        const state = readState(record, kind)
+        // The copy replaces the update that it was made of.
+        if (state.version + (kind === 'copy' ? 1 : 0) > (states.get(id)?.version ?? -1)) states.set(id, state)
         continue
       }
-      // Beyond the limit only the count matters.
-      members.set(
-        channel.name.slice(room.name.length + 1),
-        members.size < this.options.presenceMembersMax ? lease.tail : '',
-      )
-      room.dueMs = Math.min(room.dueMs, lease.expiresMs)
+      const endMs = kind === 'left' || this.leases.hasLeft(channel) ? never : record.expiresMs
+      ends.set(id, Math.max(endMs, ends.get(id) ?? never))
+      room.records.set(channel, endMs > nowMs)
+      if (endMs <= nowMs) continue
+      leases.set(id, record)
+      room.dueMs = Math.min(room.dueMs, endMs)
     }
-    return members
+    return { leases, ends, states }
+  }
+
+  /**
+   * Copies the state of a present member before it expires, and erases that of a member that has left. Copies have a
+   * channel of their own and name their version, so a copy never overwrites an update that it has crossed.
+   */
+  #keepState(room: Room, id: string, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
+    const { presenceGraceMs, presenceTimeoutMs } = this.options
+    if (state.text === '') return
+    // The update of an absent member may have overtaken its first lease.
+    const dueMs = state.writtenMs + { present: this.#refreshMs, absent: presenceGraceMs, left: never }[member]
+    room.dueMs = Math.min(room.dueMs, dueMs)
+    if (dueMs > this.#announcedMs) return
+    const channel = joinPresenceName(room.name, id, '', 'copy')
+    const tail = `${state.version} ${member === 'present' ? state.text : ''}`
+    out.add(room, { database: leaseDatabaseOf(room.database), channel, head: '', tail, ttlMs: 2 * presenceTimeoutMs })
   }
 }
 
-/** Returns a list without its opening brace, as `MessageBody` has it. */
-const listTail = (members: ReadonlyMap<string, string>, before: List): string => {
-  const ids = [...members.keys()].sort()
-  const earlier = new Set(before.members?.map(({ id }) => id))
+/** An update is only the state. A copy begins with the version and a space. */
+const readState = ({ tail, time, bornMs: writtenMs }: Entry, kind: 'update' | 'copy'): State =>
+  kind === 'update'
+    ? { version: time, text: tail, writtenMs }
+    : { version: Number.parseInt(tail, 10), text: tail.slice(tail.indexOf(' ') + 1), writtenMs }
+
+/** Returns the end of a list: who has joined and left since the previous one. */
+const changesText = (ids: readonly string[], earlier: ReadonlyMap<string, unknown>): string => {
+  const present = new Set(ids)
   const joined = stringify(ids.filter((id) => !earlier.has(id)))
-  const left = stringify([...earlier].filter((id) => !members.has(id)))
-  return `"count":${ids.length},"members":[${ids.map((id) => members.get(id))}],"joined":${joined},"left":${left}}`
+  return `"joined":${joined},"left":${stringify([...earlier.keys()].filter((id) => !present.has(id)))}}`
 }

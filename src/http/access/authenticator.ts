@@ -34,6 +34,8 @@ export interface Identity {
   readonly untilMs?: number
   /** The subject of its token. */
   readonly subject?: string | undefined
+  /** True if subscribers see its subject as the `sender` of its messages. */
+  readonly isSender?: boolean
   /** Names the user for its budgets. Equal subjects of different databases are different users. */
   readonly payer?: string | undefined
   /** A poll waits no longer, so that the next one is checked again. */

@@ -78,13 +78,13 @@ const textOf = (part: string): string => decoded(part.replaceAll('+', '%20'))
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 
 /**
- * `channel=a&channel=b&pattern=c*&member=ann&info={}&from=now|earliest|last|id`. The last event id has priority over
+ * `channel=a&channel=b&pattern=c*&member=ann&session=x&info={}&from=now|earliest|last|id`. The last event id has priority over
  * `from`. Other parameters are ignored.
  */
 export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
   const channels = new Set<string>()
   const patterns: string[] = []
-  const once: { from?: string; member?: string; info?: string } = {}
+  const once: { from?: string; member?: string; session?: string; info?: string } = {}
   let lastEventId = ''
   for (const pair of query.split('&')) {
     const [name = '', ...rest] = pair.split('=')
@@ -93,7 +93,7 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
       channels.add(checkChannel(textOf(value), options))
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     } else if (name === 'pattern') patterns.push(textOf(value))
-    else if (name === 'from' || name === 'member' || name === 'info') {
+    else if (name === 'from' || name === 'member' || name === 'session' || name === 'info') {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
       once[name] = textOf(value)
     } else if (value !== '' && isLastEventId(name)) {

@@ -1,14 +1,16 @@
 import type { IncomingHttpHeaders } from 'node:http'
+import { isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
 import { BusError } from '../../core/errors.js'
+import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countOf, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
+import { bodyOf } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import {
   createClaim,
   type Defaults,
   headerKey,
   type Item,
-  itemFields,
   itemReaders,
   minCopiesOf,
   publishedOne,
@@ -16,15 +18,53 @@ import {
   sourceOf,
   toNewMessage,
 } from '../publishing.js'
+import { checkMember, interestReaders, objectTextOf } from '../subscribing.js'
 import { traceparentOf } from '../traceparent.js'
 
-const readItems = (reader: JsonReader, source: Source): readonly Item[] => {
+/** Instead of a message, a member may publish its `state` to a presence channel, or `leave` it. */
+const nativeReaders = {
+  ...itemReaders,
+  member: interestReaders.member,
+  session: interestReaders.session,
+  state: (reader: JsonReader) => objectTextOf(reader, 'state'),
+  leave: (reader: JsonReader): true => {
+    const { at } = reader
+    reader.skip()
+    return reader.own(at, reader.at).trim() === 'true' || refuse('leave must be true')
+  },
+}
+
+export const nativeItemFields = new Fields(nativeReaders)
+
+type NativeItem = Item & Omit<ReturnType<typeof nativeItemFields.read>, keyof Item>
+
+/** Creates a message for the core. A state or a leave goes to the hidden database of leases. */
+const toMessage = (item: NativeItem, source: Source, defaults: Defaults): NewMessage => {
+  const { channel: room = '', member, session, state, leave, key } = item
+  if ((state ?? leave) === undefined) return toNewMessage(item, source, defaults)
+  const { options, subject } = source
+  if (member === undefined || !isPresenceName(room))
+    return refuse('state and leave need member, and a channel that begins with presence:')
+  if (item.message || item.channels || item.ttl || (state && leave))
+    refuse('give one of state, leave and message; state and leave take neither channels nor ttl')
+  if (leave && session === undefined) refuse('leave needs the session with which the member has subscribed')
+  checkMember(member, session, options)
+  // The announcer parses and writes lists, so a state must be in the form that `JSON.stringify` gives it.
+  const tail = state === undefined ? 'left' : bodyOf(JSON.stringify(JSON.parse(state)))
+  if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
+  const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : 'update')
+  const ttl = (2 * options.presenceTimeoutMs) / 1000
+  const record = { channel, key, message: { head: '', tail, ownId: undefined }, ttl }
+  return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)
+}
+
+const readItems = (reader: JsonReader, source: Source): readonly NativeItem[] => {
   const { messagesPerRequest } = source.options
   if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
-  const items: Item[] = []
+  const items: NativeItem[] = []
   for (reader.open(); reader.nextItem(); ) {
     if (items.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
-    items.push(itemFields.read(reader, 'each of messages', source))
+    items.push(nativeItemFields.read(reader, 'each of messages', source))
   }
   return items.length > 0 ? items : refuse('messages must hold at least one message')
 }
@@ -43,7 +83,7 @@ const ackOf = (reader: JsonReader): 'all' | 'local' => {
 }
 
 export const publishFields = new Fields({
-  ...itemReaders,
+  ...nativeReaders,
   messages: readItems,
   producer: readProducer,
   sequence: (reader: JsonReader) => wholeOf(reader, 'sequence', numbers),
@@ -78,13 +118,22 @@ export const publish = (
   const header = headerKey(headers)
   if (ack === 'local' && minCopies > 1) refuse('ack "local" waits for one copy only: leave out ack or min_copies')
   if (items) {
-    if (item.channel !== undefined || item.channels || item.message || item.key !== undefined)
+    if (
+      item.channel !== undefined ||
+      item.channels ||
+      item.message ||
+      item.state ||
+      item.leave ||
+      item.key !== undefined
+    )
       refuse('either messages, or channel and message')
     if (item.ttl !== undefined) refuse('ttl is for one message: give it to each of messages')
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
     }
-    const messages = items.map((each) => toNewMessage(each, source, defaults))
+    const messages = items.map((each) => toMessage(each, source, defaults))
+    if (messages.some(({ database }) => database !== messages[0]?.database))
+      refuse('send states and leaves in a request of their own, without other messages')
     const { messagesPerRequest } = source.options
     if (countOf(messages) > messagesPerRequest)
       refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
@@ -95,5 +144,5 @@ export const publish = (
     throw new BusError('bad_key', 'key and the Idempotency-Key header differ')
   }
   item.key ??= header
-  request.publish({ messages: [toNewMessage(item, source, defaults)], ack, minCopies, format: publishedOne })
+  request.publish({ messages: [toMessage(item, source, defaults)], ack, minCopies, format: publishedOne })
 }

@@ -45,10 +45,10 @@ export const wantedFields = new Fields({
   ...interestReaders,
 })
 
-const toWanted = ({ subscription, channels = [], from = 'now', patterns, member, info }: Partial<Wanted>): Wanted =>
+const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
   subscription === undefined
     ? refuse('each of subscriptions needs its number, subscription')
-    : { subscription, channels, from, patterns, member, info }
+    : { subscription, channels, from, ...interest }
 
 const numberField = new Fields({ subscription: subscriptionIdOf })
 

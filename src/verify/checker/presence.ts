@@ -30,6 +30,8 @@ class Rooms {
   readonly #present = new Map<string, number>()
   /** The last close of each member that has no connection. */
   readonly #closed = new Map<string, MemberChange>()
+  /** When the last lease of each member's closed connections ends. */
+  readonly #goneAt = new Map<string, number>()
   /** When each member last reconnected later than it may. */
   readonly #lateAt = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
@@ -43,7 +45,10 @@ class Rooms {
       if (this.#isAway(member, at)) this.#lateAt.set(member, at)
       this.#closed.delete(member)
       if (!this.#present.has(member)) this.#present.set(member, at)
-    } else this.#closed.set(member, change)
+    } else {
+      this.#closed.set(member, change)
+      this.#goneAt.set(member, Math.max(this.#goneAt.get(member) ?? 0, this.#leaseEndOf(change)))
+    }
     if (phase === 'left') this.#present.delete(member)
   }
 
@@ -78,7 +83,7 @@ class Rooms {
     this.checked++
     for (const member of members) {
       const closed = this.#closed.get(member)
-      if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt(closed), at))
+      if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? 0, at))
         this.#report('ghost', at, watcher, member, `as present, although it left at ${secondsOf(closed.at)}`)
     }
     for (const [member, joinedAt] of this.#present)
@@ -86,19 +91,20 @@ class Rooms {
         this.#report('false leave', at, watcher, member, `as absent, although it joined at ${secondsOf(joinedAt)}`)
   }
 
-  /** The last lease of a member lasts longer if its node may have missed the close. */
-  #goneAt({ at, transport }: MemberChange): number {
+  /** The lease of a connection lasts longer if its node may have missed the close. */
+  #leaseEndOf({ at, transport }: MemberChange): number {
     const isNoticed = transport !== 'poll' && this.periods.near(at, at).length === 0
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
   }
 
-  /** True if `at` is too late for a change that was due at `dueAt`. Each disturbance around that time delays it. */
+  /**
+   * True if `at` is too late for a change that was due at `dueAt`. The disturbance at that time delays the change, and
+   * one more may keep the watcher from receiving it. Further ones are no excuse.
+   */
   #isOverdue(dueAt: number, at: number): boolean {
-    if (at <= dueAt + slack) return false
-    let due = dueAt
-    for (const { from, to } of this.periods.disturbances)
-      if (from <= due + slack) due = Math.max(due, to + presenceTimes.recover)
-    return at > due + slack
+    const after = (due: number, ms: number): number =>
+      this.periods.disturbances.reduce((end, { from, to }) => (from <= due ? Math.max(end, to + ms) : end), due)
+    return at > dueAt + slack && at > after(after(dueAt, presenceTimes.recover) + slack, presenceTimes.heal + slack)
   }
 
   #report(kind: Kind, at: number, watcher: string, member: string, how: string): void {
