@@ -50,6 +50,7 @@ paths:
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
+        - $ref: '#/components/parameters/session'
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
@@ -90,6 +91,7 @@ paths:
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
+        - $ref: '#/components/parameters/session'
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
@@ -238,6 +240,8 @@ components:
       { name: pattern, in: query, schema: { $ref: '#/components/schemas/Patterns' }, description: Once for each pattern. }
     member:
       { name: member, in: query, schema: { $ref: '#/components/schemas/Member' } }
+    session:
+      { name: session, in: query, schema: { $ref: '#/components/schemas/Session' } }
     info:
       { name: info, in: query, content: { application/json: { schema: { $ref: '#/components/schemas/Info' } } } }
     from:
@@ -300,6 +304,7 @@ components:
       type: string
       minLength: 1
       maxLength: 128
+    Session: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one stay of a member, which `leave` ends.' }
     Info: { type: object, description: 'What lists show about the member, at most 512 bytes. With a token, its claim `info`.' }
     From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
@@ -309,8 +314,8 @@ components:
     # Publishing
     NewMessage:
       type: object
-      required: [message]
       oneOf: [{ required: [channel] }, { required: [channels] }]
+      anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, session, leave] }]
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
@@ -318,6 +323,10 @@ components:
         message: { type: object, description: At most 1 MiB. }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
+        member: { $ref: '#/components/schemas/Member', description: The member whose state or leave this is. }
+        session: { $ref: '#/components/schemas/Session' }
+        state: { type: object, description: 'In place of `message` on a `presence:` channel: what lists show of the member, at most 512 bytes.' }
+        leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the session immediately.' }
     Batch:
       type: object
       required: [messages]
@@ -364,6 +373,7 @@ components:
       properties:
         message_id: { $ref: '#/components/schemas/Cursor' }
     Traceparent: { type: string, pattern: '^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$' }
+    Sender: { type: string, description: 'The `sub` of the publisher, if its token has the claim `sender`.' }
     Delivery:
       type: object
       additionalProperties: false
@@ -374,6 +384,7 @@ components:
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true, description: The message comes from the other side of a healed partition. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
+        sender: { $ref: '#/components/schemas/Sender' }
     SubscriptionNumber: { type: integer, minimum: 0, description: 'The client chooses it, and the frames repeat it.' }
     Subscription:
       type: object
@@ -384,6 +395,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
+        session: { $ref: '#/components/schemas/Session' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     Subscriptions:
@@ -399,6 +411,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
+        session: { $ref: '#/components/schemas/Session' }
         info: { $ref: '#/components/schemas/Info' }
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
@@ -465,6 +478,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
+        session: { $ref: '#/components/schemas/Session' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     UnsubscribeFrame:
@@ -537,6 +551,7 @@ components:
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
+        sender: { $ref: '#/components/schemas/Sender' }
     GapFrame:
       type: object
       additionalProperties: false

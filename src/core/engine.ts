@@ -164,7 +164,6 @@ export class Engine {
     this.#results.nowMs = now.ms
     this.#results.work = 0
     this.#log.begin(now)
-    this.#leases.begin(now.ms)
     this.#take(input, now.ms)
     for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.slabs.endStep()
     return this.#effects
@@ -225,7 +224,7 @@ export class Engine {
 
   /** Checks the states and leaves of a client. It also pays for the copy by which the announcer keeps a state. */
   #admitPresence(database: string, { messages, payer }: Publish): Refusal | undefined {
-    if (this.#leases.mayBeOutdated) return outdated
+    if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
     const copies = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
     return this.#reserve(database, [...messages, ...copies], payer)
@@ -233,9 +232,9 @@ export class Engine {
 
   /** Refuses leases and states of an observer that may have waited through a long pause of this node. */
   #refusesForward(input: LogInput): boolean {
-    if (input.type !== 'received' || input.message.type !== 'forward' || !this.#leases.mayBeOutdated) return false
+    if (input.type !== 'received' || input.message.type !== 'forward') return false
     const { observer, number, messages } = input.message
-    if (!isLeaseDatabase(messages[0]?.database ?? '')) return false
+    if (!isLeaseDatabase(messages[0]?.database ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
     const publisher = new ForwardedPublisher(input.from, { observer, number })
     this.#results.published(publisher, { ok: false, ...outdated, unknown: false })
     return true

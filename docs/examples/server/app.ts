@@ -3,6 +3,7 @@ import type { Post } from '../messages.js'
 import { bus, servers, tokenFor } from './bus.js'
 import { login } from './login.js'
 import { publishMetrics } from './metrics.js'
+import { trackUsers } from './online.js'
 
 export const app = express().use(login, express.json())
 
@@ -20,3 +21,8 @@ app.post('/api/chat', async (request, response) => {
 })
 
 publishMetrics()
+
+trackUsers(async (id) => {
+  const post: Post = { author: { id: 'shop', name: 'Shop' }, text: `${id} went offline.`, sentAt: Date.now() }
+  await bus.publish('chat', post)
+})

@@ -8,10 +8,12 @@ const expiresIn = Number(process.env.TOKEN_SECONDS ?? 600)
 
 export const servers = (process.env.CARILLON_SERVER ?? 'http://127.0.0.1:7400').split(',')
 
-export const bus = connect({ servers, token: () => signToken({ sub: 'app:backend', publish: '*' }, secret) })
+const backend = { sub: 'app:backend', publish: '*', subscribe: 'presence:user:*', patterns: true }
+
+export const bus = connect({ servers, token: () => signToken(backend, secret) })
 
 export function tokenFor({ id, name }: User) {
-  const subscribe = ['chat', 'presence:chat', 'typing:*', 'metric:*', `user:${id}`]
-  const publish = ['presence:chat', `typing:${id}`]
-  return signToken({ sub: id, info: { name }, subscribe, publish, patterns: true }, secret, { expiresIn })
+  const publish = ['typing', 'presence:chat', `presence:user:${id}`]
+  const subscribe = [...publish, 'chat', 'metric:*', `user:${id}`]
+  return signToken({ sub: id, info: { name }, sender: true, subscribe, publish, patterns: true }, secret, { expiresIn })
 }

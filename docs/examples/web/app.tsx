@@ -1,33 +1,57 @@
 import type { Bus } from 'carillon/client'
-import type { Post, User } from '../messages.js'
+import type { SubmitEvent } from 'react'
+import type { Post, Status, User } from '../messages.js'
 import { Avatar, Chat } from './chat.js'
 import { Dashboard } from './dashboard.js'
 import { useRecent, useRoom } from './hooks.js'
 
 export function App({ bus, user }: { bus: Bus; user: User }) {
-  const { members, server } = useRoom(bus, 'chat', user.id)
+  const { members, server, update } = useRoom(bus, 'chat', user.id)
+  // The backend watches this room.
+  useRoom(bus, `user:${user.id}`, user.id)
   const mentions = useRecent<Post>(bus, `user:${user.id}`, 5)
+  const ownStatus = members.find(({ id }) => id === user.id)?.state?.status ?? 'available'
+
+  /** Leaves both rooms immediately. A page that is only closed would stay for 10 seconds, because it may be a reload. */
+  async function logOut(event: SubmitEvent<HTMLFormElement>) {
+    const form = event.currentTarget
+    event.preventDefault()
+    await bus.close()
+    form.submit()
+  }
+
   return (
     <main>
       <header>
         <h1>Shop floor</h1>
         <output className={server && 'live'}>{server ? new URL(server).host : 'Connecting…'}</output>
-        <form method="post" action="/logout">
+        <form method="post" action="/logout" onSubmit={logOut}>
           <button type="submit">Log out</button>
         </form>
       </header>
       <Dashboard bus={bus} />
-      <Chat bus={bus} user={user} />
+      <Chat bus={bus} user={user} members={members} />
       <aside>
         <section className="card members">
           <h2>Online</h2>
           <ul>
-            {members.map(({ id, info }) => (
+            {members.map(({ id, info, state }) => (
               <li key={id}>
                 <Avatar id={id} /> <span>{String(info?.name)}</span>
+                <small className="hint">{String(state?.status ?? '')}</small>
               </li>
             ))}
           </ul>
+          <select
+            aria-label="Your status"
+            key={ownStatus}
+            defaultValue={ownStatus}
+            onChange={(event) => update({ status: event.target.value } satisfies Status)}
+          >
+            <option>available</option>
+            <option>busy</option>
+            <option>away</option>
+          </select>
         </section>
         <section className="card notifications">
           <h2>For you</h2>

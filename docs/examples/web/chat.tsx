@@ -1,15 +1,15 @@
-import type { Bus } from 'carillon/client'
+import type { Bus, Room } from 'carillon/client'
 import { type SubmitEvent, useRef, useState } from 'react'
 import type { Post, Typing, User } from '../messages.js'
-import { useLatest, useRecent } from './hooks.js'
+import { useRecent, useSignals } from './hooks.js'
 
 const typingMs = 4000
 
-export function Chat({ bus, user }: { bus: Bus; user: User }) {
+export function Chat({ bus, user, members }: { bus: Bus; user: User; members: Room['members'] }) {
   const posts = useRecent<Post>(bus, 'chat', 50)
-  const typists = useLatest<Typing>(bus, 'typing:*', typingMs)
-    .filter(({ name, isTyping }) => isTyping && name !== user.name)
-    .map(({ name }) => name)
+  const typists = useSignals<Typing>(bus, 'typing', typingMs)
+    .filter(({ sender, message }) => message.isTyping && sender !== user.id)
+    .map(({ sender }) => members.find(({ id }) => id === sender)?.info?.name ?? sender)
   return (
     <section className="card chat">
       <h2>Chat</h2>
@@ -22,12 +22,12 @@ export function Chat({ bus, user }: { bus: Bus; user: User }) {
         </ol>
       </div>
       <p className="hint typing">{typists.map((name) => `${name} is typing…`).join(' ')}</p>
-      <Composer bus={bus} user={user} />
+      <Composer bus={bus} />
     </section>
   )
 }
 
-function Composer({ bus, user }: { bus: Bus; user: User }) {
+function Composer({ bus }: { bus: Bus }) {
   const [text, setText] = useState('')
   const [hasFailed, setFailed] = useState(false)
   const signalledAt = useRef(0)
@@ -35,9 +35,9 @@ function Composer({ bus, user }: { bus: Bus; user: User }) {
   function signal(isTyping: boolean) {
     if (isTyping && Date.now() < signalledAt.current + typingMs / 2) return
     signalledAt.current = isTyping ? Date.now() : 0
-    const typing: Typing = { name: user.name, isTyping }
+    const typing: Typing = { isTyping }
     // A lost signal does no harm.
-    bus.publish(`typing:${user.id}`, typing, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
+    bus.publish('typing', typing, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
   }
 
   function edit(value: string) {

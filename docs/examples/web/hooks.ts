@@ -1,5 +1,5 @@
-import type { Bus, Room } from 'carillon/client'
-import { useEffect, useState } from 'react'
+import type { Bus, Presence, Room } from 'carillon/client'
+import { useEffect, useRef, useState } from 'react'
 
 /** Returns the newest events of a channel, and begins with its history. An event without `message` is a gap. */
 export function useRecent<Body extends object>(bus: Bus, channel: string, count: number) {
@@ -18,17 +18,14 @@ export function useRecent<Body extends object>(bus: Bus, channel: string, count:
   return events
 }
 
-/** Returns the newest message of each channel that matches. With `forgetMs`, it drops a message after that time. */
-export function useLatest<Body extends object>(bus: Bus, pattern: string, forgetMs?: number) {
-  const [latest, setLatest] = useState<Record<string, Body | undefined>>({})
+/** Returns the newest message of each channel that matches. */
+export function useLatest<Body extends object>(bus: Bus, pattern: string) {
+  const [latest, setLatest] = useState<Record<string, Body>>({})
   useEffect(() => {
     const subscription = bus.subscribe<Body>(
       { patterns: [pattern] },
       ({ type, channel, message }) => {
-        if (type === 'gap') return
-        setLatest((all) => ({ ...all, [channel]: message }))
-        const forget = () => setLatest((all) => (all[channel] === message ? { ...all, [channel]: undefined } : all))
-        if (forgetMs) setTimeout(forget, forgetMs)
+        if (type === 'message') setLatest((all) => ({ ...all, [channel]: message }))
       },
       { from: 'last' },
     )
@@ -36,23 +33,41 @@ export function useLatest<Body extends object>(bus: Bus, pattern: string, forget
       subscription.close()
       setLatest({})
     }
-  }, [bus, pattern, forgetMs])
+  }, [bus, pattern])
   return Object.keys(latest)
     .sort()
     .flatMap((channel) => latest[channel] ?? [])
 }
 
-/** Joins a room. Returns its members, and the node that the page is connected to. */
+/** Returns the newest signal of each sender on a channel, and drops it after `forgetMs`. */
+export function useSignals<Body extends object>(bus: Bus, channel: string, forgetMs: number) {
+  const [signals, setSignals] = useState<{ sender: string; message: Body }[]>([])
+  useEffect(() => {
+    const subscription = bus.subscribe<Body>(channel, (event) => {
+      if (event.type === 'gap' || !event.sender) return
+      const signal = { sender: event.sender, message: event.message }
+      setSignals((all) => [...all.filter(({ sender }) => sender !== signal.sender), signal])
+      setTimeout(() => setSignals((all) => all.filter((each) => each !== signal)), forgetMs)
+    })
+    return () => void subscription.close()
+  }, [bus, channel, forgetMs])
+  return signals
+}
+
+/** Joins a room. Returns its members, the node that the page is connected to, and a function that sets the status. */
 export function useRoom(bus: Bus, name: string, member: string) {
   const [members, setMembers] = useState<Room['members']>([])
   const [server, setServer] = useState<string>()
+  const current = useRef<Presence>(undefined)
   useEffect(() => {
     const presence = bus.presence(name, {
       member,
       onChange: (room) => setMembers(room.members),
       onStatus: (status) => setServer(status.type === 'connected' ? status.server : undefined),
     })
+    current.current = presence
     return () => void presence.close()
   }, [bus, name, member])
-  return { members, server }
+  const update = (state: object) => current.current?.update(state).catch(console.error)
+  return { members, server, update }
 }

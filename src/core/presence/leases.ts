@@ -36,7 +36,7 @@ interface Seat extends Writer {
 export class Leases {
   readonly #seats = new Map<string, Seat>()
   readonly #bySubscriber = new WeakMap<Subscriber, readonly Seat[]>()
-  #awakeMs = Number.POSITIVE_INFINITY
+  #checkedMs = Number.POSITIVE_INFINITY
   #lastPause = { fromMs: 0, settledMs: Number.NEGATIVE_INFINITY }
 
   constructor(
@@ -44,20 +44,15 @@ export class Leases {
     private readonly find: (database: string, name: string) => Channel | undefined,
   ) {}
 
-  /** Is called before each step, to notice when the process has been paused. */
-  begin(nowMs: number): void {
-    if (nowMs - this.#awakeMs > settleMs) this.#lastPause = { fromMs: this.#awakeMs, settledMs: nowMs + settleMs }
-    this.#awakeMs = nowMs
-  }
-
-  /** How long a request that is read now may have waited in its socket. */
-  get #requestAgeMs(): number {
-    return this.#awakeMs < this.#lastPause.settledMs ? this.#awakeMs - this.#lastPause.fromMs : 0
+  /** How long a request may have waited: in its socket while the node was paused, or in a seat while it was not ready. */
+  #requestAgeMs(nowMs: number): number {
+    if (nowMs - this.#checkedMs > settleMs) return nowMs - this.#checkedMs
+    return nowMs < this.#lastPause.settledMs ? nowMs - this.#lastPause.fromMs : 0
   }
 
   /** True just after a long pause. Requests may then come from members that have since left at another node. */
-  get mayBeOutdated(): boolean {
-    return this.#requestAgeMs > Math.min(this.options.presenceGraceMs, this.options.presenceTimeoutMs / 2)
+  mayBeOutdated(nowMs: number): boolean {
+    return this.#requestAgeMs(nowMs) > Math.min(this.options.presenceGraceMs, this.options.presenceTimeoutMs / 2)
   }
 
   /** True if the session of this lease has left. That is final, whatever the order of its leases and its tombstone. */
@@ -124,8 +119,10 @@ export class Leases {
     seat.dueMs = 0
   }
 
-  /** Writes the leases that are due. */
+  /** Writes the leases that are due. It is called several times a second while the node is ready. */
   check(nowMs: number, out: OwnPublishes): void {
+    if (nowMs - this.#checkedMs > settleMs) this.#lastPause = { fromMs: this.#checkedMs, settledMs: nowMs + settleMs }
+    this.#checkedMs = nowMs
     for (const seat of this.#seats.values()) if (seat.dueMs <= nowMs && !seat.isWriting) this.#check(seat, nowMs, out)
   }
 
@@ -139,14 +136,14 @@ export class Leases {
     const write = (ttlMs: number): void =>
       out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
     seat.news = undefined
-    if (this.mayBeOutdated) {
+    if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#seats.delete(seat.key)
     } else if (this.hasLeft(seat)) {
       // A proxy may keep the connection open. After a network split, its last lease could outlive the tombstone.
       if (leftMs > 0) write(1)
       this.#seats.delete(seat.key)
     } else if (subscribers.size > 0 || news === 'asked') {
-      const ttlMs = presenceTimeoutMs - this.#requestAgeMs
+      const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
       seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else {

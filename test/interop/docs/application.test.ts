@@ -96,6 +96,9 @@ test('two users get everything once, while tokens expire and a node is killed', 
   await ann.page.waitForSelector('.typing:empty', { state: 'attached' })
   t.pass('a signal appears and ends')
 
+  await ann.page.selectOption('select', 'busy')
+  await bo.shows('.members li', /Annbusy/)
+
   let tokens = 0
   ann.page.on('response', (response) => {
     if (response.url().endsWith('/api/token')) tokens++
@@ -126,13 +129,19 @@ test('two users get everything once, while tokens expire and a node is killed', 
   }
   await check(ann, 'Ann', ['look, @Ann'])
   await check(bo, 'Bo', [])
+  await ann.shows('.members li', /Annbusy/)
   await ann.page.reload()
+  await ann.shows('.members li', /Annbusy/)
+  t.equal(await ann.page.inputValue('select'), 'busy', 'a status outlasts a killed node and a reload')
   await check(ann, 'a page that opens late', ['look, @Ann'])
   t.equal(await ann.overhang(), 0)
   t.same(await ann.flaws(), [])
 
   await bo.page.click('text=Log out')
   await bo.shows('button', /Log in/)
+  await ann.shows('.posts', /bo went offline/)
+  await ann.page.waitForSelector('.members li:has-text("Bo")', { state: 'detached' })
+  t.same(bo.errors, [])
   const { request } = bo.page
   t.equal((await request.get(`${url}/api/token`)).status(), 401, 'a user who has logged out gets no token')
   t.equal((await request.post(`${url}/login`, { form: { name: '*' } })).status(), 400, 'a name is not a pattern')
