@@ -1,9 +1,13 @@
+import { once } from 'node:events'
+import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
 import { type Client, connect, type PresenceOptions, type Status } from '../../src/client/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
 import { TestProcesses } from '../support/node-processes.js'
+import { ask } from '../support/request.js'
+import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode, statusOf } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -13,13 +17,14 @@ tap.setTimeout(300_000)
 
 const patienceMs = 90_000
 
-/** Records joins as `+id` and leaves as `-id`. */
+/** Records joins as `+id`, leaves as `-id`, and updates as `id=status`. */
 const watch = (bus: Client, room: string, options: PresenceOptions = {}) => {
   const events: string[] = []
   const presence = bus.presence(room, {
     ...options,
     onJoin: ({ id }) => events.push(`+${id}`),
     onLeave: ({ id }) => events.push(`-${id}`),
+    onUpdate: ({ id, state }) => events.push(`${id}=${state?.['status']}`),
   })
   return { presence, events, sees: (event: string) => until(event, () => events.includes(event), patienceMs) }
 }
@@ -54,22 +59,167 @@ test('members come and go, with tokens', async (t) => {
       const second = clientAt(t, elsewhere, ann).presence(room, { member: 'ann' })
       await second.ready
       await until('the second tab has the list', () => second.count === 1)
+      await first.update({ status: 'here' })
+      await watcher.sees('ann=here')
+      await second.update({ status: 'busy' })
       await second.close()
       // An event stream and a poll are replaced for each of these.
       for (const _ of [1, 2, 3]) await bus.history('news')
       await sleep((grace + 2) * 1000)
-      t.same(watcher.events, ['+ann'], 'it stays while one tab is open')
+      t.same(watcher.events, ['+ann', 'ann=here', 'ann=busy'], 'it stays while one tab is open')
 
       clientAt(t, elsewhere, { ...rights, sub: 'bo' }).presence(room, { member: 'bo' })
       await watcher.sees('+bo')
-      await first.close()
+      await first.close({ grace: true })
       await watcher.sees('-ann')
-      t.same([watcher.events, watcher.presence.count], [['+ann', '+bo', '-ann'], 1])
+      t.same([watcher.events.slice(3), watcher.presence.count], [['+bo', '-ann'], 1])
 
       await t.rejects(bus.presence(room, { member: 'bo' }).done, { code: 'forbidden' }, 'nobody poses as another')
+      await t.rejects(bus.presence(room, { member: 'bo' }).update({}), { code: 'forbidden' })
       const guest = clientAt(t, way, { sub: 'guest', subscribe: 'presence:*' })
       await t.rejects(guest.presence(room, { member: 'guest' }).ready, { code: 'forbidden' })
+      const elsewhereOnly = clientAt(t, way, { sub: 'guest', subscribe: 'presence:*', publish: 'presence:other' })
+      await t.rejects(elsewhereOnly.presence(room, { member: 'guest' }).update({}), { code: 'forbidden' })
     })
+})
+
+/** Returns the URL of a proxy that never tells the node that a client has gone, as Apache and Varnish do. */
+const hidingProxy = async (t: Test, url: string): Promise<string> => {
+  const sockets: Socket[] = []
+  const server = createServer((near) => {
+    const far = connectTcp(Number(new URL(url).port), host)
+    sockets.push(
+      near.on('error', () => {}),
+      far.on('error', () => {}),
+    )
+    near.pipe(far, { end: false })
+    far.on('data', (bytes) => near.write(bytes)).on('close', () => near.destroy())
+  })
+  await once(server.listen(0, host), 'listening')
+  t.teardown(() => {
+    server.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  return `http://${host}:${(server.address() as AddressInfo).port}`
+}
+
+test('close() leaves without any grace, also behind a proxy, and a room that is opened again is not left', async (t) => {
+  // No lease ends during this test, so only a leave can remove a member.
+  const { url } = await startNode(t, { presenceGrace: 280, presenceTimeout: 300 })
+  const proxy = await hidingProxy(t, url)
+  t.jobs = 3
+  for (const transport of ['ws', 'sse', 'poll'])
+    t.test(transport, async (t) => {
+      const watcher = watch(open(t, [url]), transport)
+      const bus = open(t, [proxy], { transport, discover: false })
+      const enter = () => bus.presence(transport, { member: 'ann' })
+      void enter().close()
+      const first = enter()
+      await watcher.sees('+ann')
+      void first.close()
+      const again = enter()
+      await sleep(1500)
+      await again.update({ status: 'back' })
+      await watcher.sees('ann=back')
+      await again.close()
+      await watcher.sees('-ann')
+      await t.rejects(again.update({}), { name: 'ClosedError' })
+      enter()
+      await until('the next stay', () => watcher.presence.count === 1)
+      t.same(watcher.presence.members, [{ id: 'ann' }], 'it begins without a state')
+      await bus.close()
+      await until('closing the client leaves, too', () => watcher.presence.count === 0)
+      t.same(watcher.events, ['+ann', 'ann=back', '-ann', '+ann', '-ann'])
+    })
+})
+
+test('a state outlasts a rolling restart, and returns after a restart of all nodes', async (t) => {
+  const cluster = await TestProcesses.launch(2, ['--presence-timeout', '8'])
+  t.teardown(() => cluster.stop())
+  const watcher = watch(open(t, cluster.urls), 'room')
+  // This client cannot set the state again, so only the nodes can keep it.
+  const post = (path: string, body: object) =>
+    cluster.urls.map((url) => ask(url, 'POST', `/main/bus/${path}`, body).catch(() => {}))
+  const polling = setInterval(() => post('poll', { channels: ['presence:room'], member: 'bo', timeout: 0 }), 500)
+  t.teardown(() => clearInterval(polling))
+  const ann = open(t, cluster.urls).presence('room', { member: 'ann' })
+  await until('both', () => watcher.presence.count === 2)
+  await ann.update({ status: 'busy' })
+  await Promise.all(post('publish', { channel: 'presence:room', member: 'bo', state: { status: 'away' } }))
+  await watcher.sees('bo=away')
+  for (const node of cluster.nodes) {
+    await node.stop()
+    node.start()
+    await cluster.joined()
+  }
+  await sleep(17_000)
+  t.same(
+    watcher.presence.members.map(({ state }) => state),
+    [{ status: 'busy' }, { status: 'away' }],
+  )
+  clearInterval(polling)
+  await Promise.all(cluster.nodes.map((node) => node.kill()))
+  for (const node of cluster.nodes) node.start()
+  const restored = JSON.stringify([{ id: 'ann', state: { status: 'busy' } }])
+  await until('Ann is back with her state', () => JSON.stringify(watcher.presence.members) === restored, patienceMs)
+})
+
+test('a watcher does not keep the list of a node that has died alone', async (t) => {
+  const cluster = await TestProcesses.launch(2)
+  t.teardown(() => cluster.stop())
+  const [a, b] = cluster.nodes as [TestProcesses['nodes'][0], TestProcesses['nodes'][0]]
+  // The cursors must name both nodes, or the watchers would get a gap.
+  for (const { url } of [a, b]) await open(t, [url], { discover: false }).publish('news', {})
+  // Behind this proxy, a client cannot tell that its node has changed.
+  const proxy = await TcpProxy.open(t)
+  proxy.lay(Number(new URL(b.url).port))
+  const watchers = ['ws', 'sse', 'poll'].map((transport) =>
+    watch(open(t, [`http://${host}:${proxy.port}`], { transport, discover: false }), 'room'),
+  )
+  a.pause()
+  await until('b goes on alone', async () =>
+    (await ask(b.url, 'GET', '/cluster')).text.includes(`"members":["${b.name}"]`),
+  )
+  const ann = open(t, [b.url], { discover: false }).presence('room', { member: 'ann' })
+  for (const watcher of watchers) await watcher.sees('+ann')
+  void ann.close({ grace: true })
+  await b.kill()
+  a.resume()
+  proxy.lay(Number(new URL(a.url).port))
+  for (const watcher of watchers) await watcher.sees('-ann')
+  t.pass('every transport has the list of a')
+})
+
+test('invalid states and leaves are explained, and valid ones count towards the publish rate', async (t) => {
+  const { url } = await startNode(t, { publishRate: 0.01, publishBurst: 2 })
+  const send = (body: object) => ask(url, 'POST', '/main/bus/publish', body)
+  const ann = { channel: 'presence:room', member: 'ann' }
+  const invalid: readonly (readonly [object, RegExp])[] = [
+    [{ ...ann, message: {} }, /members send state or leave/],
+    [{ ...ann, state: [] }, /state must be an object/],
+    [{ ...ann, state: { text: 'ä'.repeat(251) } }, /at most 512 bytes/],
+    [{ ...ann, member: 'a\0b', state: {} }, /member is 1 to/],
+    [{ ...ann, member: undefined, state: {} }, /need member/],
+    [{ ...ann, channel: 'room', state: {} }, /begins with presence:/],
+    [{ ...ann, state: {}, ttl: 1 }, /neither channels nor ttl/],
+    [{ ...ann, state: {}, session: 'a', leave: true }, /one of state, leave and message/],
+    [{ ...ann, leave: true }, /leave needs the session/],
+    [{ ...ann, session: 'a b', leave: true }, /session is 1 to 64/],
+    [{ ...ann, session: 'a', leave: false }, /leave must be true/],
+    [
+      {
+        messages: [
+          { ...ann, state: {} },
+          { channel: 'a', message: {} },
+        ],
+      },
+      /request of their own/,
+    ],
+  ]
+  for (const [body, text] of invalid) t.match(await send(body), { status: 400, text }, `${text}`)
+  t.equal((await send({ ...ann, state: { text: 'ä'.repeat(250) } })).status, 200)
+  t.equal((await send({ ...ann, session: 'a', leave: true })).status, 200)
+  t.equal((await send({ ...ann, state: {} })).status, 429)
 })
 
 test('a member stays when its node is killed', async (t) => {
@@ -86,7 +236,7 @@ test('a member stays when its node is killed', async (t) => {
   await first?.kill()
   const last = open(t, cluster.urls).presence('room', { member: 'last' })
   await watcher.sees('+last')
-  await last.close()
+  await last.close({ grace: true })
   await watcher.sees('-last')
   t.same(watcher.events.slice(3), ['+last', '-last'])
 })
@@ -126,8 +276,9 @@ test('after a gap, a watcher starts again with the newest list', async (t) => {
   const statuses: string[] = []
   const watcher = watch(open(t, [node.url]), 'room', { onStatus: ({ type }) => statuses.push(type) })
   const gone = open(t, [node.url])
-  gone.presence('room', { member: 'ann' })
+  const ann = gone.presence('room', { member: 'ann' })
   await watcher.sees('+ann')
+  void ann.close({ grace: true })
   await Promise.all([node.close(), gone.close()])
   await startNode(t, { listen })
   await watcher.sees('-ann')
@@ -150,6 +301,7 @@ test('a listener that throws stops no other, and invalid arguments are explained
   )
   await until('the error', () => errors.length > 0)
   t.match(errors, [{ code: 'handler_failed', message: /broken/ }])
+  await t.rejects(bus.presence('room').update({}), /update needs the option member/)
   t.throws(() => bus.presence('room', { info: {} }), /info needs a member/)
   t.throws(() => bus.presence('room', { member: 'ann', info: [] }), /info must be an object/)
   t.throws(() => bus.presence('room', { member: 17 as never }), /member must be a string/)

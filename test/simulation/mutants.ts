@@ -551,12 +551,50 @@ export const mutants = {
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {
-    edits: [['if (nowMs - this.#awakeMs > settleMs)', 'if (false)']],
+    edits: [['if (nowMs - awakeMs > settleMs)', 'if (false)']],
     caughtBy: 'announcerIsPaused',
+  },
+  /** An outage spares only the leases that were running when it began. */
+  outagesDoNotAddUp: {
+    edits: [
+      ['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs'],
+      ['Math.min(presenceGraceMs, nowMs - awakeMs + settleMs)', 'presenceGraceMs'],
+    ],
+    caughtBy: 'pausesInARow',
+  },
+  /** The same as the simulator sees it. */
+  outagesDoNotAddUpInClusters: {
+    edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
+    caughtBy: ['ghosts', 1],
+  },
+  /** Requests that have waited through a long pause make nobody present. */
+  oldRequests: {
+    edits: [['if (this.mayBeOutdated(nowMs))', 'if (false)']],
+    caughtBy: 'oldPollWakesUp',
+  },
+  /** A node stops renewing the lease of a session that has left. */
+  leaveEndsRenewals: {
+    edits: [['if (this.hasLeft(seat))', 'if (false)']],
+    caughtBy: 'leaveBehindProxy',
+  },
+  /** The announcer copies a state before it expires. */
+  copyStates: {
+    edits: [['present: this.#refreshMs', 'present: 1e9']],
+    caughtBy: 'stateLasts',
+  },
+  /** The announcer erases the state of a member that has left. */
+  eraseStates: {
+    edits: [['left: never }', 'left: 1e9 }']],
+    caughtBy: 'stateEndsWithMember',
+  },
+  /** A copy never replaces a newer update. */
+  copiesHaveVersions: {
+    edits: [['Number.parseInt(tail, 10)', 'time']],
+    caughtBy: 'copyCrossesUpdate',
   },
   /** A list with members is published again before it expires. */
   refreshLists: {
-    edits: [['Math.min(presenceTimeoutMs, retentionMs / 2)', '1e9']],
+    edits: [['Math.min(this.options.presenceTimeoutMs, this.options.retentionMs / 2)', '1e9']],
     caughtBy: 'roomIsQuiet',
   },
   /** Other messages do not evict leases and lists. */

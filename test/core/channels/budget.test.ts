@@ -6,6 +6,7 @@ import { subscriptionsPerPayer } from '../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import type { Answer, From, Poll, Subscriber } from '../../../src/core/protocol.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
+import { leaveOf, stateOf } from '../presence/scenarios.js'
 
 const { stepWorkMax, lastChannelsMax } = coreDefaults
 
@@ -151,14 +152,26 @@ test('the rooms of one payer are limited until their leases end, and a refusal c
   t.equal(join(node, 'bo', ['more']).refusal, undefined)
   node.pass(2000)
   t.match(node.poll({ last: 1 }, ['presence:more']).answer?.messages, [{ tail: /"count":1,.*"bo"/ }])
-  node.pass(62_000)
+  node.pass(122_000)
   t.equal(join(node, 'eve', ['more']).refusal, undefined)
+  t.end()
+})
+
+test('a payer with all its rooms can still leave them, but its leaves and states have a limit, too', (t) => {
+  const node = new SingleNode({ bootstrapMs: 0 })
+  const rooms = range(standingLimits.count).map(String)
+  join(node, 'eve', rooms)
+  const leaves = (batch: number) => rooms.map((room) => leaveOf('eve', `s${batch}`, `presence:${room}`))
+  for (const batch of range(3)) t.equal(node.publish(leaves(batch), { payer: 'eve' })?.ok, true)
+  t.match(node.publish(stateOf('eve', {}), { payer: 'eve' }), { code: 'too_many_requests' })
+  t.equal(node.publish(stateOf('bo', {}), { payer: 'bo' })?.ok, true)
   t.end()
 })
 
 const takers: { readonly [what: string]: (node: SingleNode, payer: string, name: string) => boolean } = {
   channels: (node, payer, name) => node.publish(message(name, 1), { payer })?.ok === true,
   rooms: (node, payer, name) => !join(node, payer, [name]).refusal,
+  states: (node, payer, name) => node.publish(stateOf(payer, { name }, `presence:${name}`), { payer })?.ok === true,
   patterns: (node, payer, name) => !node.poll('now', [patternName(`${name}:*`)], { subscriber: { payer } }).refusal,
   polls: (node, payer, name) => !node.poll('now', [name], { subscriber: { payer } }).refusal,
 }

@@ -1,9 +1,10 @@
 import { test } from 'tap'
+import { listBytesMax } from '../../../src/core/presence/rooms.js'
 import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
 
-const { enter, leastDuring, listOf, membership, room, ...scenarios } = all
+const { enter, leastDuring, leaveOf, listOf, membership, room, stateOf, ...scenarios } = all
 
 for (const [name, scenario] of Object.entries(scenarios))
   test(name, (t) => {
@@ -48,6 +49,19 @@ test('a large room has a count only, and lists its members again when it shrinks
   t.end()
 })
 
+test('a list that would be too large has a count only, and states outlast that', (t) => {
+  const node = new SingleNode({ presenceMembersMax: 1000 })
+  const ids = ['ann', 'bo']
+  for (const id of ids) enter(node, id)
+  node.publish(ids.map((id) => stateOf(id, { text: 'x'.repeat(listBytesMax / 2) })))
+  node.pass(200_000)
+  t.strictSame(listOf(node), { count: 2 })
+  node.publish(stateOf('ann', {}))
+  node.pass(2000)
+  t.match(listOf(node)?.members, [{ id: 'ann' }, { id: 'bo', state: { text: /^x+$/ } }])
+  t.end()
+})
+
 test('a refused poll makes no member', (t) => {
   const node = new SingleNode()
   t.equal(node.poll({ cursor: 'nonsense' }, [room], { memberships: [membership('ann')] }).refusal, 'bad_cursor')
@@ -69,9 +83,10 @@ test('nothing is left of a room that everybody has left', (t) => {
   const node = new SingleNode({ retentionMs: 60_000 })
   node.step({ type: 'cancel', subscriber: enter(node, 'gone at once') })
   const subscriber = enter(node, 'ann')
+  node.publish([stateOf('ann', {}), stateOf('never here', {}), leaveOf('never here', 'tab')])
   node.pass(2500)
   node.step({ type: 'cancel', subscriber })
-  node.pass(300_000)
+  node.pass(400_000)
   t.same(
     ['channels', 'memory_bytes'].map((name) => node.gauge(name)),
     [0, 0],

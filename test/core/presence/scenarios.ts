@@ -1,3 +1,5 @@
+import { joinPresenceName, leaseDatabaseOf } from '../../../src/core/channels/names.js'
+import type { OwnedMessage } from '../../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../../src/core/protocol.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, SingleNode } from '../../support/single-node.js'
@@ -14,10 +16,28 @@ export const enter = (node: SingleNode, id: string, channel = room): Subscriber 
 export const listOf = (
   node: SingleNode,
   channel = room,
-): { count: number; members?: { id: string }[]; joined?: string[] } | undefined => {
+): { count: number; members?: { id: string; state?: object }[]; joined?: string[] } | undefined => {
   const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).answer?.messages[0]?.tail
   return tail === undefined ? undefined : JSON.parse(`{${tail}`)
 }
+
+const record = (channel: string, tail: string): OwnedMessage => ({
+  database: leaseDatabaseOf('main'),
+  channel,
+  head: '',
+  tail,
+  ttlMs: 120_000,
+})
+
+export const stateOf = (id: string, state: object, channel = room): OwnedMessage =>
+  record(joinPresenceName(channel, id, '', 'update'), JSON.stringify(state))
+
+export const leaveOf = (id: string, session: string, channel = room): OwnedMessage =>
+  record(joinPresenceName(channel, id, session, 'left'), 'left')
+
+/** Opens a stream of Ann in this session. */
+const openTab = (node: SingleNode, session: string): Subscriber =>
+  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), session }] }).subscriber
 
 /** Returns the lowest count of members during this time. */
 export const leastDuring = (node: SingleNode, ms: number): number => {
@@ -80,6 +100,104 @@ export const announcerIsPaused: Scenario = () => {
   const left = stays(node, 5000)
   ask()
   return left ?? stays(node, 20_000)
+}
+
+/** The node stands still for 1.7 s in every 9 s, at any phase. */
+export const pausesInARow: Scenario = () => {
+  for (let phaseMs = 0; phaseMs < 9000; phaseMs += 500) {
+    const [node, subscriber] = withAnn()
+    const closedMs = node.ms + 9000 + phaseMs
+    for (let ms = 0; node.ms < closedMs + 15_500; ms += 100) {
+      if (ms % 7300 === 0) node.ms += 1700
+      if (node.ms >= closedMs && subscriber.subscription) node.step({ type: 'cancel', subscriber })
+      node.pass(100)
+    }
+    node.pass(1700)
+    if (listOf(node)?.count !== 0) return `Ann is a ghost at the phase ${phaseMs}`
+  }
+  return undefined
+}
+
+/** A poll has waited in its socket, and its client has given up long ago. */
+export const oldPollWakesUp: Scenario = () => {
+  const node = new SingleNode()
+  node.pass(12_000)
+  node.ms += 30_000
+  node.pass(1)
+  node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+  if (node.publish(stateOf('ann', {}))?.ok) return 'an old update is taken'
+  node.pass(5000)
+  return listOf(node) && 'Ann is a ghost'
+}
+
+/** A proxy keeps the connection open, so the node would go on renewing the lease. */
+export const leaveBehindProxy: Scenario = () => {
+  const node = new SingleNode()
+  openTab(node, 'first')
+  node.pass(12_000)
+  node.publish(leaveOf('ann', 'first'))
+  for (const ms of [2000, 60_000, 60_000, 5000, 60_000]) {
+    node.pass(ms)
+    if (listOf(node)?.count !== 0) return 'Ann is a ghost'
+  }
+  return undefined
+}
+
+export const leaveIsDelayed: Scenario = () => {
+  const node = new SingleNode()
+  const [first, second] = [openTab(node, 'first'), openTab(node, 'second')]
+  node.pass(12_000)
+  for (const subscriber of [first, second]) node.step({ type: 'cancel', subscriber })
+  node.publish(leaveOf('ann', 'first'))
+  const leftInGrace = stays(node, 8000)
+  openTab(node, 'third')
+  node.pass(1000)
+  node.publish([leaveOf('ann', 'first'), leaveOf('ann', 'second')])
+  return leftInGrace ?? stays(node, 20_000)
+}
+
+const shows = (node: SingleNode, state: object | undefined): string | undefined => {
+  const shown = JSON.stringify(listOf(node)?.members)
+  return shown === JSON.stringify([{ id: 'ann', state }]) ? undefined : `the list is ${shown}`
+}
+
+/** The update comes before the first lease, and its tab leaves before the other one. */
+export const stateLasts: Scenario = () => {
+  const node = new SingleNode({ retentionMs: 60_000 })
+  node.pass(12_000)
+  node.publish(stateOf('ann', { n: 1 }))
+  node.pass(3000)
+  openTab(node, 'first')
+  openTab(node, 'second')
+  node.pass(2000)
+  node.publish(leaveOf('ann', 'first'))
+  node.pass(900_000)
+  const lost = shows(node, { n: 1 })
+  node.publish(stateOf('ann', { n: 2 }))
+  node.pass(2000)
+  return lost ?? shows(node, { n: 2 })
+}
+
+export const stateEndsWithMember: Scenario = () => {
+  const node = new SingleNode()
+  openTab(node, 'first')
+  node.pass(12_000)
+  node.publish(stateOf('ann', { n: 1 }))
+  node.pass(1500)
+  node.publish(leaveOf('ann', 'first'))
+  node.pass(2000)
+  openTab(node, 'second')
+  node.pass(2000)
+  return shows(node, undefined)
+}
+
+/** The announcer has copied the first state while the second update was on its way. */
+export const copyCrossesUpdate: Scenario = () => {
+  const [node] = withAnn()
+  node.publish(stateOf('ann', { n: 2 }))
+  node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), '1 {"n":1}'))
+  node.pass(2000)
+  return shows(node, { n: 2 })
 }
 
 /** Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her. */

@@ -14,8 +14,13 @@ const flags = [
   '--disable-sync',
 ]
 
+/** Playwright turns the back/forward cache off, but users have it: a page that they leave lives on with its connections. */
 export const openBrowser = (): Promise<Browser> =>
-  chromium.launch({ executablePath: requirePackage('chromium'), args: flags })
+  chromium.launch({
+    executablePath: requirePackage('chromium'),
+    args: flags,
+    ignoreDefaultArgs: ['--disable-back-forward-cache'],
+  })
 
 /** Opens a browser that closes when the test ends. */
 export const launch = async (t: Pick<Test, 'teardown'>): Promise<Browser> => {

@@ -1,5 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
+import { senderBytes } from '../../../src/auth/permissions.js'
+import { signToken, type TokenClaims } from '../../../src/auth/sign-token.js'
+import { connect, type TransportName } from '../../../src/client/index.js'
 import type { Node } from '../../../src/node/node.js'
 import { ask } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -141,6 +144,14 @@ export const hasFeatures = (ground: Ground): void => {
     }
     const both = await until('both are listed', () => listed(2), 30_000)
     t.same(both['members'], [{ id: 'ann', info: { mood: 'fröhlich' } }, { id: 'bø' }])
+    const asAnn = connect({ servers: [nodes[2].url], discover: false })
+    t.teardown(() => asAnn.close())
+    const tab = asAnn.presence('room', { member: 'ann', info: { mood: 'fröhlich' } })
+    await tab.ready
+    await tab.update({ status: 'müde' })
+    await tab.close()
+    const hasState = async () => JSON.stringify(await listed(2))?.includes('"state":{"status":"müde"}')
+    await until('the state outlasts its tab', hasState, 30_000)
     present.pop()
     t.match(await until('one has left', () => listed(1), 30_000), { members: [{ id: 'ann' }], left: ['bø'] })
     const all = await poll(nodes[1], { patterns: ['*'], cursor: 'earliest' })
@@ -149,5 +160,48 @@ export const hasFeatures = (ground: Ground): void => {
       channels,
       'no pattern sees a lease',
     )
+  })
+
+  test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {
+    const jwtSecret = 'k'.repeat(32)
+    const [one, two] = (await ground.startNodes(t, 2, { auth: 'jwt', jwtSecret })) as [Node, Node]
+    const clientOf = (node: Node, claims: TokenClaims, transport?: TransportName) => {
+      const token = () => signToken({ publish: '*', subscribe: '*', ...claims }, jwtSecret)
+      const bus = connect({ servers: [node.url], token, transport, discover: false })
+      t.teardown(() => bus.close())
+      return bus
+    }
+    const post = async (path: string, claims: TokenClaims, body: object) => {
+      const authorization = `Bearer ${await signToken({ publish: '*', subscribe: '*', ...claims }, jwtSecret)}`
+      const headers = { authorization, 'content-type': 'application/json' }
+      const response = await fetch(`${one.url}/main/bus${path}`, {
+        method: 'POST',
+        headers,
+        body: JSON.stringify(body),
+      })
+      return { status: response.status, text: await response.text() }
+    }
+    const sub = 'Zoë "z" \\ 🙂'
+    const traceparent = '00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01'
+    await clientOf(one, { sub, sender: true }).publish('a', {})
+    await clientOf(one, { sub, sender: true }).publish(['a', 'b'], {}, { traceparent })
+    await post('/publish', { sub: 'eve' }, { channel: 'a', sender: 'ann', message: { sender: 'ann' } })
+    await post('/publish', { sub: 'eve', sender: true }, { channel: 'a', sender: 'ann', message: {} })
+    for (const transport of ['ws', 'sse', 'poll'] as const) {
+      const bus = clientOf(two, { sub: 'reader' }, transport)
+      const read = async () => (await bus.history('a')).messages
+      await until('all messages', async () => (await read()).length === 4)
+      t.strictSame(
+        (await read()).map(({ sender }) => sender),
+        [sub, sub, undefined, 'eve'],
+        transport,
+      )
+    }
+    t.notMatch((await post('', {}, { channels: ['a'], last_message: null })).text, /sender|Zo/, 'not for Tryton')
+    for (const claims of [{}, { sub: 'x'.repeat(senderBytes + 1) }])
+      t.match(await post('/publish', { ...claims, sender: true }, {}), {
+        status: 401,
+        text: /sender needs a claim sub/,
+      })
   })
 }

@@ -5,9 +5,8 @@ import { statuses } from '../../../src/http/errors.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { ClientPort } from '../../../src/node/client-port.js'
 import { pollFields } from '../../../src/protocols/native/poll.js'
-import { publishFields } from '../../../src/protocols/native/publish.js'
+import { nativeItemFields, publishFields } from '../../../src/protocols/native/publish.js'
 import { wantedFields } from '../../../src/protocols/native/subscriptions.js'
-import { itemFields } from '../../../src/protocols/publishing.js'
 import { notifyFields, trytonFields } from '../../../src/protocols/tryton/routes.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { readText } from '../../support/paths.js'
@@ -88,7 +87,7 @@ test('every error code is listed with its status', (t) => {
 
 test('every field of a request is described, and nothing else', (t) => {
   const cases: readonly (readonly [schemas: readonly string[], fields: readonly string[]])[] = [
-    [['NewMessage'], itemFields.names],
+    [['NewMessage'], nativeItemFields.names],
     [['NewMessage', 'Batch', 'Publish'], publishFields.names],
     [['Poll'], pollFields.names],
     [['TrytonPoll'], trytonFields.names],
