@@ -96,7 +96,8 @@ const membershipsOf = (
   request: BusRequest,
   { channels = [], member, session, info }: Interest,
 ): readonly Membership[] | undefined => {
-  if (member === undefined) return (info ?? session) === undefined ? undefined : refuse('info and session need member')
+  if (member === undefined)
+    return (info ?? session) === undefined ? undefined : refuse(`${info ? 'info' : 'session'} needs member`)
   checkMember(member, session, request.context.options)
   const entry = entryOf(member, info, request)
   const rooms = channels.filter(isPresenceName)

@@ -125,10 +125,10 @@ test('close() leaves without any grace, also behind a proxy, and a room that is 
       await watcher.sees('-ann')
       await t.rejects(again.update({}), { name: 'ClosedError' })
       enter()
-      await until('the next stay', () => watcher.presence.count === 1)
+      await until('the next stay', () => watcher.presence.count === 1, patienceMs)
       t.same(watcher.presence.members, [{ id: 'ann' }], 'it begins without a state')
       await bus.close()
-      await until('closing the client leaves, too', () => watcher.presence.count === 0)
+      await until('closing the client leaves, too', () => watcher.presence.count === 0, patienceMs)
       t.same(watcher.events, ['+ann', 'ann=back', '-ann', '+ann', '-ann'])
     })
 })
@@ -191,7 +191,7 @@ test('a watcher does not keep the list of a node that has died alone', async (t)
 })
 
 test('invalid states and leaves are explained, and valid ones count towards the publish rate', async (t) => {
-  const { url } = await startNode(t, { publishRate: 0.01, publishBurst: 2 })
+  const { url } = await startNode(t, { publishRate: 1, publishBurst: 2 })
   const send = (body: object) => ask(url, 'POST', '/main/bus/publish', body)
   const ann = { channel: 'presence:room', member: 'ann' }
   const invalid: readonly (readonly [object, RegExp])[] = [
@@ -217,8 +217,11 @@ test('invalid states and leaves are explained, and valid ones count towards the 
     ],
   ]
   for (const [body, text] of invalid) t.match(await send(body), { status: 400, text }, `${text}`)
-  t.equal((await send({ ...ann, state: { text: 'ä'.repeat(250) } })).status, 200)
-  t.equal((await send({ ...ann, session: 'a', leave: true })).status, 200)
+  const valid = [
+    { ...ann, state: { text: 'ä'.repeat(250) } },
+    { ...ann, session: 'a', leave: true },
+  ]
+  t.equal((await send({ messages: Array(150).fill(valid).flat() })).status, 200)
   t.equal((await send({ ...ann, state: {} })).status, 429)
 })
 

@@ -5,7 +5,7 @@ import tap, { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { startNode, statusOf } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch } from './view.js'
+import { launchPlain } from './view.js'
 
 // What a page does when the user leaves it and returns, and when the browser freezes it.
 
@@ -28,7 +28,7 @@ const pageFor = (node: string, transport: string): string => `<!doctype html>
   </script>`
 
 test('a page that is left or frozen is in no room, and misses nothing', async (t) => {
-  const browser = await launch(t)
+  const browser = await launchPlain(t)
   t.jobs = 3
   for (const transport of ['ws', 'sse', 'poll'])
     t.test(transport, async (t) => {
@@ -54,7 +54,7 @@ test('a page that is left or frozen is in no room, and misses nothing', async (t
       }
       const subscribers = async () => (await statusOf(node)).gauges['subscribers']
 
-      const page = await (await browser.newContext()).newPage()
+      const page = await browser.newPage()
       const devTools = await page.context().newCDPSession(page)
       await page.goto(origin)
       await shows([], false)

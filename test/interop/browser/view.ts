@@ -1,6 +1,12 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import axe from 'axe-core'
-import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
+import { type Browser, type BrowserContext, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
 import type { Test } from 'tap'
+import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 
 /** Chromium has no sandbox for root. The other flags disable its own network requests. */
@@ -27,6 +33,25 @@ export const launch = async (t: Pick<Test, 'teardown'>): Promise<Browser> => {
   const browser = await openBrowser()
   t.teardown(() => browser.close())
   return browser
+}
+
+/** Opens a browser that Playwright only attaches to. Otherwise it keeps every page in focus, and no page can freeze. */
+export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserContext> => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-browser-'))
+  const own = ['--headless', '--remote-debugging-port=0', `--user-data-dir=${folder}`, 'about:blank']
+  const child = spawn(requirePackage('chromium'), [...flags, ...own], { stdio: ['ignore', 'ignore', 'pipe'] })
+  const exited = once(child, 'exit')
+  t.teardown(async () => {
+    child.kill()
+    await exited
+    rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+  })
+  let output = ''
+  child.stderr.setEncoding('utf8').on('data', (text) => {
+    output += text
+  })
+  const address = await until('Chromium listens', () => /DevTools listening on (\S+)\n/.exec(output)?.[1], 60_000)
+  return (await chromium.connectOverCDP(address, { noDefaults: true })).contexts()[0] as BrowserContext
 }
 
 const patience = 15_000

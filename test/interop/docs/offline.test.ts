@@ -73,7 +73,9 @@ test('a backend learns of every user who goes offline, also while all nodes are 
   const renew = async (): Promise<void> => {
     for (let first = 0; first < present; first += 1000) {
       const channels = Array.from({ length: Math.min(1000, present - first) }, (_, i) => `presence:user:${first + i}`)
-      await ask(url, 'POST', '/main/bus/poll', { channels, member: 'user', timeout: 0, limit: 1 }, 30_000).catch(() => {})
+      await ask(url, 'POST', '/main/bus/poll', { channels, member: 'user', timeout: 0, limit: 1 }, 30_000).catch(
+        () => {},
+      )
     }
   }
   const renewing = setInterval(renew, 15_000)
