@@ -52,14 +52,7 @@ export class Tickets {
     // Rounded up, so that the ticket lasts at least as long as `expires_in` says.
     const now = Math.ceil(nowMs / 1000)
     const rights = { publish: publish.all, subscribe: subscribe.all, databases: databases.all }
-    const claims = {
-      ...rights,
-      ...(readsPatterns && { patterns: true }),
-      sender: isSender || undefined,
-      info,
-      until: expires,
-      source,
-    }
+    const claims = { ...rights, patterns: readsPatterns, sender: isSender, info, until: expires, source }
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
     // The publish rate limit counts by subject.

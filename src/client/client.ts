@@ -285,7 +285,6 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       forget: () => this.#sessions.delete(key),
     }
     this.#sessions.set(key, session)
-    session.users++
     return session
   }
 

@@ -39,12 +39,10 @@ type List<Info> = Pick<Room<Info>, 'count'> & Partial<Room<Info>>
 
 type Subscribe = (handler: Handler, options: SubscribeOptions) => Subscription
 
-export const leaveLimits = {
-  /** A room that is opened again within this time is not left, as when React runs an effect again. */
-  delayMs: 100,
-  /** How long the client tries to reach a node. After that, the member is removed as after a lost connection. */
-  timeoutMs: 3000,
-}
+/** A room that is opened again within this time is not left, as when React runs an effect again. */
+const leaveDelayMs = 100
+/** How long a leave tries to reach a node. After that, the member is removed as after a lost connection. */
+const leaveTimeoutMs = 3000
 
 /**
  * One stay of a member in a room, across connections and nodes. A leave names its session, and each later stay has a
@@ -98,6 +96,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     }
     this.#subscription = subscribe(handler, { from: 'last', signal, connectMs, onStatus, onError })
     this.#subscription.done.then(end, end)
+    if (session) session.users++
   }
 
   /** The current members. The array never changes: a change replaces it. */
@@ -152,10 +151,10 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   }
 
   async #release(session: Session, leaves: boolean): Promise<void> {
-    await new Promise((resolve) => setTimeout(resolve, leaveLimits.delayMs))
+    await new Promise((resolve) => setTimeout(resolve, leaveDelayMs))
     if (--session.users > 0) return
     session.forget()
-    if (leaves) await session.send('leave', 'true', { timeoutMs: leaveLimits.timeoutMs }).catch(() => {})
+    if (leaves) await session.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
   }
 
   #show({ count, members }: List<Info>): void {

@@ -212,18 +212,15 @@ export class Engine {
 
   /** A payer is charged at the node that it has asked, even if that is an observer. The log never learns who it is. */
   #publish(publish: Publish): void {
-    const { messages, payer } = publish
-    const database = messages[0]?.database ?? ''
-    let refusal: Refusal | undefined
-    if (this.#log.draining) refusal = stopping
-    else if (isLeaseDatabase(database)) refusal = this.#admitPresence(database, publish)
-    else if (payer !== undefined) refusal = this.#reserve(database, messages, payer)
+    const refusal = this.#log.draining ? stopping : this.#admit(publish)
     if (refusal) this.#results.refuse(publish, refusal)
     else this.#log.publish(publish)
   }
 
-  /** Checks the states and leaves of a client. It also pays for the copy by which the announcer keeps a state. */
-  #admitPresence(database: string, { messages, payer }: Publish): Refusal | undefined {
+  /** Reserves the channels of a publish. For a state, the client also pays for the copy that the announcer will make. */
+  #admit({ messages, payer }: Publish): Refusal | undefined {
+    const database = messages[0]?.database ?? ''
+    if (!isLeaseDatabase(database)) return payer === undefined ? undefined : this.#reserve(database, messages, payer)
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
     const copies = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))

@@ -77,13 +77,8 @@ export const eventOf = (frame: Frame, text: string | undefined): Event | undefin
   const own = text === undefined ? undefined : memberOf(text, 'message')
   const event = { type, channel, message, id: message.message_id, late } as const
   if ((channels ?? traceparent ?? sender ?? own) === undefined) return event
-  return {
-    ...event,
-    ...(channels && { channels }),
-    ...(traceparent && { traceparent }),
-    ...(sender && { sender }),
-    ...(own && { text: own }),
-  }
+  const attributes = { ...(traceparent && { traceparent }), ...(sender && { sender }) }
+  return { ...event, ...(channels && { channels }), ...attributes, ...(own && { text: own }) }
 }
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.

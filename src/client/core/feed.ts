@@ -197,8 +197,7 @@ export class Feed {
    * members present by answering pings. The subscriptions continue from their cursors when the page is active again.
    */
   setPage(state: PageState): void {
-    const connection = this.#connection
-    const holdsMember = connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
+    const holdsMember = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
     this.#page = state
     if (state === 'left' || (state === 'frozen' && holdsMember)) this.#disconnect(this.#server)
     this.review()
@@ -309,9 +308,8 @@ export class Feed {
     const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
     const { now, options } = this.network
     // Behind a proxy, any poll may reach another node. But a poll from `last` cannot wait, so it is only sent now and then.
-    const isDue =
-      entry.server === undefined || entry.server !== this.#server || now.ms >= (entry.stateMs ?? 0) + options.waitMs
-    if (isState && (isDue || entry.awaitsState || this.#transports[this.#level] !== 'poll'))
+    const isDue = !entry.server || entry.server !== this.#server || now.ms >= (entry.stateMs ?? 0) + options.waitMs
+    if (isState && (isDue || this.#transports[this.#level] !== 'poll'))
       Object.assign(entry, { stateMs: now.ms, awaitsState: true })
     const subscription = connection.numbers++
     connection.entries.delete(entry.number ?? -1)

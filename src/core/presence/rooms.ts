@@ -1,11 +1,5 @@
 import type { Channel } from '../channels/channel.js'
-import {
-  isLeaseDatabase,
-  joinPresenceName,
-  leaseDatabaseOf,
-  publicDatabaseOf,
-  splitPresenceName,
-} from '../channels/names.js'
+import { isLeaseDatabase, publicDatabaseOf, siblingName, splitPresenceName } from '../channels/names.js'
 import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
@@ -47,16 +41,7 @@ interface State {
   readonly version: number
   /** A JSON object. It is empty once the member has left. */
   readonly text: string
-  readonly writtenMs: number
-}
-
-/** What the records of a room say, by the ids of its members. */
-interface Census {
-  /** One running lease of each present member. */
-  readonly leases: Map<string, Entry>
-  /** When the last lease of each member ends or has ended. Sessions that have left do not count. */
-  readonly ends: Map<string, number>
-  readonly states: Map<string, State>
+  readonly record: Entry
 }
 
 /**
@@ -184,10 +169,9 @@ export class Rooms {
     // Without names, nobody knows which of the spared members the last count included.
     const most = before.members ? Number.POSITIVE_INFINITY : Math.max(before.count, leases.size)
     const count = Math.min(leases.size + spared.length, most)
-    for (const [id, state] of states) {
-      const isPresent = leases.has(id) || isSpared(id)
-      this.#keepState(room, id, state, isPresent ? 'present' : earlier.has(id) ? 'left' : 'absent', out)
-    }
+    for (const [id, state] of states)
+      if (leases.has(id) || isSpared(id)) this.#keepState(room, state, 'present', out)
+      else this.#keepState(room, state, earlier.has(id) ? 'left' : 'absent', out)
     const refreshMs = (last?.bornMs ?? nowMs) + this.#refreshMs
     if (count > 0) room.dueMs = Math.min(room.dueMs, refreshMs)
     const isStale = last !== undefined && (last.bornMs <= room.staleMs || (count > 0 && nowMs >= refreshMs))
@@ -214,18 +198,23 @@ export class Rooms {
     return outage !== undefined
   }
 
-  /** Reads the records of a room, and notes when the first lease ends. */
-  #takeCensus(room: Room, nowMs: number): Census {
-    const { leases, ends, states }: Census = { leases: new Map(), ends: new Map(), states: new Map() }
+  /**
+   * Reads the records of a room, and notes when the first lease ends. Returns three maps by the ids of members: one
+   * running lease, the end of the last lease among the sessions that have not left, and the latest state.
+   */
+  #takeCensus(room: Room, nowMs: number) {
+    const [leases, ends, states] = [new Map<string, Entry>(), new Map<string, number>(), new Map<string, State>()]
     room.dueMs = Number.POSITIVE_INFINITY
     for (const channel of room.records.keys()) {
       const record = channel.ring.at(0)
       const [, id, , kind] = splitPresenceName(channel.name)
       if (!record) continue
       if (kind === 'update' || kind === 'copy') {
-        const state = readState(record, kind)
-        // The copy replaces the update that it was made of.
-        if (state.version + (kind === 'copy' ? 1 : 0) > (states.get(id)?.version ?? -1)) states.set(id, state)
+        // An update is only the state. A copy begins with the version of its update, which it replaces, and a space.
+        const { tail, time } = record
+        const isCopy = kind === 'copy'
+        const [version, text] = isCopy ? [Number.parseInt(tail, 10), tail.slice(tail.indexOf(' ') + 1)] : [time, tail]
+        if (version + Number(isCopy) > (states.get(id)?.version ?? -1)) states.set(id, { version, text, record })
         continue
       }
       const endMs = kind === 'left' || this.leases.hasLeft(channel) ? never : record.expiresMs
@@ -242,24 +231,18 @@ export class Rooms {
    * Copies the state of a present member before it expires, and erases that of a member that has left. Copies have a
    * channel of their own and name their version, so a copy never overwrites an update that it has crossed.
    */
-  #keepState(room: Room, id: string, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
-    const { presenceGraceMs, presenceTimeoutMs } = this.options
-    if (state.text === '') return
+  #keepState(room: Room, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
+    const { version, text, record } = state
+    const { database, channel, bornMs, ttlMs = 0 } = record
+    if (text === '') return
     // The update of an absent member may have overtaken its first lease.
-    const dueMs = state.writtenMs + { present: this.#refreshMs, absent: presenceGraceMs, left: never }[member]
+    const dueMs = bornMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return
-    const channel = joinPresenceName(room.name, id, '', 'copy')
-    const tail = `${state.version} ${member === 'present' ? state.text : ''}`
-    out.add(room, { database: leaseDatabaseOf(room.database), channel, head: '', tail, ttlMs: 2 * presenceTimeoutMs })
+    const tail = `${version} ${member === 'present' ? text : ''}`
+    out.add(room, { database, channel: siblingName(channel, 'copy'), head: '', tail, ttlMs })
   }
 }
-
-/** An update is only the state. A copy begins with the version and a space. */
-const readState = ({ tail, time, bornMs: writtenMs }: Entry, kind: 'update' | 'copy'): State =>
-  kind === 'update'
-    ? { version: time, text: tail, writtenMs }
-    : { version: Number.parseInt(tail, 10), text: tail.slice(tail.indexOf(' ') + 1), writtenMs }
 
 /** Returns the end of a list: who has joined and left since the previous one. */
 const changesText = (ids: readonly string[], earlier: ReadonlyMap<string, unknown>): string => {

@@ -40,10 +40,14 @@ class BaseClient:
         return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, **terms)
 
     def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_copies: int, ttl: float | None,
-                         traceparent: str | None) -> tuple[Call | None, Callable[[JsonObject], list[Published]]]:
-        """Return the call that publishes `messages`, if there are any, and the function that reads its response."""
+                         traceparent: str | None, field: bytes = b'message',
+                         **member: str) -> tuple[Call | None, Callable[[JsonObject], list[Published]]]:
+        """Return the call that publishes `messages`, if there are any, and the function that reads its response.
+
+        The state or the leave of a `member` goes into another `field`. Nodes number those apart from messages.
+        """
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
-        idle = self._producers.setdefault(identify_process(), [])
+        idle = self._producers.setdefault((identify_process(), bool(member)), [])
         try:
             producer, sequence = idle.pop()
         except IndexError:
@@ -52,8 +56,8 @@ class BaseClient:
         for channel, message, key in given:
             target: JsonObject = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
             # The program's encoder sees only the message, so it cannot change the rest of the request.
-            head = encode(omit_none(**target, key=key, ttl=ttl))
-            items.append(b'%s,"message":%s}' % (head[:-1], encode(message, self._dumps)))
+            head = encode(omit_none(**target, key=key, ttl=ttl, **member))
+            items.append(b'%s,"%s":%s}' % (head[:-1], field, encode(message, self._dumps)))
             keys.append(f'carillon:{producer}:{number}' if key is None else key)
             number += key is None
 
@@ -76,9 +80,15 @@ class BaseClient:
         body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES})
         return self._call('/poll', body, ['messages', 'cursor'], timeout, wait=wait, **terms)
 
+    def _prepare_presence(self, room: JsonObject, field: bytes, value: object, timeout: float) -> Any:
+        if 'member' not in room:
+            raise ValueError('only a member has a state: pass `member` to presence()')
+        return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
+                                     member=room['member'], session=room['session'])
+
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
         plain_info = None if info is None else decode(encode(info, self._dumps))
-        return omit_none(channels=[f'presence:{room}'], member=member, info=plain_info)
+        return omit_none(channels=[f'presence:{room}'], member=member, session=member and uuid.uuid4().hex, info=plain_info)
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:

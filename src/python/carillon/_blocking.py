@@ -1,6 +1,7 @@
 """The blocking client, for programs with threads, processes or gevent."""
 from __future__ import annotations
 
+import contextlib
 import math
 import socket
 import threading
@@ -11,8 +12,8 @@ from ._base import BaseClient, BatchItem, Names, describe_channels, identify_pro
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools
-from ._readers import Event, EventReader, Item, Reader, RoomReader, read_history
-from ._types import Change, History, Published
+from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
+from ._types import CarillonError, Change, History, Published
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -182,3 +183,22 @@ class Presence(RoomReader, _Iterator[Change]):
 
     A member is present while the loop runs, and leaves if one change takes longer than 40 seconds to process.
     """
+
+    def update(self, state: object, timeout: float = 30) -> None:
+        """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
+        self._send(b'state', state, timeout)
+        self._state = state
+
+    def close(self) -> None:
+        """End the iteration, and leave the room. Returns when a node has confirmed that, or after 3 seconds."""
+        was_closed, self._closed = self._closed, True
+        if 'member' in self._interest and not was_closed:
+            self._send_quietly(b'leave', True)
+
+    def _send(self, field: bytes, value: object, timeout: float) -> None:
+        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout)
+        read_results(self._client._run(call))
+
+    def _send_quietly(self, field: bytes, value: object) -> None:
+        with contextlib.suppress(CarillonError):
+            self._send(field, value, LEAVE_SECONDS)

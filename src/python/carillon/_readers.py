@@ -5,6 +5,7 @@ A reader knows from which cursor its next poll starts. How that poll is sent and
 from __future__ import annotations
 
 import collections
+import time
 from typing import Any, Callable, Generic, TypeVar, Union
 
 from ._json import JsonObject
@@ -12,6 +13,11 @@ from ._types import Change, Gap, History, Message
 
 Event = Union[Message, Gap]
 Item = TypeVar('Item')
+
+# A cursor would keep the list of a node that has died, so a room is read afresh after this time.
+REREAD_SECONDS = 25
+# How long close() tries to tell a node. After that, the member is removed as after a lost connection.
+LEAVE_SECONDS = 3
 
 
 class Reader(Generic[Item]):
@@ -68,14 +74,21 @@ class EventReader(Reader[Event]):
 
 
 class RoomReader(Reader[Change]):
-    """`members` maps the id of each member to its info or None. It is empty if `count` is above `--presence-members`."""
+    """`members` maps the id of each member to its info or None. It is empty if `count` is above `--presence-members`.
+
+    `states` has the state of each of those members that has set one.
+    """
 
     def __init__(self, interest: JsonObject) -> None:
         super().__init__(interest, 'last')
         self.count = 0
         self.members: dict[str, dict[str, Any] | None] = {}
-        # The members of the last list that named them, and the newest list, which the program may not have seen yet.
-        self._known = self.members
+        self.states: dict[str, dict[str, Any]] = {}
+        # The latest state of the own member, which is set again if the cluster loses it.
+        self._state: object = None
+        self._reread_at = 0.0
+        # The states in the last list that named its members, and the newest list, which the program may not have seen.
+        self._known: dict[str, object] = {}
         self._newest: JsonObject | None = None
         # The first list is shown immediately, and its change waits here for the loop.
         self._first: Change | None = None
@@ -83,25 +96,37 @@ class RoomReader(Reader[Change]):
     def _receive(self, page: JsonObject) -> None:
         is_first, is_fresh = self._newest is None, self._position == 'last'
         # After a gap the room is read afresh, because the missing list may have been the last one of an empty room.
-        self._is_behind = bool(page.get('gap')) and not is_fresh
+        self._is_behind = not is_fresh and (bool(page.get('gap')) or time.monotonic() > self._reread_at)
+        if is_fresh:
+            self._reread_at = time.monotonic() + REREAD_SECONDS
         self._position = 'last' if self._is_behind else page['cursor']
         if not self._is_behind and (page['messages'] or is_fresh):
             self._newest = page['messages'][-1]['message'] if page['messages'] else {'count': 0, 'members': []}
+            for own in (each for each in self._newest.get('members', ()) if each['id'] == self._interest.get('member')):
+                self._state = own.get('state', self._state)
+                if 'state' not in own and self._state is not None:
+                    self._send_quietly(b'state', self._state)
         if is_first:
             self._first = self._take() or Change([], [])
+
+    def _send_quietly(self, field: bytes, value: object) -> None:
+        """Publish a state or a leave, and ignore a failure: the next list or the end of the lease makes up for it."""
+        raise NotImplementedError
 
     def _take(self) -> Change | None:
         first, self._first, room = self._first, None, self._newest
         if self._closed or first or not room:
             return None if self._closed else first
         members = {each['id']: each.get('info') for each in room.get('members', ())}
-        if (room['count'], members) == (self.count, self.members):
+        states = {each['id']: each['state'] for each in room.get('members', ()) if 'state' in each}
+        if (room['count'], members, states) == (self.count, self.members, self.states):
             return None
-        self.count, self.members, before = room['count'], members, self._known
+        self.count, self.members, self.states, before = room['count'], members, states, self._known
         if 'members' in room:
-            self._known = members
+            self._known = {each: states.get(each) for each in members}
         return Change([each for each in self._known if each not in before],
-                      [each for each in before if each not in self._known])
+                      [each for each in before if each not in self._known],
+                      [each for each, state in self._known.items() if before.get(each, state) != state])
 
 
 def read_history(pages: list[JsonObject]) -> History:
@@ -111,4 +136,5 @@ def read_history(pages: list[JsonObject]) -> History:
 
 def read_messages(page: JsonObject) -> list[Message]:
     return [Message(each['channel'], each['message'], each['message']['message_id'], each.get('late', False),
-                    tuple(each.get('channels', ())), each.get('traceparent')) for each in page['messages']]
+                    tuple(each.get('channels', ())), each.get('traceparent'), each.get('sender'))
+            for each in page['messages']]

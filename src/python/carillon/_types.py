@@ -1,7 +1,7 @@
 """The results, events and errors that both clients give to a program."""
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Sequence
 
 
@@ -18,6 +18,7 @@ class Message:
     """`id` is also the cursor after this message. A `late` message comes from the other side of a network split.
 
     `channels` is empty unless the subscription includes several channels of this message. `channel` is the first.
+    `sender` is the verified subject of the publisher's token, if that token has the claim `sender`.
     """
     channel: str
     message: dict[str, Any]
@@ -25,6 +26,7 @@ class Message:
     late: bool
     channels: tuple[str, ...] = ()
     traceparent: str | None = None
+    sender: str | None = None
 
 
 @dataclass(frozen=True)
@@ -43,9 +45,10 @@ class History:
 
 @dataclass(frozen=True)
 class Change:
-    """The ids of the members that have joined and left since the previous change."""
+    """The ids of the members that have joined, have left, and have stayed with another state since the previous change."""
     joined: list[str]
     left: list[str]
+    updated: list[str] = field(default_factory=list)
 
 
 class CarillonError(Exception):

@@ -11,7 +11,7 @@ import aiohttp
 from ._base import PAGE_MESSAGES, BaseClient, BatchItem, Names, describe_channels
 from ._failover import Call
 from ._json import JsonObject, encode
-from ._readers import Event, EventReader, Item, Reader, RoomReader, read_history
+from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
 from ._types import Change, History, Published
 
 __all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription']
@@ -219,6 +219,25 @@ class AsyncSubscription(EventReader, _Iterator[Event]):
 
 class AsyncPresence(RoomReader, _Iterator[Change]):
     """An asynchronous iterator of Change. A member is present until close(), whether or not a loop runs."""
+
+    async def update(self, state: object, timeout: float = 30) -> None:
+        """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
+        await self._send(b'state', state, timeout)
+        self._state = state
+
+    def close(self) -> None:
+        """End the iteration, and leave the room in the background. Closing the client waits for that."""
+        if 'member' in self._interest and self._arrived and not self._closed:
+            self._send_quietly(b'leave', True)
+        super().close()
+
+    async def _send(self, field: bytes, value: object, timeout: float) -> None:
+        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout)
+        read_results(await self._client._run(call))
+
+    def _send_quietly(self, field: bytes, value: object) -> None:
+        task = self._session.spawn(self._send(field, value, LEAVE_SECONDS))
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
 
 
 class _Session:

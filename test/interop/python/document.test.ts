@@ -18,6 +18,7 @@ const files = [
   'keep_alive.py',
   'history.py',
   'presence.py',
+  'offline.py',
   'signed.py',
   'views.py',
   'publishing.py',

@@ -229,6 +229,23 @@ class Presence(unittest.TestCase):
         self.assertEqual([each for change in changes.result() for each in change.joined], ['ann'])
         self.assertRaises(carillon.RefusedError, ann.presence, 'room', 'bo')
 
+    def test_a_state_is_shown_and_close_leaves_although_the_last_poll_holds_for_a_minute(self):
+        watcher = client.presence('desk')
+        next(watcher)
+        self.assertRaisesRegex(ValueError, 'only a member', watcher.update, {})
+        member = Client(SERVERS, token=sign(sub='bo')).presence('desk', 'bo')
+        self.assertEqual(next(watcher), carillon.Change(['bo'], []))
+        member.update({'status': 'müde'})
+        self.assertEqual((next(watcher), watcher.states), (carillon.Change([], [], ['bo']), {'bo': {'status': 'müde'}}))
+        self.assertRaisesRegex(carillon.RefusedError, '512 bytes', member.update, {'status': 'x' * 512})
+        member.close()
+        self.assertEqual((watcher.get(40), watcher.states), (carillon.Change([], ['bo']), {}))
+
+    def test_only_a_token_with_the_claim_names_its_sender(self):
+        for sender in True, False:
+            Client(SERVERS, token=sign(sub='zoë', sender=sender)).publish('senders', {})
+        self.assertEqual([each.sender for each in islice(client.subscribe('senders', 'earliest'), 2)], ['zoë', None])
+
 
 class Tokens(unittest.TestCase):
     def test_a_token_has_iat_and_exp(self):
