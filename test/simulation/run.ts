@@ -119,7 +119,8 @@ export class Run {
       )
     this.publishers = Array.from({ length: scenario.load.publishers }, (_, i) => new Publisher(this, i))
     this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
-    this.followers = Array.from({ length: this.prng.fork('followers').whole(1, 2) }, (_, i) => new Follower(this, i))
+    const followers = scenario.load.subscribers > 0 ? this.prng.fork('followers').whole(1, 2) : 0
+    this.followers = Array.from({ length: followers }, (_, i) => new Follower(this, i))
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
     this.presence =

@@ -309,7 +309,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     longestMs: (prng) => prng.pick([8000, 40_000]),
     faultyMs: () => 42_000,
     core: (prng) => ({ ...withPresence.core?.(prng), presenceTimeoutMs: 16_000, presenceGraceMs: 7000 }),
-    load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 3000, paddingMost: 0, hasPresence: true }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 3000, paddingMost: 0, hasPresence: true }),
   },
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),

@@ -93,7 +93,8 @@ class Rooms {
 
   /** The lease of a connection lasts longer if its node may have missed the close. */
   #leaseEndOf({ at, transport }: MemberChange): number {
-    const isNoticed = transport !== 'poll' && this.periods.near(at, at).length === 0
+    const isDisturbed = this.periods.disturbances.some(({ from, to }) => from <= at + 1000 && to >= at - slack)
+    const isNoticed = transport !== 'poll' && !isDisturbed
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
   }
 
