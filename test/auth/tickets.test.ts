@@ -7,10 +7,11 @@ test('a ticket names the subject of its token, if there is one', (t) => {
   const tickets = new Tickets([Buffer.from('s'.repeat(32))], { ticketTimeout: 30, jwtLeeway: 0 })
   const source = { alg: 'HS256', key: 'k', jti: 'j' }
   const expires = Math.floor(Date.now() / 1000) + 60
-  for (const claims of [{ publish: ['a'], sub: 'alice' }, { publish: ['a'] }]) {
+  for (const claims of [{ publish: ['a'], sub: 'alice', sender: true }, { publish: ['a'] }]) {
     const { ticket } = tickets.issue(new TokenPermissions(claims, { expires, untilMs: 0, source }), Date.now())
     const read = tickets.read(ticket)
     t.equal(read.subject, claims.sub)
+    t.equal(read.isSender, claims.sender === true)
     t.same(read.source, source, 'so that it can be revoked')
   }
   t.end()

@@ -1,5 +1,7 @@
 import { once } from 'node:events'
+import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
 import { type Client, connect, type PresenceOptions, type Status } from '../../src/client/index.js'
@@ -190,6 +192,25 @@ test('a watcher does not keep the list of a node that has died alone', async (t)
   t.pass('every transport has the list of a')
 })
 
+test('a watcher with polls reads the list afresh, although it never notices that its node has changed', async (t) => {
+  const asked: string[] = []
+  const list = { message_id: 'c', count: 1, members: [{ id: 'ghost' }] }
+  const server = createHttpServer(async (request, response) => {
+    const { subscriptions, timeout } = JSON.parse(await text(request))
+    const [{ subscription, from }] = subscriptions
+    const first = asked.push(from) === 1 ? [{ type: 'message', subscription, message: list }] : []
+    await sleep(timeout * 1000)
+    response.end(JSON.stringify({ frames: [...first, { type: 'heartbeat', subscription, cursor: 'c' }] }))
+  })
+  await once(server.listen(0, host), 'listening')
+  t.teardown(() => server.close().closeAllConnections())
+  const url = `http://${host}:${(server.address() as AddressInfo).port}`
+  const watcher = watch(open(t, [url], { transport: 'poll', discover: false, waitMs: 1000 }), 'room')
+  await watcher.sees('-ghost')
+  await until('a poll that waits', () => asked.includes('c'), patienceMs)
+  t.same(watcher.events, ['+ghost', '-ghost'])
+})
+
 test('invalid states and leaves are explained, and valid ones count towards the publish rate', async (t) => {
   const { url } = await startNode(t, { publishRate: 1, publishBurst: 2 })
   const send = (body: object) => ask(url, 'POST', '/main/bus/publish', body)
@@ -216,7 +237,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
       /request of their own/,
     ],
   ]
-  for (const [body, text] of invalid) t.match(await send(body), { status: 400, text }, `${text}`)
+  for (const [body, rule] of invalid) t.match(await send(body), { status: 400, text: rule }, `${rule}`)
   const valid = [
     { ...ann, state: { text: 'ä'.repeat(250) } },
     { ...ann, session: 'a', leave: true },

@@ -241,6 +241,16 @@ class Presence(unittest.TestCase):
         member.close()
         self.assertEqual((watcher.get(40), watcher.states), (carillon.Change([], ['bo']), {}))
 
+    def test_a_room_is_read_afresh_and_a_state_that_the_cluster_has_lost_is_set_again(self):
+        member = Client(SERVERS, token=sign(sub='cy')).presence('restored', 'cy')
+        # This is what the member knows after a restart of all nodes.
+        reader = getattr(member, 'inner', member)
+        reader._state, reader._reread_at = {'status': 'back'}, 0
+        while not member.states:
+            member.get(40)
+        self.assertEqual(member.states, {'cy': {'status': 'back'}})
+        member.close()
+
     def test_only_a_token_with_the_claim_names_its_sender(self):
         for sender in True, False:
             Client(SERVERS, token=sign(sub='zoë', sender=sender)).publish('senders', {})

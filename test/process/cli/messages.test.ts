@@ -107,7 +107,7 @@ test('subscribe takes patterns and `last`, and publish takes more channels and a
 })
 
 test('presence prints the members once, or after each change', async (t) => {
-  const env = { CARILLON_SERVER: (await startNode(t, { presenceGrace: 1 })).url }
+  const env = { CARILLON_SERVER: (await startNode(t, { presenceGrace: 600, presenceTimeout: 300 })).url }
   t.match(await run(['presence', 'room'], '', env), { code: 0, stdout: '{"count":0,"members":[]}\n', stderr: /^$/ })
   const watcher = new Cli(['presence', 'room', '--watch'], env)
   const member = new Cli(['presence', 'room', '--member', 'ann', '--info', '{"seat":1}'], env, 'detached')
@@ -116,8 +116,15 @@ test('presence prints the members once, or after each change', async (t) => {
   const [line] = await watcher.shows(/^.*"joined":\["ann"\].*$/m)
   t.same(JSON.parse(line), { count: 1, members, joined: ['ann'], left: [] })
   t.same(JSON.parse((await run(['presence', 'room'], '', env)).stdout), { count: 1, members })
-  member.interrupt()
-  t.equal((await member.ended).code, 130)
+  const other = new Cli(['presence', 'room', '--member', 'ann', '--state', '{"status":"busy"}'], env, 'detached')
+  t.teardown(() => other.kill())
+  await watcher.shows(/"state":\{"status":"busy"\}/)
+  // No lease ends during this test, so Ctrl-C must send a leave.
+  for (const each of [member, other]) {
+    each.interrupt()
+    t.equal((await each.ended).code, 130)
+  }
+  t.match(await run(['presence', 'room', '--state', '{}'], '', env), { code: 2, stderr: /--state needs --member/ })
   await watcher.shows(/^\{"count":0,"members":\[\],"joined":\[\],"left":\["ann"\]\}$/m)
   const refused = await run(['presence', 'room', '--member', 'x'.repeat(200)], '', env)
   t.match(refused, { code: 1, stderr: /^carillon: .*member.*\n$/ })
