@@ -49,6 +49,18 @@ const knownOptions = {
   publish: ['key', 'traceparent', 'ack', 'minCopies', 'ttlMs', 'timeoutMs', 'signal'],
   subscribe: ['from', 'store', 'signal', 'backlog', 'text', 'connectMs', 'onStatus', 'onCaughtUp', 'onError'],
   history: ['from', 'text', 'connectMs', 'signal'],
+  presence: [
+    'member',
+    'info',
+    'onJoin',
+    'onLeave',
+    'onUpdate',
+    'onChange',
+    'signal',
+    'connectMs',
+    'onStatus',
+    'onError',
+  ],
   selection: ['channels', 'patterns'],
 }
 
@@ -261,6 +273,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * there until the result is closed. Throws TypeError for invalid arguments.
    */
   presence<Info extends object = Content>(room: string, options: PresenceOptions<Info> = {}): Presence<Info> {
+    checkOptions('presence', options, knownOptions.presence)
     const { member } = options
     if (typeof room !== 'string') throw new TypeError('room must be a name')
     if (member !== undefined && typeof member !== 'string') throw new TypeError('member must be a string')

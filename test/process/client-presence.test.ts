@@ -326,6 +326,7 @@ test('a listener that throws stops no other, and invalid arguments are explained
   await until('the error', () => errors.length > 0)
   t.match(errors, [{ code: 'handler_failed', message: /broken/ }])
   await t.rejects(bus.presence('room').update({}), /update needs the option member/)
+  t.throws(() => bus.presence('room', { onupdate() {} } as never), /has no option onupdate/)
   t.throws(() => bus.presence('room', { info: {} }), /info needs a member/)
   t.throws(() => bus.presence('room', { member: 'ann', info: [] }), /info must be an object/)
   t.throws(() => bus.presence('room', { member: 17 as never }), /member must be a string/)
