@@ -84,8 +84,8 @@ export class Room {
       const leaves = action === 'leave' && performance.now() < leaveByMs
       recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport: tab.transport })
       if (next) recorder.add({ type: 'member', member, phase: 'connected', transport: next.transport })
-      // A reload sends no leave. Of the other tabs, half say goodbye and half lose their connection.
-      void tab.room.close({ grace: !(next || leaves) || random.chance(0.5) })
+      // Half of those who leave say so. A tab that is replaced does not, because a fault may delay the next one's join.
+      void tab.room.close({ grace: !leaves || random.chance(0.5) })
       this.#clients.delete(tab.client)
       await tab.client.close()
       if (leaves) {

@@ -577,6 +577,11 @@ export const mutants = {
     edits: [['if (this.hasLeft(seat))', 'if (false)']],
     caughtBy: 'leaveBehindProxy',
   },
+  /** A leave waits a moment for the first lease of another tab. */
+  handover: {
+    edits: [['nowMs < record.bornMs + handoverMs', 'false']],
+    caughtBy: 'leaveOvertakesJoin',
+  },
   /** The announcer copies a state before it expires. */
   copyStates: {
     edits: [['present: this.#refreshMs', 'present: 1e9']],

@@ -8,6 +8,8 @@ import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** Minimum time between two lists of a room. */
 const listPauseMs = 1000
+/** A member stays listed this long after a leave, because the first lease of another tab may still be on its way. */
+const handoverMs = 400
 /** Leases and listed members that one step looks at. Other rooms wait for the next step. */
 const checkedMax = 20_000
 /** Larger members are replaced by their count, because NATS refuses a message above 1 MiB by default. */
@@ -191,16 +193,16 @@ export class Rooms {
     room.dueMs = nowMs
   }
 
-  /** True if a lease that has ended at this time still counts. The room is then checked again when that is over. */
+  /** True if a member without a running lease still counts. The room is then checked again when that is over. */
   #spares(room: Room, endMs: number, nowMs: number): boolean {
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
     if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
-    return outage !== undefined
+    return outage !== undefined || endMs > nowMs
   }
 
   /**
    * Reads the records of a room, and notes when the first lease ends. Returns three maps by the ids of members: one
-   * running lease, the end of the last lease among the sessions that have not left, and the latest state.
+   * running lease, the end of the last lease or handover, and the latest state.
    */
   #takeCensus(room: Room, nowMs: number) {
     const [leases, ends, states] = [new Map<string, Entry>(), new Map<string, number>(), new Map<string, State>()]
@@ -217,12 +219,12 @@ export class Rooms {
         if (version + Number(isCopy) > (states.get(id)?.version ?? -1)) states.set(id, { version, text, record })
         continue
       }
-      const endMs = kind === 'left' || this.leases.hasLeft(channel) ? never : record.expiresMs
+      const isHandover = kind === 'left' && nowMs < record.bornMs + handoverMs
+      const endMs = isHandover ? record.bornMs + handoverMs : this.leases.hasLeft(channel) ? never : record.expiresMs
       ends.set(id, Math.max(endMs, ends.get(id) ?? never))
       room.records.set(channel, endMs > nowMs)
-      if (endMs <= nowMs) continue
-      leases.set(id, record)
-      room.dueMs = Math.min(room.dueMs, endMs)
+      if (endMs > nowMs) room.dueMs = Math.min(room.dueMs, endMs)
+      if (endMs > nowMs && !isHandover) leases.set(id, record)
     }
     return { leases, ends, states }
   }

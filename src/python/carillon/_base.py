@@ -57,7 +57,7 @@ class BaseClient:
             target: JsonObject = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
             # The program's encoder sees only the message, so it cannot change the rest of the request.
             head = encode(omit_none(**target, key=key, ttl=ttl, **member))
-            items.append(b'%s,"%s":%s}' % (head[:-1], field, encode(message, self._dumps)))
+            items.append(b'%s,"%s":%s}' % (head[:-1], field, b'true' if field == b'leave' else encode(message, self._dumps)))
             keys.append(f'carillon:{producer}:{number}' if key is None else key)
             number += key is None
 

@@ -156,6 +156,20 @@ export const leaveIsDelayed: Scenario = () => {
   return leftInGrace ?? stays(node, 20_000)
 }
 
+/** The second tab has connected at another node, whose lease comes a moment after the leave of the first. */
+export const leaveOvertakesJoin: Scenario = () => {
+  for (let phaseMs = 0; phaseMs < 250; phaseMs += 50) {
+    const node = new SingleNode()
+    openTab(node, 'first')
+    node.pass(12_000 + phaseMs)
+    node.publish(leaveOf('ann', 'first'))
+    node.pass(300)
+    node.publish(record(joinPresenceName(room, 'ann', 'second', 'lease'), '{"id":"ann"}'))
+    if (stays(node, 3000)) return 'Ann leaves'
+  }
+  return undefined
+}
+
 const shows = (node: SingleNode, state: object | undefined): string | undefined => {
   const shown = JSON.stringify(listOf(node)?.members)
   return shown === JSON.stringify([{ id: 'ann', state }]) ? undefined : `the list is ${shown}`
