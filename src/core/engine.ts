@@ -278,7 +278,9 @@ export class Engine {
 
   #publishPresence(nowMs: number): void {
     this.#leases.check(nowMs, this.#ownPublishes)
-    this.#rooms.announce(this.#log.announcerTerm, nowMs, this.#ownPublishes)
+    // After a long pause, another node has probably announced, and this one would bring back who has left meanwhile.
+    const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm
+    this.#rooms.announce(term, nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 

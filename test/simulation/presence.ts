@@ -90,6 +90,8 @@ class Tab {
 
   reload(): void {
     if (!this.isOpen || !this.subscription) return
+    // A visit that ends before the node has written its first lease is never listed.
+    if (this.presence.world.nowMs - this.servedSinceMs < 2 * checkMs) this.servedMs = never
     this.#endSession()
     this.#again(this.subscription, this.presence.prng.between(0, 3000))
   }

@@ -180,8 +180,9 @@ export class Rooms {
     const hasNames = count <= presenceMembersMax && (before.members !== undefined || count === leases.size)
     const ids = hasNames ? [...leases.keys(), ...spared.filter((id) => earlier.has(id))].sort() : []
     const entryOf = (id: string): string => {
-      const [entry, state] = [leases.get(id)?.tail, states.get(id)?.text]
-      return entry && state ? `${entry.slice(0, -1)},"state":${state}}` : (entry ?? stringify(earlier.get(id)))
+      const entry = leases.get(id)?.tail ?? stringify({ ...earlier.get(id), state: undefined })
+      const state = states.get(id)?.text
+      return state ? `${entry.slice(0, -1)},"state":${state}}` : entry
     }
     const members = ids.map(entryOf).join()
     const isListed = hasNames && members.length <= listBytesMax
