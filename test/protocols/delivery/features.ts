@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { test } from 'tap'
 import { senderBytes } from '../../../src/auth/permissions.js'
 import { signToken, type TokenClaims } from '../../../src/auth/sign-token.js'
-import { connect, type TransportName } from '../../../src/client/index.js'
+import { connect, type Presence, type TransportName } from '../../../src/client/index.js'
 import type { Node } from '../../../src/node/node.js'
 import { ask } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -144,14 +145,6 @@ export const hasFeatures = (ground: Ground): void => {
     }
     const both = await until('both are listed', () => listed(2), 30_000)
     t.same(both['members'], [{ id: 'ann', info: { mood: 'fröhlich' } }, { id: 'bø' }])
-    const asAnn = connect({ servers: [nodes[2].url], discover: false })
-    t.teardown(() => asAnn.close())
-    const tab = asAnn.presence('room', { member: 'ann', info: { mood: 'fröhlich' } })
-    await tab.ready
-    await tab.update({ status: 'müde' })
-    await tab.close()
-    const hasState = async () => JSON.stringify(await listed(2))?.includes('"state":{"status":"müde"}')
-    await until('the state outlasts its tab', hasState, 30_000)
     present.pop()
     t.match(await until('one has left', () => listed(1), 30_000), { members: [{ id: 'ann' }], left: ['bø'] })
     const all = await poll(nodes[1], { patterns: ['*'], cursor: 'earliest' })
@@ -160,6 +153,26 @@ export const hasFeatures = (ground: Ground): void => {
       channels,
       'no pattern sees a lease',
     )
+  })
+
+  test('a state outlasts the tab that has set it, and the last leave removes the member', async (t) => {
+    const nodes = await ground.startNodes(t, 3, { presenceTimeout: 300, presenceGrace: 280 })
+    const [watcher, first, second] = nodes.map(({ url }, i) => {
+      const bus = connect({ servers: [url], discover: false })
+      t.teardown(() => bus.close())
+      return bus.presence('desk', i === 0 ? {} : { member: 'ann' })
+    }) as [Presence, Presence, Presence]
+    const shows = (members: readonly object[]) =>
+      until(JSON.stringify(members), () => isDeepStrictEqual(watcher.members, members), 60_000)
+    await Promise.all([first.ready, second.ready])
+    await first.update({ status: 'wach' })
+    await shows([{ id: 'ann', state: { status: 'wach' } }])
+    await second.update({ status: 'müde' })
+    await second.close()
+    await shows([{ id: 'ann', state: { status: 'müde' } }])
+    await first.close()
+    await shows([])
+    t.pass('no lease has ended, so the leaves have removed the member')
   })
 
   test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {
