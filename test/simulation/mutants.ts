@@ -565,7 +565,7 @@ export const mutants = {
   /** The same as the simulator sees it. */
   outagesDoNotAddUpInClusters: {
     edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
-    caughtBy: ['ghosts', 1],
+    caughtBy: ['ghosts', 3],
   },
   /** Requests that have waited through a long pause make nobody present. */
   oldRequests: {
@@ -629,7 +629,7 @@ export const mutants = {
   /** After a view change, all lists are published again. */
   repeatLists: {
     edits: [['if (term !== this.#term) this.#repeatAll(nowMs)', '']],
-    caughtBy: ['presencesplits', 38],
+    caughtBy: 'viewChanges',
   },
   /** A late list is not delivered. */
   skipLateLists: {

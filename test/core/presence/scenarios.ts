@@ -249,3 +249,12 @@ export const reloadDuringFailure: Scenario = () => {
   enterAt(c)
   return watch(20_000)
 }
+
+/** The list is published again, because subscribers may have had another one, from the other side of a split. */
+export const viewChanges: Scenario = () => {
+  const { net, a, b } = clusterWithAnn()
+  const newest = () => a.answers.get(a.poll('now', [room]))?.messages[0]?.tail
+  net.suspend(b)
+  net.pass(8000)
+  return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
+}
