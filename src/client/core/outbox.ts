@@ -63,8 +63,8 @@ interface Item {
   hasRenewed: boolean
 }
 
-/** Characters of a message in a request beside its channel and content, if it has a short key. */
-const itemOverhead = 64
+/** Characters of a message in a request beside its `text` and content, if it has a short key. */
+const itemOverhead = 53
 
 const isNumbered = ({ number }: Item): boolean => number !== undefined
 
