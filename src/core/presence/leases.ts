@@ -145,6 +145,8 @@ export class Leases {
     } else if (subscribers.size > 0 || news === 'asked') {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
       seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
+      // A new token may carry new `info`, which others should see before the lease is due for renewal.
+      if (news === 'asked' && lease?.ring.at(0)?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else {
       // A close only shortens the lease. A node that has another subscriber of this session then renews it.
