@@ -53,6 +53,8 @@ test('a page that is left or frozen is in no room, and misses nothing', async (t
         t.comment(`${why}: out of the room after ${Math.round(performance.now() - sinceMs)} ms`)
       }
       const subscribers = async () => (await statusOf(node)).gauges['subscribers']
+      // A page that stops between two polls has no connection to close, and stays for the presence timeout.
+      const isWaiting = () => until('the page waits', async () => (await subscribers()) === 3, patienceMs)
 
       const page = await browser.newPage()
       const devTools = await page.context().newCDPSession(page)
@@ -61,6 +63,7 @@ test('a page that is left or frozen is in no room, and misses nothing', async (t
       await bus.publish('news', { n: 1 })
       await shows([1], false)
 
+      await isWaiting()
       await devTools.send('Page.setWebLifecycleState', { state: 'frozen' })
       await leaves('frozen')
       if (transport === 'ws') t.equal(await subscribers(), 2, 'its other subscription stays')
@@ -68,6 +71,7 @@ test('a page that is left or frozen is in no room, and misses nothing', async (t
       await shows([1], false)
       t.pass('it returns with its status')
 
+      await isWaiting()
       await page.goto(`${origin}/other`)
       await leaves('left')
       t.equal(await subscribers(), 1, 'only the watcher is connected')
