@@ -9,34 +9,49 @@
 export interface Load {
   readonly id: string
   readonly subscribers: number
-  /** Its share of all subscribers is proportional to this. Must be positive. */
+  /**
+   * The capacity of this node or worker. Its fair share of all subscribers is proportional to the weight, which must be
+   * positive.
+   */
   readonly weight: number
 }
 
 export const balancerLimits = {
-  /** Balancing begins above the first skew, and goes on until the skew is below the second. See `measureSkew`. */
+  /**
+   * Balancing begins when the skew exceeds `startSkew`, and continues until it falls below `stopSkew`. See
+   * `measureSkew`.
+   */
   startSkew: 0.1,
   stopSkew: 0.05,
   /** A node that differs from its share by no more than this many subscribers counts as even. */
   slack: 3,
-  /** How long a skew must last. Counts from different nodes are up to a few seconds apart. */
+  /**
+   * How long a skew must last before a node acts on it, because the counts of different nodes are up to a few seconds
+   * apart.
+   */
   settleMs: 4000,
   /** The wait after a node has joined or left. In a rolling restart, the next node is about to send its clients away. */
   afterChangeMs: 10_000,
-  /** Long enough for most clients of a round to reconnect, and for their new nodes to report them. */
+  /**
+   * The length of one round of moves: long enough for most clients to reconnect, and for their new nodes to report
+   * them.
+   */
   roundMs: 6000,
   /** The part of its subscribers that a node may move in one round. It triples after a round that has helped. */
   part: { first: 0.15, min: 0.005, max: 0.4 },
-  /** The pause after a round that has not helped. It triples each time. */
+  /** How long a node pauses after a round that has not reduced the skew. The pause triples with each such round. */
   pauseMs: { first: 10_000, max: 300_000 },
-  /** For each process that serves clients. A faster pace would delay the other clients of the receiving nodes. */
+  /**
+   * The most moves per second for each process that serves clients. A faster pace would delay the other clients of the
+   * receiving nodes.
+   */
   movesPerSecond: 200,
   /**
    * A node moves at most this many times its share, and regains half of what it has spent in `halfLifeMs`. Otherwise a
    * client that carries many connections from node to node could keep all others moving.
    */
   allowance: { shares: 4, halfLifeMs: 600_000 },
-  /** After being even for this long, a node forgets that it had backed off. */
+  /** After the load has been even for this long, a node resets its back-off. */
   forgetMs: 60_000,
 }
 
@@ -65,7 +80,7 @@ const measureGain = (before: readonly Load[], loads: readonly Load[]): number =>
 
 interface Round {
   readonly endMs: number
-  /** The loads when the round began. */
+  /** The loads of all nodes when this round began, for judging whether it has helped. */
   readonly loads: readonly Load[]
   readonly budget: number
   moved: number
@@ -75,14 +90,17 @@ interface Round {
 export class Balancer {
   #ids = ''
   #isUneven = false
-  /** When the load was last even, and last uneven. */
+  /** The last times at which the load was found even, and uneven. */
   #evenMs = 0
   #unevenMs = 0
   #round: Round | undefined
   #part = 0
   #pauseMs = 0
   #pausedUntilMs = 0
-  /** Moves since a node last joined or left. See `allowance`. */
+  /**
+   * The moves that count against this node's allowance. They decay with time, and are reset when a node joins or
+   * leaves.
+   */
   #spent = 0
 
   /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
@@ -101,7 +119,8 @@ export class Balancer {
     if (this.#spent >= allowance.shares * shareOf(own, loads)) return 0
     this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
     const { budget, moved } = this.#round
-    // A third of the excess, because the clients of the last seconds have not been counted elsewhere yet.
+    // Move at most a third of the excess, because the clients that were moved in the last seconds are not counted
+    // elsewhere yet.
     const count = Math.ceil(
       Math.min(excess / 3, (budget * 1000) / roundMs, budget - moved, movesPerSecond * own.weight),
     )
@@ -110,7 +129,10 @@ export class Balancer {
     return count
   }
 
-  /** What the node has learnt about its clients may no longer hold, for instance because a new node has joined. */
+  /**
+   * Resets the back-off and the size of rounds, because the way in which clients are routed may have changed, as when a
+   * node has joined.
+   */
   #reset(ids: string, nowMs: number): void {
     this.#ids = ids
     this.#evenMs = nowMs
@@ -123,7 +145,8 @@ export class Balancer {
   #judge({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
     const { part, pauseMs } = balancerLimits
     this.#round = undefined
-    // A round robin sends one in N clients to an empty node. A quarter of that allows for those still on their way.
+    // A round robin sends one in N moved clients to an emptier node. A quarter of that counts as success, since some
+    // are still reconnecting.
     if (measureGain(before, loads) >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
     else {
       this.#part = Math.max(part.min, this.#part / 5)

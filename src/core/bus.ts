@@ -1,22 +1,31 @@
+// The interface between the client port and the node that runs the core.
 import type { ChannelList, Effect, Input, Membership, Now, Report, Status, Subscriber } from './protocol.js'
 
-/** What the client port may use of the node. */
+/** The methods of a node that its client port may call. */
 export interface InnerBus {
-  /** Runs one step. Its results reach the `ResultHandler` of each request, during or after the call. */
+  /**
+   * Passes one input to the core. Each request gets its results through its `ResultHandler`, during or after this call.
+   */
   step(input: Input): void
   readonly ready: boolean
-  /** True if requests are worth trying. A node that is not ready may still answer polls. */
+  /**
+   * True if the node takes requests. That can be so although it is not ready, because it may still be able to answer
+   * polls.
+   */
   readonly serves: boolean
   readonly draining: boolean
   status(): Status
   /** Lists the first channels whose names contain `match`. */
   listChannels(match: string): ChannelList
-  /** Returns how many of these memberships are joins, and not renewals or reconnects. */
+  /**
+   * Returns how many of these room memberships are new, as opposed to renewals or reconnects. Only new ones count
+   * towards the publish rate.
+   */
   countJoins(database: string, memberships: readonly Membership[]): number
   report(report: Report): void
 }
 
-/** Receives the results of a request. Every subscriber and publisher of the client port implements it. */
+/** Receives the results of a request from the core. Every subscriber and publisher of the client port implements it. */
 export interface ResultHandler extends Subscriber {
   /** Takes one of the effects `answer`, `push`, `subscribed`, `deferred`, `refuse` and `published`. */
   settle(effect: Effect): void

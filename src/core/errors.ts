@@ -1,3 +1,5 @@
+// The error codes of the client API, and the refusals and outcomes that the core returns.
+
 /** Error codes of the client API. `http/errors.ts` gives each its HTTP status. */
 export type Code =
   | 'bad_request'
@@ -30,7 +32,7 @@ export type Code =
   | 'bad_option'
   | 'internal'
 
-/** The limit that was reached, as counters name it. */
+/** The name of a limit that was reached, as it appears in error responses and in the node's counters. */
 export type Limit =
   | 'connections'
   | 'connections_per_address'
@@ -51,14 +53,17 @@ export type Limit =
   | 'request_memory'
   | 'outbound_total_bytes'
 
-/** More about an error. */
+/** Optional details of an error, which are passed on to the client. */
 export interface Circumstances {
   readonly limit?: Limit | undefined
-  /** When a retry makes sense. */
+  /** The number of seconds after which a retry may succeed. It becomes the header `Retry-After`. */
   readonly retryAfterSeconds?: number | undefined
 }
 
-/** The codes and limits with which the core refuses a request. Peers send their indexes, so add new ones at the end. */
+/**
+ * The codes with which the core refuses a request. Peers send the index of a code or limit, so new ones must be added
+ * at the end.
+ */
 export const refusalCodes = [
   'not_ready',
   'draining',
@@ -86,23 +91,26 @@ export const refusalLimits = [
   'history',
 ] as const satisfies readonly (Limit | undefined)[]
 
-/** Why the core does not take a request. */
+/** The core's reason for refusing a request, with a text for the client. */
 export interface Refusal {
   readonly code: (typeof refusalCodes)[number]
   readonly reason: string
   readonly limit?: (typeof refusalLimits)[number]
 }
 
-/** The result of a publish. */
+/** The result of a publish: the ids of its messages, or why it failed. */
 export type Outcome =
   | {
       readonly ok: true
       readonly ids: readonly string[]
       readonly copies: number
-      /** For each message: true if its key was used before. The id is then that of the first message. */
+      /** For each message, true if it was a duplicate. Its id is then that of the original message. */
       readonly duplicates: readonly boolean[]
     }
-  /** `unknown`: the message may still be delivered, so retry with the same key. Otherwise nothing was published. */
+  /**
+   * If `unknown` is true, the messages may still be delivered, and the client should retry with the same key. Otherwise
+   * nothing was published.
+   */
   | (Refusal & { readonly ok: false; readonly unknown: boolean })
 
 export const keyConflict: Refusal = {
@@ -122,7 +130,7 @@ export const internalError: Refusal = {
 
 export const overloaded = (limit: Refusal['limit'], reason: string): Refusal => ({ code: 'overloaded', reason, limit })
 
-/** An error with a stable code, for mistakes of users and peers. Bugs throw ordinary errors. */
+/** An error with a stable code, for invalid input from a user or a peer. Bugs throw ordinary errors instead. */
 export class BusError extends Error {
   override readonly name = 'BusError'
   readonly limit: Limit | undefined
@@ -138,12 +146,18 @@ export class BusError extends Error {
   }
 }
 
-/** For the errors of limits that have quotas. */
+/** Added to the errors of shared limits, to explain why a client can be refused before the whole limit is used. */
 export const shareHint = 'each database and each subject has a share of this limit'
 
-/** `reason` is for all limits but `memory`. */
+/**
+ * Returns the refusal for a shared limit that is exhausted. `reason` is ignored for the limit `memory`, which has a
+ * fixed text.
+ */
 export const overQuota = (limit: Refusal['limit'], reason: string): Refusal =>
   overloaded(limit, `${limit === 'memory' ? 'the memory is full' : reason}; ${shareHint}`)
 
-/** Refuses a subject that has used up its own budget. Its status is 429, so that no proxy takes the node for broken. */
+/**
+ * Returns the refusal for a user who has used up their own budget. Its status is 429 and not 503, so that no proxy
+ * takes the node for broken.
+ */
 export const overBudget = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'budget' })

@@ -1,16 +1,18 @@
+// Checks the invariants of ARCHITECTURE.md on a node's state, for tests and the simulator. Each function returns the
+// violations.
 import { type Channel, channelsOf } from './channels/channel.js'
 import type { Channels } from './channels/channels.js'
 import { precedes } from './log/lamport-order.js'
 import type { OrderedLog } from './log/ordered-log.js'
 import type { OriginLog } from './log/record-store.js'
 
-/** I1: the vector of committed records. */
+/** Checks that the log's vector of committed numbers agrees with its origins (invariant I1). */
 export const auditCommitted = (orderedLog: OrderedLog): string[] =>
   orderedLog.origins.some(({ committed, slot }) => orderedLog.committed[slot] !== committed)
     ? ['I1: the committed vector is off']
     : []
 
-/** Every text and every cell belongs to a record. Others would never be freed. */
+/** Checks that every payload and every cell belongs to a record. Any other would be a memory leak. */
 export const auditMemory = (orderedLog: OrderedLog): string[] => {
   const { slabs, origins } = orderedLog
   let bytes = 0
@@ -27,7 +29,10 @@ export const auditMemory = (orderedLog: OrderedLog): string[] => {
   return broken
 }
 
-/** I7, I9, and the sums of messages and bytes. */
+/**
+ * Checks the eviction marks and the order of every channel (invariants I7 and I9), and the totals of messages and
+ * bytes.
+ */
 export const auditChannels = (channels: Channels): string[] => {
   const broken: string[] = []
   let count = 0
@@ -61,7 +66,10 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
   return broken
 }
 
-/** I1, I3 and I7, of the logs of all nodes. */
+/**
+ * Checks that the log of every origin is in order, and is committed and evicted no further than it is held (invariants
+ * I1, I3 and I7).
+ */
 export const auditOrigins = (orderedLog: OrderedLog): string[] => orderedLog.origins.flatMap(auditOrigin)
 
 const auditOrigin = (origin: OriginLog): string[] => {

@@ -1,10 +1,15 @@
+// The messages that nodes send each other, as the core sees them. `backend/wire/codec.ts` encodes them for the network.
+//
+// Members exchange heartbeats, batches of records, the five steps of a view change, and requests for missing records.
+// Observers exchange the messages in the second half of this file with their source, the node that they follow. The
+// protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
 import type { Outcome } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { BorrowedRecord, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
 
 /**
- * Identifies a view. Higher ballots are newer, and equal ballots are ordered by proposer. A node starts in the view
- * `[0, own id]`.
+ * Identifies a view. A higher ballot is newer, and equal ballots are ordered by their proposer. A node starts alone, in
+ * the view with ballot 0 and its own id.
  */
 export interface ViewId {
   readonly ballot: number
@@ -13,7 +18,7 @@ export interface ViewId {
 
 export const sameView = (a: ViewId, b: ViewId): boolean => a.ballot === b.ballot && a.proposer === b.proposer
 
-/** The order of proposals: by ballot, then by proposer. */
+/** Compares two view ids by ballot, and then by proposer. The result is negative if `a` is older. */
 export const compareViews = (a: ViewId, b: ViewId): number =>
   a.ballot - b.ballot || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)
 
@@ -24,13 +29,13 @@ export interface View {
   readonly members: readonly NodeId[]
 }
 
-/** An origin, and the last number that is held or committed of its log. */
+/** An origin, and the last sequence number of its log that a node holds or has committed. */
 export type LogEnd = readonly [origin: NodeId, seq: number]
 
-/** The clocks of a node, in milliseconds since 1970. */
+/** The two clocks of a node, in milliseconds since 1970. */
 export interface ClockTimes {
   readonly wallMs: number
-  /** The clock that all members of its view share. */
+  /** The cluster's clock, which all members keep in step and from which Lamport times are drawn. */
   readonly clusterMs: number
 }
 
@@ -54,51 +59,60 @@ export interface Roster {
 export interface NodeInfo {
   readonly version: string
   readonly uptimeSeconds: number
-  /** Client connections that wait for messages, at the node and its workers. */
+  /** The number of client connections that wait for messages, at the node and its workers. */
   readonly subscribers: number
-  /** Processes that serve clients. The node's share of all subscribers is proportional to it. */
+  /** The number of processes that serve clients. The node's fair share of all subscribers is proportional to it. */
   readonly weight: number
-  /** Messages that the node accepted from publishers, and sent to subscribers. */
+  /** The recent rates of messages that the node has accepted from publishers, and has sent to subscribers. */
   readonly publishedPerSecond: number
   readonly deliveredPerSecond: number
   /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
   readonly settings: readonly number[]
-  /** Crashed nodes that an operator has recently removed at this node. */
+  /** The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. */
   readonly removed: readonly NodeId[]
 }
 
-/** The state of a node as it describes itself. Others pass it on. A higher `counter` is newer. */
+/**
+ * The state of a node as it describes itself in heartbeats. Other nodes pass it on by gossip, and a higher `counter`
+ * marks the newer state.
+ */
 export interface MemberState extends KnownMember {
   readonly counter: number
   readonly ready: boolean
   readonly leaving: boolean
   readonly view: ViewId
   readonly members: readonly NodeId[]
-  /** Nodes that it has heard directly within the suspicion time. */
+  /** The nodes from which this node has received a message on a direct link within the suspect timeout. */
   readonly hears: readonly NodeId[]
-  /** How far it holds each log, with fetched records. */
+  /** How far this node holds the log of each origin, including records that it has fetched for a view change. */
   readonly have: readonly LogEnd[]
   readonly roster: Roster
   readonly info: NodeInfo
-  /** The observers that follow it, directly or through others. */
+  /** The observers that follow this node, directly or through other observers. */
   readonly observers: readonly ObserverState[]
   readonly clocks: ClockTimes
 }
 
-/** All messages of `channel` up to `seq` are evicted, for one origin. */
+/** An eviction mark: `channel` has evicted all messages of one origin up to `seq`. A cursor below it receives a gap. */
 export interface Floor {
   readonly database: string
   readonly channel: string
   readonly seq: number
 }
 
-/** Sent at every heartbeat interval: the state of the sender, and sometimes those of all nodes that it knows. */
+/**
+ * Sent to all linked peers at a fixed interval. It carries the sender's state, and sometimes the states of all nodes
+ * that the sender knows.
+ */
 export interface Heartbeat {
   readonly type: 'heartbeat'
   readonly states: readonly MemberState[]
 }
 
-/** New records of the sender, starting at `first`, and its row: how far it holds the log of each member. */
+/**
+ * The sender's new records, starting at sequence number `first`. `row` confirms how far the sender holds the log of
+ * each member of the view.
+ */
 export interface Batch {
   readonly type: 'batch'
   readonly view: ViewId
@@ -107,46 +121,60 @@ export interface Batch {
   readonly records: readonly BorrowedRecord[]
 }
 
-/** View change, step 1: stop accepting messages, and report what you hold. Members are in ascending order. */
+/**
+ * View change, step 1: the proposer asks these members to stop accepting messages and to report what they hold. The ids
+ * ascend.
+ */
 export interface Propose {
   readonly type: 'propose'
   readonly id: ViewId
   readonly members: readonly NodeId[]
 }
 
-/** The sender has promised this higher ballot. With a lower one, it does not want this view now. */
+/**
+ * Rejects a proposal. If `ballot` is higher than the proposal's, the sender has promised that one. Otherwise it does
+ * not want this view now.
+ */
 export interface Nack {
   readonly type: 'nack'
   readonly id: ViewId
   readonly ballot: number
 }
 
-/** Step 2: what the sender holds in its logs, its clock, and the dead origins that it can forget. */
+/**
+ * View change, step 2: a member reports how far it holds each log, its Lamport time, and the dead origins that it could
+ * forget.
+ */
 export interface State {
   readonly type: 'state'
   readonly id: ViewId
-  /** The former view of the sender. */
+  /** The view that the sender installed last. */
   readonly view: ViewId
   readonly have: readonly LogEnd[]
-  /** For each of `have`: how far it is committed. */
+  /** For each log in `have`, the sequence number up to which the sender has committed it. */
   readonly committed: readonly number[]
   readonly time: number
   readonly ready: boolean
-  /** With the Lamport time of the last record of each. */
+  /**
+   * The dead origins that the sender could forget. Here the number is the Lamport time of each origin's last record.
+   */
   readonly expired: readonly LogEnd[]
-  /** The latest Lamport time of any forgotten origin. */
+  /** The latest Lamport time of any origin that the sender has forgotten. */
   readonly horizon: number
-  /** Forgotten origins, and up to which record. Some may have returned. */
+  /**
+   * The origins that the sender has forgotten, each with its last sequence number. Some of them may have returned
+   * since.
+   */
   readonly forgotten: readonly LogEnd[]
-  /** The last view whose target the sender has held, and the `closed` logs of that view. */
+  /** The last view whose target the sender has held. `closed` and `roster` are those of that view. */
   readonly accepted: ViewId
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
 }
 
 /**
- * A view has gone on without this origin, or without its records after `seq`. No member of `view` or of an earlier
- * view can have committed those.
+ * Records that the majority has gone on without the records of `origin` after `seq`. No member of `view`, or of an
+ * earlier view, can have committed them.
  */
 export interface ClosedLog {
   readonly origin: NodeId
@@ -154,76 +182,91 @@ export interface ClosedLog {
   readonly view: ViewId
 }
 
-/** Step 3: what all members must hold before the view begins, and which nodes have it. */
+/**
+ * View change, step 3: the proposer announces what every member must hold before the view begins, and where to fetch
+ * it.
+ */
 export interface Sync {
   readonly type: 'sync'
   readonly id: ViewId
   readonly members: readonly NodeId[]
   readonly target: readonly LogEnd[]
-  /** For each of `target`: a member that holds it. */
+  /** For each log in `target`, a member that holds it up to the target. */
   readonly holders: readonly NodeId[]
-  /** For each of `target`: how far any member has committed it, and which one. */
+  /**
+   * For each log in `target`, the highest sequence number that any member has committed. `deciders` names those
+   * members.
+   */
   readonly decided: readonly number[]
   readonly deciders: readonly NodeId[]
-  /** For each of `members`: its former view. */
+  /** For each of `members`, the view that it installed last. */
   readonly views: readonly ViewId[]
   readonly time: number
   readonly ready: boolean
-  /** Origins that all members can forget, and their last records. */
+  /** The dead origins that all members forget with this view, each with its last sequence number. */
   readonly forget: readonly LogEnd[]
   /** The latest Lamport time of any forgotten origin. Older cursors may have missed messages that no node remembers. */
   readonly horizon: number
-  /** Origins of the target that some member had forgotten, and up to which record. All members forget that part. */
+  /**
+   * Origins in the target that some member had already forgotten, each with the last forgotten number. All members
+   * forget that part.
+   */
   readonly returned: readonly LogEnd[]
-  /** Where dead origins end, for nodes that join. */
+  /** Where the logs of dead origins end. Joining nodes need this, because they have not seen the earlier views. */
   readonly ends: readonly DeadEnd[]
-  /** Only with `minMembers`. Records beyond these ends are dropped unless some member has committed them. */
+  /** Used only with `--min-members`: records beyond these ends are dropped, unless some member has committed them. */
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
 }
 
-/** Step 4: the sender holds all of the target. */
+/** View change, step 4: a member tells the proposer that it holds the whole target. */
 export interface Synced {
   readonly type: 'synced'
   readonly id: ViewId
 }
 
-/** Step 5: all members hold the target, and the view begins. */
+/** View change, step 5: the proposer tells all members that everyone holds the target, and the view begins. */
 export interface Install {
   readonly type: 'install'
   readonly id: ViewId
 }
 
-/** Requests the records of these origins after `after` and up to `to`. */
+/** Asks a node for the records of these origins whose sequence numbers are above `after` and at most `to`. */
 export interface FetchRequest {
   readonly type: 'want'
   readonly wants: readonly { readonly origin: NodeId; readonly after: number; readonly to: number }[]
 }
 
-/** The records of one origin after `after` and up to `to`. Missing ones are evicted, with these floors. */
+/**
+ * The records of one origin whose numbers are above `after` and at most `to`. A missing record was evicted, as `floors`
+ * or `lost` say.
+ */
 export interface FetchResponse {
   readonly type: 'copies'
   readonly origin: NodeId
   readonly after: number
   readonly to: number
-  /** Lamport time of the record at `to`, even if it is evicted. */
+  /** The Lamport time of the record with the number `to`, even if that record is evicted. */
   readonly time: number
   readonly records: readonly ReplicatedRecord[]
   readonly floors: readonly Floor[]
-  /** Records of any channel up to here may be evicted without a floor. */
+  /** Records up to this sequence number may have been evicted from any channel, without a floor that says so. */
   readonly lost: number
-  /** The end of the response. More may be left, so ask again for the rest. */
+  /** True in the last frame of a response. The sender may have further records, which need a new request. */
   readonly last: boolean
 }
 
-/** The sender stops. Exclude it at once. */
+/** Announces that the sender is stopping, so that the members exclude it without waiting for a timeout. */
 export interface Leave {
   readonly type: 'leave'
   /** The last view that the sender has promised to join. It accepts no further proposal. */
   readonly promised: ViewId
 }
 
-/** Pass `message` on to `to`, in one hop. The receiver treats it as if `from` had sent it directly. */
+/**
+ * Asks a neighbour to pass `message` on to the node `to`, which treats it as if `from` had sent it directly. It travels
+ * one hop at most.
+ */
 export interface Relay {
   readonly type: 'relay'
   readonly from: NodeId
@@ -243,45 +286,54 @@ export type Direct =
   | FetchRequest
   | FetchResponse
   | Leave
-/** All messages between members after the handshake. */
+/** Any message that one member sends to another after their handshake. */
 export type MemberMessage = Direct | Relay
-/** The same, with those of observers and their sources. */
+/** Any message between two nodes, including those between an observer and its source. */
 export type Message = MemberMessage | ObserverMessage
 
-/** Observer to source: I have committed up to these numbers. Send me the rest, and then what you commit. */
+/** Sent by an observer to its source: asks for the committed records beyond `have`, and then for every later commit. */
 export interface Follow {
   readonly type: 'follow'
-  /** The answer repeats it. Answers to earlier requests are ignored. */
+  /**
+   * Numbers the request. The source repeats it in `Following`, so that the observer can ignore answers to earlier
+   * requests.
+   */
   readonly number: number
   readonly have: readonly LogEnd[]
 }
 
-/** Observer to source: send me nothing more. */
+/** Sent by an observer to its source: asks it to send no further commits. */
 export interface Unfollow {
   readonly type: 'unfollow'
 }
 
-/** The last sign of life of a member. It passes from observer to observer. */
+/**
+ * A member's sign of life, which observers pass on to their own followers. It proves that a chain of observers still
+ * ends at a member.
+ */
 export interface Pulse {
   readonly member: NodeId
-  /** Rises with each message of the member. */
+  /** Increases with every pulse that the member sends. */
   readonly counter: number
 }
 
-/** Where the log of a dead origin ends, and how far members were that had committed all of it. See `Tombstones`. */
+/**
+ * Where the log of a dead origin ends. `after` has the ends of the members' own logs when they had committed all of it.
+ * See `Tombstones`.
+ */
 export interface DeadEnd {
   readonly id: NodeId
   readonly seq: number
   readonly after: readonly LogEnd[]
 }
 
-/** How to find a node. */
+/** The identity of a node, and the addresses at which it can be reached. */
 export interface KnownMember {
   readonly id: NodeId
   readonly name: string
-  /** host:port of its peer port. */
+  /** The `host:port` at which other nodes connect to this node. */
   readonly address: string
-  /** Base URL of its client port. */
+  /** The base URL at which clients reach this node. */
   readonly url: string
 }
 
@@ -292,119 +344,142 @@ export const knownMember = (id: NodeId, { name, address, url }: Omit<KnownMember
   url,
 })
 
-/** Clocks, in milliseconds of the calendar. */
+/** The clocks that a source reports to its observers, in milliseconds since 1970. */
 export interface SourceClocks {
-  /** The clock of the cluster. */
+  /** The current time of the cluster's clock. */
   readonly clusterMs: number
-  /** When the view began, by the earliest clock of all nodes. */
+  /** When the source's view began, by the earliest clock of all nodes. */
   readonly viewSinceMs: number
-  /** What the latest clock of all nodes shows. */
+  /** The latest time that the clock of any node shows. */
   readonly latestMs: number
 }
 
-/** Source to observer: with the copies before this message, you have all that I have committed. The rest follows. */
+/**
+ * Sent by a source to end its answer to `Follow`. With the copies before this message, the observer has all that the
+ * source has committed.
+ */
 export interface Following {
   readonly type: 'following'
   readonly number: number
   readonly pulse: Pulse
-  /** Up to where each origin is committed. */
+  /** The sequence number up to which the source has committed each origin. */
   readonly committed: readonly LogEnd[]
-  /** One for each of `committed`: see `OriginLog.evictedUpTo`. */
+  /**
+   * For each origin in `committed`, the number up to which records may be evicted without a floor. See
+   * `OriginLog.evictedUpTo`.
+   */
   readonly lost: readonly number[]
-  /** The latest Lamport time that is committed. */
+  /** The Lamport time of the latest record that the source has committed. */
   readonly time: number
   readonly forgotten: readonly LogEnd[]
   readonly horizon: number
   readonly deadEnds: readonly DeadEnd[]
   readonly clocks: SourceClocks
   readonly members: readonly KnownMember[]
-  /** As in `Pong`. */
+  /** How many milliseconds the source lags behind the members. It is 0 for a member. */
   readonly behindMs: number
 }
 
-/** Observer to the nodes that it may follow. `sentMs` is by its own clock. */
+/**
+ * Sent by an observer to each node that it could follow, to measure its lag. `sentMs` is a time of the observer's own
+ * clock.
+ */
 export interface Ping {
   readonly type: 'ping'
   readonly sentMs: number
 }
 
-/** The answer to a ping. It waits behind all records that were sent before, so its delay is that of messages. */
+/**
+ * The answer to a ping. It queues behind all records that were sent before it, so its round trip shows how far the
+ * observer lags.
+ */
 export interface Pong {
   readonly type: 'pong'
   readonly sentMs: number
-  /** How far the sender is behind the members. 0 for a member. */
+  /** How many milliseconds the sender lags behind the members. It is 0 for a member. */
   readonly behindMs: number
-  /** True if the observer gets what the sender commits. */
+  /** True if the sender is currently the source of this observer, and sends it every commit. */
   readonly isFollowed: boolean
-  /** How good a source the sender is: 0 if it is not ready; higher for a larger view, and then for a member. */
+  /**
+   * How suitable the sender is as a source: 0 if it is not ready, higher for a larger view, and higher for a member
+   * than for an observer.
+   */
   readonly rank: number
 }
 
-/** Records of one origin that were committed one after the other. */
+/** Consecutive records of one origin that were committed without another origin's record between them. */
 export interface CommittedRun {
   readonly origin: NodeId
   readonly first: number
   readonly records: readonly Record[]
 }
 
-/** Source to observers: these records were committed, in this order. Without records, it is a sign of life. */
+/**
+ * Sent by a source to its observers: these records were committed, in this order. Without records, it serves as a
+ * heartbeat.
+ */
 export interface Committed {
   readonly type: 'committed'
   readonly pulse: Pulse
-  /** Where the member was before the first record. Message ids follow from this. */
+  /**
+   * The member's committed position before the first of these records. Observers compute the same message ids from it.
+   */
   readonly before: readonly LogEnd[]
   readonly runs: readonly CommittedRun[]
 }
 
-/** Source to observers: I send you nothing more. If I am ready, follow me again; otherwise follow another node. */
+/**
+ * Sent by a source when it stops sending commits. If it is still `ready`, the observer follows it anew, and otherwise
+ * it chooses another node.
+ */
 export interface Unfollowed {
   readonly type: 'unfollowed'
   readonly ready: boolean
 }
 
-/** Names a publish: the observer that accepted it, and its number there. */
+/** Identifies a forwarded publish by the observer that took it from a client, and that observer's number for it. */
 export interface ForwardId {
   readonly observer: NodeId
   readonly number: number
 }
 
-/** Observer to source: publish this. */
+/** Sent by an observer to its source: a client's publish, which only a member can append to the log. */
 export interface Forward extends ForwardId {
   readonly type: 'forward'
-  /** Since the client sent it. */
+  /** The milliseconds that have passed since the observer received this publish from its client. */
   readonly ageMs: number
   readonly ack: 'all' | 'local'
   readonly minCopies: number
   readonly messages: readonly OwnedMessage[]
-  /** Further messages of this publish follow. */
+  /** True if the publish is split over several frames, and this frame is not the last. */
   readonly more: boolean
 }
 
-/** Source to observer: what became of a publish. */
+/** Sent by a source to an observer: the outcome of a publish that the observer has forwarded. */
 export interface Forwarded extends ForwardId {
   readonly type: 'forwarded'
   readonly outcome: Outcome
 }
 
-/** What an observer says of itself. */
+/** The state with which an observer describes itself, for the cluster's status and for load balancing. */
 export interface ObserverState extends Omit<KnownMember, 'address'> {
   readonly ready: boolean
   readonly info: NodeInfo
 }
 
-/** Observer to source, once a second: the sender and the observers that follow it. */
+/** Sent by an observer to its source once a second: its own state, and the states of the observers that follow it. */
 export interface Observers {
   readonly type: 'observers'
   readonly observers: readonly ObserverState[]
 }
 
-/** Source to observer, in reply to `observers`: all observers of the cluster, so that they can compare their load. */
+/** The source's reply to `Observers`: all observers of the cluster, so that they can compare their load. */
 export interface Directory {
   readonly type: 'directory'
   readonly observers: readonly ObserverState[]
 }
 
-/** What observers and their sources say to each other, besides `copies`. */
+/** Any message between an observer and its source, except `FetchResponse`, which members use too. */
 export type ObserverMessage =
   | Observers
   | Directory

@@ -1,3 +1,8 @@
+// Admission control: decides whether a publish is refused, queued or appended to the log.
+//
+// The mesh and JetStream each own a `Publishing`, and give it their log as a `PublishLog`. It checks limits, answers
+// duplicates with the id of their original, keeps the requests of a producer in order, and tracks accepted publishes
+// until they have a result. Every publisher gets exactly one outcome, at the latest after `publishTimeoutMs`.
 import type { Channels } from './channels/channels.js'
 import type { Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
@@ -10,17 +15,17 @@ import type { CoreOptions } from './options.js'
 import type { Outcome, Poll, Publish, Publisher, Subscriber } from './protocol.js'
 import type { Results } from './results.js'
 
-/** One accepted publish that has no result yet. */
+/** A publish that this node has accepted, and whose messages are not all committed yet. */
 export class PendingPublish {
   readonly publisher: Publisher
   readonly minCopies: number
-  /** For each message its id, as far as it is known. */
+  /** The id of each message, or undefined while it is not committed. */
   readonly ids: (string | undefined)[]
-  /** For each message, whether it repeats a known key. */
+  /** For each message, true if it is a duplicate of one that is already stored. */
   readonly duplicates: boolean[]
-  /** Indexes of the messages that are new and go to the log. */
+  /** The indexes of the messages that are not duplicates, and so are appended to the log. */
   readonly fresh: number[]
-  /** Number of its first record in the log of this node. The others follow without a gap. */
+  /** The sequence number of this publish's first record in the node's log. Its other records follow consecutively. */
   firstSeq = 0
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
@@ -29,12 +34,12 @@ export class PendingPublish {
   constructor(
     { publisher, minCopies, messages }: Publish,
     readonly sinceMs: number,
-    /** For each message, the stored one that it repeats. */
+    /** For each message, the stored message that it duplicates, if there is one. */
     repeats: readonly (Repeat | undefined)[],
   ) {
     this.publisher = publisher
     this.minCopies = minCopies
-    // V8 reserves 17 places when it pushes to an empty array, so set the lengths.
+    // Allocate the arrays at their final length, because V8 reserves 17 slots at the first push to an empty array.
     this.ids = new Array<string | undefined>(messages.length)
     this.duplicates = new Array<boolean>(messages.length)
     this.fresh = new Array<number>(messages.length)
@@ -53,7 +58,10 @@ export class PendingPublish {
     return this.firstSeq + this.fresh.length - 1
   }
 
-  /** The new message number `index` is in the order. `first` is the message whose key it repeats, if it does. */
+  /**
+   * Records the commit of the `index`-th new message. `first` is set if it has turned out to be a duplicate, and
+   * describes the original.
+   */
   confirm(index: number, entry: Entry, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? 0
     this.ids[message] = first?.id ?? idOf(entry)
@@ -78,11 +86,11 @@ export class PendingPublish {
 interface PendingContext {
   readonly results: Results
   readonly timeoutMs: number
-  /** The result of a publish that the log has not confirmed in time. */
+  /** Returns the outcome for a publish that the log has not confirmed within the time limit. */
   readonly timedOut: (publish: PendingPublish) => Outcome
 }
 
-/** The accepted publishes of this node that have no result yet, the oldest first. */
+/** A linked list of the publishes that this node has accepted and not answered yet, the oldest first. */
 export class PendingPublishes {
   first: PendingPublish | undefined
   size = 0
@@ -93,7 +101,7 @@ export class PendingPublishes {
     this.#context = context
   }
 
-  /** When the oldest publish times out. */
+  /** When the oldest pending publish reaches its time limit. */
   get nextMs(): number {
     return this.first ? this.first.sinceMs + this.#context.timeoutMs : Number.POSITIVE_INFINITY
   }
@@ -124,10 +132,10 @@ export class PendingPublishes {
   }
 }
 
-/** Where accepted publishes go. */
+/** The log to which accepted publishes are appended: the node's own log in a mesh, or a stream on JetStream. */
 export interface PublishLog {
   readonly pending: PendingPublishes
-  /** Takes the `fresh` messages of a publish. They are only valid during this call. */
+  /** Appends the messages that `publish.fresh` lists. Their payloads are valid only during this call. */
   append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void
 }
 
@@ -136,13 +144,13 @@ interface PublishingContext {
   readonly results: Results
   readonly log: PublishLog
   channels(): Channels
-  /** Why the log takes no publishes now. */
+  /** Returns why the log refuses all publishes at present, or undefined if it takes them. */
   refusal(): Refusal | undefined
-  /** Publishes wait while this is false. */
+  /** False while the log cannot append, as during a view change. Publishes are queued meanwhile. */
   isOpen(): boolean
-  /** Nodes that will hold a message. */
+  /** Returns the number of nodes that will hold a message once it is acknowledged. */
   copies(): number
-  /** Size of all messages that wait in the queue or for confirmation. */
+  /** Returns the total size of the messages that are queued or await confirmation. */
   unconfirmedBytes(): number
 }
 
@@ -157,15 +165,21 @@ const outOfOrder = overloaded(
   'the previous request of this producer is not stored: repeat that first, or settle it',
 )
 
-/** How long a request waits for the previous one of its producer, and which part of the queue such requests may take. */
+/**
+ * Limits for a request that arrives before the previous request of its producer is stored: how long it waits, and how
+ * many such requests may wait.
+ */
 export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
 
-/** The way of a publish into the log: it is refused, or waits until the log is open, or is appended. */
+/** Refuses a publish, queues it until the log is open, or appends it. */
 export class Publishing {
   readonly queue: RequestQueue
-  /** Requests that a producer has sent without waiting for the result of its previous one, which is not stored yet. */
+  /** Requests that have overtaken the previous request of their producer, and wait until that one is stored. */
   readonly #early = new RequestQueue(earlyLimits.waitMs)
-  /** The number of committed records when those requests were last checked. */
+  /**
+   * The node's count of committed records when the early requests were last checked. They need no new check until it
+   * changes.
+   */
   #checkedAt = 0
   readonly #context: PublishingContext
 
@@ -174,7 +188,7 @@ export class Publishing {
     this.queue = new RequestQueue(context.options.publishTimeoutMs)
   }
 
-  /** Publishes without a result. */
+  /** The number of publishes that are queued or await confirmation. */
   get size(): number {
     return this.queue.publishes + this.#early.size + this.#context.log.pending.size
   }
@@ -204,7 +218,10 @@ export class Publishing {
     else results.refuse(publish, overloaded('publish_queue', 'too many publishes wait until this node can take them'))
   }
 
-  /** A request may overtake the previous one of its producer, or outlive it. Neither must change the order. */
+  /**
+   * True if the producer's previous message is not stored yet. A request may overtake its predecessor on the way, and
+   * must then wait to keep the producer's order.
+   */
   #isEarly({ messages }: Publish): boolean {
     const { database = '', claim, number = 0 } = messages.find(({ claim }) => claim?.settled !== undefined) ?? {}
     if (!claim || number <= (claim.settled ?? 0)) return false
@@ -219,7 +236,7 @@ export class Publishing {
     else results.refuse(publish, outOfOrder)
   }
 
-  /** Returns why this publish cannot be accepted, if there is a reason. */
+  /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is room. */
   #refusalOf({ messages, minCopies }: Publish): Refusal | undefined {
     const { options, results } = this.#context
     const channels = this.#context.channels()
@@ -229,7 +246,8 @@ export class Publishing {
     const room = max - this.#context.unconfirmedBytes()
     if (bytes > room || (room < max * reserve.share && bytes > max * reserve.smallShare))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
-    // Leases and lists were admitted when their members joined. A refusal here would hit all members of the batch.
+    // Presence leases and lists skip the check for channels: they were admitted when their users joined, and a refusal
+    // would hit every user in the batch.
     const [{ database = '', channel = '' } = {}] = messages
     if (isLeaseDatabase(database) || isPresenceName(channel)) return undefined
     return channels.reserve(database, messages, undefined, results.nowMs)
@@ -243,13 +261,16 @@ export class Publishing {
     else results.published(publish.publisher, pending.outcome(this.#context.copies()), sinceMs)
   }
 
-  /** The log is open: takes the publishes that waited for that. */
+  /** Handles the queued publishes, now that the log is open again. */
   release(): void {
     for (const { request, sinceMs } of this.queue.takeAll())
       if (request.type === 'publish') this.publish(request, sinceMs)
   }
 
-  /** Ends requests that have waited too long. Returns true if it has resumed some whose predecessor is stored now. */
+  /**
+   * Ends the requests that have waited too long, and resumes those whose predecessor is now stored. Returns true if it
+   * resumed any.
+   */
   expire(nowMs: number): boolean {
     const { log, results } = this.#context
     log.pending.expire(nowMs)
@@ -268,11 +289,11 @@ interface QueuedRequest {
   readonly bytes: number
 }
 
-/** Requests that arrived before the log could take them, in order of arrival. */
+/** Requests that wait until the log can take them, in order of arrival, each with a time limit. */
 class RequestQueue {
-  /** Polls by their subscribers, which may cancel them. */
+  /** A poll is stored under its subscriber, so that the subscriber can cancel it. A publish is its own key. */
   readonly #requests = new Map<Subscriber | Publish, QueuedRequest>()
-  /** How many of them are publishes, and the size of their messages. */
+  /** The number of queued publishes. `bytes` is the size of their messages. */
   publishes = 0
   bytes = 0
 
@@ -282,7 +303,7 @@ class RequestQueue {
     return this.#requests.size
   }
 
-  /** When the oldest request times out. */
+  /** When the oldest queued request reaches its time limit. */
   get nextMs(): number {
     const [oldest] = this.size > 0 ? this.#requests.values() : []
     return oldest ? oldest.sinceMs + this.timeoutMs : Number.POSITIVE_INFINITY
@@ -300,7 +321,7 @@ class RequestQueue {
     this.bytes += bytes
   }
 
-  /** Removes the poll of this subscriber, or a publish. */
+  /** Removes a queued publish, or the queued poll of a subscriber. */
   remove(key: Subscriber | Publish): void {
     const queued = this.#requests.get(key)
     if (!queued) return

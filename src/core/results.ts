@@ -1,3 +1,5 @@
+// How the parts of the core report the results of requests. Each result becomes an effect, and is counted for the
+// metrics.
 import { internalError, type Refusal } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { ForwardId } from './peer-messages.js'
@@ -15,7 +17,7 @@ import type {
   Subscriber,
 } from './protocol.js'
 
-/** In milliseconds. */
+/** The upper bounds of the buckets of the latency histograms, in milliseconds. */
 const boundsMs: readonly number[] = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]
 
 export class Histogram {
@@ -34,25 +36,28 @@ export class Histogram {
   }
 }
 
-/** An observer that waits for the outcome of a publish. */
+/** Stands for the client of a publish that an observer has forwarded. Its outcome is sent back to that observer. */
 export class ForwardedPublisher {
   constructor(
-    /** The outcome goes back over the link to this node. */
+    /** The node from which the publish came, and to which its outcome is sent. */
     readonly peer: NodeId,
     readonly id: ForwardId,
   ) {}
 }
 
-/** The core itself, when it publishes leases and lists. */
+/** Stands for the publisher when the core itself publishes presence leases and lists. */
 export class OwnPublisher {
   constructor(readonly settle: () => void) {}
 }
 
-/** Sends the results of requests, and counts them. */
+/** Turns the results of polls and publishes into effects, and counts them. */
 export class Results {
   /** The time of the current step, by the monotonic clock. */
   nowMs = 0
-  /** What the current step has done for subscribers. One unit is a record that was passed, or a name that was compared. */
+  /**
+   * The work that the current step has done for subscribers. One unit is one record that was skipped, or one name that
+   * was compared.
+   */
   work = 0
   readonly counters = {
     published: 0,
@@ -65,9 +70,12 @@ export class Results {
     gaps_unknown_origin: 0,
     gaps_other_log: 0,
   }
-  /** From a publish to its result. */
+  /** The times from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()
-  /** From the acceptance of a message on any node to its delivery here, by the clocks of both machines. */
+  /**
+   * The times from when any node accepted a message to its commit at this node. They depend on the clocks of both
+   * machines.
+   */
   readonly deliveryTimes = new Histogram()
 
   constructor(readonly emit: (effect: Effect) => void) {}
@@ -77,15 +85,16 @@ export class Results {
   }
 
   /**
-   * Logs a bug that one request or message has caused, and fails the requests of these subscribers. Such a bug must not
-   * stop the node: clients fail over, and all members apply the same messages, so it would stop every node.
+   * Logs an exception that one request or message has caused, and fails the requests of these subscribers. Such a bug
+   * must not stop the node: clients fail over and all members apply the same messages, so it would stop every node in
+   * turn.
    */
   contain(error: unknown, subscribers: readonly Subscriber[] = []): void {
     this.report('request_failed', { error: error instanceof Error ? error.stack : String(error) })
     for (const subscriber of subscribers) this.emit({ type: 'refuse', subscriber, ...internalError })
   }
 
-  /** The peer breaks the protocol. */
+  /** Closes the link to a peer that has violated the protocol. */
   hangup(peer: NodeId, reason: string): void {
     this.emit({ type: 'hangup', peer, code: 4400, reason })
   }
@@ -95,7 +104,7 @@ export class Results {
     else this.published(request.publisher, { ok: false, code, reason, unknown: false, limit })
   }
 
-  /** `sinceMs`: when the publish was received. */
+  /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */
   published(publisher: Publisher, outcome: Outcome, sinceMs = this.nowMs): void {
     if (publisher instanceof OwnPublisher) {
       publisher.settle()
@@ -111,7 +120,10 @@ export class Results {
     } else this.emit({ type: 'published', publisher, outcome })
   }
 
-  /** Makes an answer and counts its gap. `oldest`: the id of the oldest message that can still be read. */
+  /**
+   * Creates an answer for subscribers, and counts its gap if it has one. `oldest` is the id of the oldest message that
+   * can still be read.
+   */
   makeAnswer(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Answer {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
@@ -120,13 +132,13 @@ export class Results {
     return { messages, cursor, gap: oldest === undefined ? { reason } : { reason, oldest } }
   }
 
-  /** Answers polls. */
+  /** Answers these polls, or gives these streams a page of the messages that they have missed. */
   answer(subscribers: readonly Subscriber[], answer: Answer, isStream = false): void {
     this.#count(subscribers, answer, isStream)
     this.emit({ type: 'answer', subscribers, answer })
   }
 
-  /** Sends messages to open streams. */
+  /** Sends new messages to streams that are up to date. */
   push(subscribers: readonly Subscriber[], answer: Answer): void {
     this.#count(subscribers, answer, true)
     this.emit({ type: 'push', subscribers, answer })

@@ -1,21 +1,27 @@
+// Lists a node's channels with their depth and rate, for the route `/channels` and the status page.
 import type { ChannelList, ListedChannel } from '../protocol.js'
 import type { Channel } from './channel.js'
 import type { Channels } from './channels.js'
 import { isLeaseDatabase, isPatternName } from './names.js'
 
-/** A node may have a million channels, and it serves nobody else while it searches them. */
+/** The most channels that one request looks at. A node may have a million, and serves nobody else during the search. */
 const searchedMax = 10_000
 const listedMax = 100
-/** Rates are averages over this many milliseconds. */
+/** The message rate of a channel is averaged over this many milliseconds. */
 const rateMs = 10_000
-/** Messages that arrive at once do not count as a rate of millions. */
+/**
+ * The shortest time over which a rate is computed, so that one batch does not look like millions of messages a second.
+ */
 const leastSpanMs = 100
 
-/** Returns messages per second. It uses the times of the kept messages, so publishes need no counters. */
+/**
+ * Returns a channel's messages per second. It is computed from the times of the kept messages, so publishing needs no
+ * counter.
+ */
 const rateOf = ({ ring, retention }: Channel, nowMs: number): number => {
   const since = nowMs - rateMs
   const oldestMs = ring.at(0)?.bornMs ?? since
-  // A full ring may cover less than the usual time span.
+  // A full ring has evicted its older messages, and so may cover a shorter time than `rateMs`.
   const spanMs = ring.length >= retention.count && oldestMs > since ? nowMs - oldestMs : rateMs
   const rate = (ring.length - ring.search((entry) => entry.bornMs < since)) / (Math.max(leastSpanMs, spanMs) / 1000)
   return Math.round(rate * 10) / 10
@@ -29,7 +35,7 @@ const describe = (channel: Channel, nowMs: number): ListedChannel => {
   return last ? { ...listed, quietMs: Math.max(0, Math.round(nowMs - last.bornMs)) } : listed
 }
 
-/** Lists the first channels whose names contain `match`, in upper or lower case. */
+/** Lists the first channels whose names contain `match`, ignoring case. */
 export const listChannels = (stores: readonly Channels[], match: string, nowMs: number): ChannelList => {
   const text = match.toLowerCase()
   const total = stores.reduce((sum, { size }) => sum + size, 0)

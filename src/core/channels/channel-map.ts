@@ -1,3 +1,5 @@
+// The lookup of a node's channels by database and name, and the links between patterns and the channels that they
+// match.
 import { detachString, type RecordStore } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Poll } from '../protocol.js'
@@ -8,17 +10,20 @@ import { PatternIndex } from './patterns.js'
 import { retentionsOf } from './retention.js'
 import { costs } from './usage.js'
 
-/** The work of adding a channel to a pattern, beside the one unit for comparing its name. */
+/** The units of work for linking a channel to a pattern, in addition to the one unit for comparing its name. */
 const linkWork = 4
 
 class Database {
-  /** Patterns are among them. */
+  /** All channels of this database by name, including its patterns. */
   readonly channels = new Map<string, Channel>()
-  /** The channels with messages or floors. No pattern searches leases. */
+  /**
+   * The channels with messages or floors in sorted order, which new patterns search. The hidden database of leases
+   * needs no such index.
+   */
   readonly names: NameIndex<Channel> | undefined
   readonly patterns = new PatternIndex()
 
-  /** `name` is a copy, because the name in a request would keep the whole request in memory. */
+  /** `name` must be a detached copy, because a substring of a request would keep that whole request in memory. */
   constructor(readonly name: string) {
     this.names = isLeaseDatabase(name) ? undefined : new NameIndex()
   }
@@ -27,7 +32,7 @@ class Database {
 /** Finds channels by name or by pattern, and the patterns of a channel. */
 export abstract class ChannelMap {
   readonly #databases = new Map<string, Database>()
-  /** The database that was used last. */
+  /** The database that was looked up last, which is cached because most nodes have only one. */
   #recent: Database | undefined
   readonly #records: RecordStore
   readonly #retentionOf: ReturnType<typeof retentionsOf>
@@ -37,7 +42,7 @@ export abstract class ChannelMap {
     this.#retentionOf = retentionsOf(options)
   }
 
-  /** Counts more heap for this channel, or less if `bytes` is negative. */
+  /** Charges heap memory to this channel and its owner, or releases it if `bytes` is negative. */
   protected abstract addHeap(channel: Channel, bytes: number): void
 
   *all(): IterableIterator<Channel> {
@@ -49,8 +54,8 @@ export abstract class ChannelMap {
   }
 
   those({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
-    // Most requests name one channel. Waiting polls keep this list, and V8 reserves 17 places when it pushes to an
-    // empty one.
+    // Most requests name one channel, and waiting polls keep this array. So give it its exact size, since V8 reserves
+    // 17 slots at the first push.
     const [first = ''] = names
     if (names.length === 1) {
       const only = this.find(database, first)
@@ -64,7 +69,10 @@ export abstract class ChannelMap {
     return found
   }
 
-  /** Continues the search for the channels of a new pattern, with at most this much work. Returns the work that it did. */
+  /**
+   * Continues the search for the channels that a new pattern matches, with at most `workMax` units of work. Returns the
+   * work done.
+   */
   search(pattern: Pattern, workMax: number): number {
     const { database, glob, searchFrom } = pattern
     if (searchFrom === undefined) return 0
@@ -99,7 +107,10 @@ export abstract class ChannelMap {
     return channel
   }
 
-  /** The channel has messages or floors now. Its name is tested against the patterns once, and not for each message. */
+  /**
+   * Links a channel that has got its first message or floor to the patterns that match it. So its name is tested once,
+   * not for every message.
+   */
   protected index(channel: Channel): void {
     const database = this.#of(channel.database)
     const patterns = database?.patterns.matching(channel.name) ?? []

@@ -1,3 +1,8 @@
+// The data structures of one channel: its ring of messages, its record of evictions, and its waiting subscribers.
+//
+// `Channels` creates and fills these objects, and `Subscribers` reads them. A channel's floors say how far it has
+// evicted the messages of each origin, which is how a subscriber with an old cursor learns of a gap. `audiencesOf`
+// groups the subscribers of the changed channels, so that one response can be built for each group.
 import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
@@ -7,10 +12,13 @@ import { Glob } from './glob.js'
 import { plainName } from './names.js'
 import type { Retention } from './retention.js'
 
-/** This many of the last records are checked one by one. */
+/** `Ring.since` checks this many of the newest records one by one before it falls back to a binary search. */
 const nearby = 4
 
-/** The messages of one channel in their order, each once (I9). Both ends are fast. */
+/**
+ * The kept messages of one channel, in the total order and each only once (invariant I9). Adding or removing at either
+ * end takes constant time.
+ */
 export class Ring {
   readonly #cells = new Int32Ring()
 
@@ -32,28 +40,31 @@ export class Ring {
     else this.#cells.insert(this.find(entry), entry.cell)
   }
 
-  /** Removes a record of this ring. */
+  /** Removes a record, which must be in this ring. */
   remove(entry: Entry): void {
-    // Usually the oldest record is removed.
+    // Eviction nearly always removes the oldest record, which needs no search.
     if (this.#cells.at(0) === entry.cell) this.#cells.shift()
     else this.#cells.remove(this.find(entry))
   }
 
-  /** Returns the index of the first record that is not before `entry`. */
+  /** Returns the index of the first record that is not ordered before `entry`. */
   find(entry: Entry): number {
     return this.search((candidate) => precedes(candidate, entry))
   }
 
-  /** Returns the index of the first record with at least this time. */
+  /** Returns the index of the first record whose Lamport time is at least `time`. */
   since(time: number): number {
-    // Most subscribers are near the end.
+    // Most subscribers are nearly up to date, so look at the newest records first.
     const { length } = this
     for (let index = length; index > 0 && index > length - nearby; index--)
       if ((this.at(index - 1)?.time ?? 0) < time) return index
     return this.search((candidate) => candidate.time < time)
   }
 
-  /** Returns the index of the first record that is not below. All later ones must not be, either. */
+  /**
+   * A binary search: returns the index of the first record for which `below` is false. It must be false for all later
+   * records too.
+   */
   search(below: (entry: Entry) => boolean): number {
     let low = 0
     let high = this.length
@@ -67,40 +78,55 @@ export class Ring {
   }
 }
 
-/** This channel has evicted all messages of an origin up to `seq`. This node knows of `first` and later ones. */
+/**
+ * An eviction mark: the channel has evicted all messages of one origin up to `seq`. `first` is the lowest such message
+ * that this node knows of, and `atMs` the time of the last eviction.
+ */
 interface LocalFloor {
   first: number
   seq: number
   atMs: number
 }
 
-/** Shared by all channels without evicted messages. It stays empty. */
+/** One empty map that all channels without evicted messages share, to save memory. It is never changed. */
 const noFloors = new Map<OriginLog, LocalFloor>()
 
 const noPatterns: readonly Pattern[] = []
 
-/** One channel: its messages, what was evicted, and its subscribers. */
+/** One channel: its kept messages, the marks of what it has evicted, and its waiting subscribers. */
 export class Channel implements ChannelRef {
   readonly ring: Ring
   floors = noFloors
-  /** In no order. Adding and removing one takes the same time, however many there are. */
+  /** The waiting subscribers, in no particular order, so that adding or removing one takes constant time. */
   subscribers: Subscription[] = []
-  /** For each of them, the index of this channel among the subscriber's channels. */
+  /** For each entry of `subscribers`, the index of this channel in that subscriber's own list of channels. */
   #indexes: number[] = []
-  /** True if a message was added or evicted since subscribers were last checked. */
+  /** True if a message was added or evicted since this channel's subscribers were last woken. */
   dirty = false
-  /** True if it counts as one of the channels of this node. */
+  /**
+   * True while the channel counts towards the node's limit on channels: from its first message until it has neither
+   * messages nor floors.
+   */
   isCounted = false
-  /** True if it will be removed, unless it is used again. */
+  /**
+   * True if the channel has lost its last subscriber and is queued for removal, which happens unless it is used again
+   * first.
+   */
   isReleased = false
-  /** True if the channel was removed. Another one may have its name now. */
+  /** True if this object was removed from the node. A new channel may have the same name by now. */
   gone = false
-  /** The patterns that match it, while it is counted. Some of them may be gone. */
+  /**
+   * The subscription patterns that match this channel while it has messages or floors. Patterns that were removed may
+   * still be listed.
+   */
   patterns = noPatterns
-  /** The payer whose request has created it, and the heap that is charged for it. See `Usage`. */
+  /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
   owner: string | undefined
   heapBytes = 0
-  /** Until this time it stays without messages and subscribers, in whole milliseconds. */
+  /**
+   * Until this time, in integer milliseconds, the channel is not removed even if it has neither messages nor
+   * subscribers.
+   */
   reservedUntilMs = 0
 
   constructor(
@@ -112,19 +138,26 @@ export class Channel implements ChannelRef {
     this.ring = new Ring(slabs)
   }
 
-  /** The floors that mean a gap. Replaced states have floors too, because other nodes may have other rules. */
+  /**
+   * The floors that give older cursors a gap. A channel that keeps only its newest message has none while it holds one,
+   * but still records floors, because other nodes may have other retention rules.
+   */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
     return this.retention.isState && this.ring.length > 0 ? noFloors : this.floors
   }
 
-  /** True if it has had no messages for a while. */
+  /** True if the channel has no messages, and no longer remembers any that it evicted. */
   get isEmpty(): boolean {
     return this.ring.length === 0 && this.floors.size === 0
   }
 
-  /** Returns the place of the new subscriber. `index`: the index of this channel among the subscriber's channels. */
+  /**
+   * Adds a waiting subscriber, and returns its index in `subscribers`. `index` is the index of this channel in the
+   * subscriber's own list.
+   */
   join(subscriber: Subscription, index: number): number {
-    // Most channels have one subscriber, and V8 reserves 17 places when it pushes to an empty array.
+    // Most channels have one subscriber, so create arrays of exactly that size. V8 reserves 17 slots at the first push
+    // to an empty array.
     if (this.subscribers.length === 0) {
       this.subscribers = [subscriber]
       this.#indexes = [index]
@@ -134,7 +167,7 @@ export class Channel implements ChannelRef {
     return this.subscribers.push(subscriber) - 1
   }
 
-  /** The last subscriber takes the place. */
+  /** Removes the subscriber at this index in constant time, by moving the last subscriber into its place. */
   leave(place: number): void {
     const last = this.subscribers.pop()
     const index = this.#indexes.pop()
@@ -154,7 +187,10 @@ export class Channel implements ChannelRef {
     } else this.floors.set(origin, { first, seq, atMs })
   }
 
-  /** Moves old floors to the origin, where they count for all channels. That may add gaps, but hides none. */
+  /**
+   * Merges the floors that are older than `atMs` into their origin's low-water mark, which applies to all channels.
+   * That frees memory and may report needless gaps, but never hides one.
+   */
   fold(atMs: number): void {
     for (const [origin, floor] of this.floors) {
       if (floor.atMs > atMs) continue
@@ -163,7 +199,7 @@ export class Channel implements ChannelRef {
     }
   }
 
-  /** Forgets what was evicted of this origin. */
+  /** Removes this channel's eviction mark for an origin. */
   forget(origin: OriginLog): void {
     this.floors.delete(origin)
     if (this.floors.size === 0) this.floors = noFloors
@@ -171,14 +207,17 @@ export class Channel implements ChannelRef {
 }
 
 /**
- * A pattern is a channel without messages. It has subscribers and the highest floors of its channels, so waiting,
- * quotas and gaps work as they do by name.
+ * A subscription pattern such as `orders.*`, represented as a channel without messages. It has subscribers and the
+ * highest floors of the channels that it matches, so waiting, quotas and gaps use the same code as for names.
  */
 export class Pattern extends Channel {
   readonly glob: Glob
-  /** The counted channels that it matches. */
+  /** The channels with messages or floors that this pattern matches. */
   readonly channels = new Set<Channel>()
-  /** The name at which the search for its channels continues. Undefined once the search is complete. */
+  /**
+   * The name at which the search for matching channels continues in the next step. Undefined once the search is
+   * complete.
+   */
   searchFrom: string | undefined
 
   constructor(database: string, name: string, records: RecordStore) {
@@ -187,21 +226,27 @@ export class Pattern extends Channel {
     this.searchFrom = this.glob.prefix
   }
 
-  /** Takes over what one of its channels has lost. */
+  /**
+   * Raises the floors of this pattern to those of a channel that it matches, so that its subscribers receive that
+   * channel's gaps.
+   */
   cover({ losses }: Channel): void {
     if (losses.size === 0) return
     for (const [origin, { first, seq, atMs }] of losses) this.raise(origin, seq, atMs, first)
   }
 }
 
-/** Where a message on several channels is. It is stored once, and kept while one of these rings holds it. */
+/**
+ * The channels of a message that was published on several. The message is stored once, and kept while any of their
+ * rings holds it.
+ */
 export class SharedChannels implements ChannelRef {
-  /** Those of `all` whose rings still hold the message. */
+  /** The channels whose rings have not evicted the message yet. */
   readonly channels: Set<Channel>
 
   constructor(
     readonly database: string,
-    /** See `joinNames`. */
+    /** The names of all the message's channels, joined by `joinNames`. */
     readonly name: string,
     readonly all: readonly Channel[],
   ) {
@@ -209,30 +254,43 @@ export class SharedChannels implements ChannelRef {
   }
 }
 
-/** Returns the channels whose rings hold a kept message. */
+/** Returns the channels whose rings currently hold this message. */
 export const channelsOf = ({ channelRef }: Entry): readonly Channel[] =>
   channelRef instanceof SharedChannels ? [...channelRef.channels] : [channelRef as Channel]
 
-/** A node in a list of polls with nearly the same timeout. A subscription is its own node, to save an object. */
+/**
+ * An element of a circular linked list of polls with nearly the same timeout. Subscriptions extend this class, which
+ * saves one object for each.
+ */
 export class TimeoutNode {
   next: TimeoutNode = this
   last: TimeoutNode = this
 }
 
 /**
- * A subscriber that waits for messages: a poll until it is answered, or a stream. It is at the end of the order of this
- * node, so it needs no position of its own. A poll from a node that is further has one: `ahead`.
+ * A subscriber that waits for messages: a poll until it is answered, or a stream. It has read everything that this node
+ * has committed, so it needs no position of its own. Only a subscriber whose cursor is ahead of this node keeps that
+ * cursor, in `ahead`.
  */
 export class Subscription extends TimeoutNode {
-  /** A gap that is reported with the next message. */
+  /** A gap that this subscriber is owed, and that is reported together with its next message. */
   gap: GapReason | undefined
-  /** True if it reads what it has missed, or was deferred. It is offered no messages until it has polled again. */
+  /**
+   * True while the subscriber is reading missed messages, or was deferred. It is offered no new messages until it has
+   * polled again.
+   */
   isBehind = false
-  /** A copy, because a stream may get another token. */
+  /**
+   * The user who is charged for this subscription. It is copied here, because a stream's token may be replaced while it
+   * waits.
+   */
   readonly payer: string | undefined
-  /** Only while a step looks for the subscribers of changed channels. */
+  /** A temporary mark that `audiencesOf` uses while it groups the subscribers of changed channels. */
   group: AudienceGroup | undefined
-  /** Its place among the subscribers of its first channel, and among those of each channel if it has several. */
+  /**
+   * This subscription's index in the `subscribers` of its only channel. With several channels, `#places` has one index
+   * for each.
+   */
   #place = 0
   #places: number[] | undefined
 
@@ -240,7 +298,7 @@ export class Subscription extends TimeoutNode {
     readonly subscriber: Subscriber,
     readonly channels: readonly Channel[],
     readonly limit: number,
-    /** When a poll is answered at the latest. */
+    /** When a poll times out and is answered without messages. */
     readonly untilMs: number,
     readonly lenient: boolean,
     readonly ahead: Cursor | undefined,
@@ -250,7 +308,7 @@ export class Subscription extends TimeoutNode {
     this.payer = subscriber.payer
   }
 
-  /** True for a stream that has received everything so far. */
+  /** True for a stream that has received all messages that this node has committed. */
   get isCurrent(): boolean {
     return this.isStream && !this.isBehind
   }
@@ -269,7 +327,7 @@ export class Subscription extends TimeoutNode {
     this.subscriber.subscription = undefined
   }
 
-  /** Its place in the channel with this index has changed. */
+  /** Records that this subscription has moved to another place among the subscribers of its `index`-th channel. */
   moved(index: number, place: number): void {
     if (this.#places) this.#places[index] = place
     else this.#place = place
@@ -280,25 +338,31 @@ export class Subscription extends TimeoutNode {
   }
 }
 
-/** Subscribers to which the same has happened: in these of their channels, and in no others. */
+/** Subscribers whose changed channels are exactly `channels`. They can share one response. */
 export interface Audience {
   readonly channels: readonly Channel[]
   readonly subscriptions: readonly Subscription[]
 }
 
-/** Up to this many changed channels are listed for a subscriber. Longer lists would take too much memory. */
+/**
+ * The most changed channels that a group lists explicitly. Beyond that, the lists of all groups would take too much
+ * memory.
+ */
 const listedMax = 16
 
-/** Subscribers of the same changed channels. */
+/**
+ * A set of subscribers that have the same changed channels. `audiencesOf` splits the groups channel by channel
+ * (partition refinement).
+ */
 class AudienceGroup implements Audience {
   readonly subscriptions: Subscription[] = []
   size = 0
-  /** Takes over the subscribers that also have this channel. */
+  /** The group to which the subscribers of this group move if they also follow the channel that is being visited. */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
 
   constructor(
     private readonly changed: ReadonlySet<Channel>,
-    /** The changed channels of these subscribers. Undefined if they are too many to list. */
+    /** The changed channels of this group's subscribers, or undefined if there are too many to list. */
     private listed: readonly Channel[] | undefined,
   ) {}
 
@@ -306,11 +370,12 @@ class AudienceGroup implements Audience {
     return this.listed ?? this.subscriptions[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
   }
 
-  /** Returns the group of a subscriber of this one that also has `channel`. */
+  /** Moves one subscriber out of this group because it also follows `channel`, and returns its new group. */
   with(channel: Channel): AudienceGroup {
     if (this.#next?.channel !== channel) {
       const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
-      // Most subscribers with many changed channels are soon alone.
+      // A subscriber that is alone in its group keeps that group, which avoids one new object for each of its changed
+      // channels.
       if (this.size === 1) {
         this.listed = listed
         return this
@@ -325,8 +390,8 @@ class AudienceGroup implements Audience {
 }
 
 /**
- * Returns each subscriber of the changed channels once. The cost depends on the changes only, and not on how many other
- * channels a subscriber has.
+ * Groups the subscribers of the changed channels by which of those channels they follow. The cost depends only on the
+ * changed channels, not on how many other channels a subscriber has.
  */
 export const audiencesOf = (changed: readonly Channel[]): readonly Audience[] => {
   const [only] = changed

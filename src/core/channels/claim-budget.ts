@@ -10,43 +10,49 @@ export type Holders = number | number[]
 
 /** The claims of one subject in one database. Publishers without a subject count as one. */
 export interface ClaimOwner {
-  /** The database, a null character and the subject. */
+  /** The key of this owner in its budget: the database, a null character and the subject. */
   readonly name: string
   readonly subject: string
   readonly budget: ClaimBudget
   readonly store: { releaseAll(holders: Holders): void }
-  /** By key or producer, the least recently used first. */
+  /** The records that remember each idempotency key or producer of this subject, the least recently used first. */
   readonly claims: Map<string, Holders>
-  /** The number of its holders. */
+  /** The number of records that this owner keeps for its claims. */
   size: number
 }
 
-/** An owner takes as much memory as this many holders. */
+/** The memory of an owner's own bookkeeping, in multiples of the memory of one idempotency key. */
 export const ownerCost = 1.25
-/** Finding the largest owners visits all of them, so eviction goes on until this part of the budget is free. */
+/**
+ * Eviction continues until this part of the budget is free, because finding the largest owners means visiting all of
+ * them.
+ */
 const freedShare = 0.01
-/** A budget that stays full is logged once in this time. */
+/** While a budget stays full, the node logs that at most once in this many milliseconds. */
 const reportMs = 60_000
 
 export class ClaimBudget {
   readonly owners = new Map<string, ClaimOwner>()
   holders = 0
-  /** Claims that were ended early. */
+  /** The number of keys or producers that were forgotten before their time because the budget was full. */
   evicted = 0
   #reportedMs = Number.NEGATIVE_INFINITY
 
   constructor(
     private readonly kind: 'keys' | 'producers',
-    /** The most holders. */
+    /** The most records that all owners together may keep for their claims. */
     private readonly max: number,
   ) {}
 
-  /** The first owner is not charged, so that a single publisher can use the whole limit. */
+  /**
+   * The used part of the budget, in records. The first owner's overhead is not charged, so that a single publisher can
+   * use the whole limit.
+   */
   get used(): number {
     return this.holders + ownerCost * Math.max(0, this.owners.size - 1)
   }
 
-  /** `count` is negative for holders that are released. */
+  /** Counts records that an owner now keeps for its claims, or releases if `count` is negative. */
   add(owner: ClaimOwner, count: number): void {
     if (owner.size === 0) this.owners.set(owner.name, owner)
     owner.size += count
@@ -54,7 +60,7 @@ export class ClaimBudget {
     if (owner.size === 0) this.owners.delete(owner.name)
   }
 
-  /** Makes room if the budget is exceeded. */
+  /** If the budget is exceeded, forgets the least recently used claims of the largest owners. */
   enforce(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (this.used <= this.max) return
     const largestFirst = [...this.owners.values()].sort((a, b) => b.size - a.size)

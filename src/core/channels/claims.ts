@@ -93,19 +93,19 @@ export class Claims {
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
   /** The numbered messages of a request share one claim object, so its owner is looked up once. */
   #recent: { readonly claim: Claim; readonly owner: ClaimOwner } | undefined
-  /** The producer's claim that `hold` saw last. Another one means that a new request begins. */
+  /** The producer's claim that `hold` was last called with. A different object means that a new request begins. */
   #lastHeld: Claim | undefined
 
   constructor(context: ClaimsContext) {
     this.#context = context
   }
 
-  /** True if the message with this number of a producer is stored. */
+  /** True if the producer's message with this sequence number is already stored. */
   has(database: string, claim: Claim, number: number): boolean {
     return this.#cover(database, claim, number) !== undefined
   }
 
-  /** Returns the stored message that a new one repeats, if there is one. */
+  /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
   find(message: NewMessage, nowMs: number): Repeat | undefined {
     const { database, claim, number = 0 } = message
     const holder = claim && this.#cover(database, claim, number)
@@ -113,7 +113,10 @@ export class Claims {
     return this.#describe(holder, claim, message)
   }
 
-  /** Returns the message that a committed record repeats. If there is none, the record becomes a holder. */
+  /**
+   * Returns the stored message of which a committed record is a duplicate. If there is none, the record now remembers
+   * its claim.
+   */
   admit(entry: Entry, nowMs: number): Repeat | undefined {
     const { database, claim, number } = entry
     if (!claim) return undefined
@@ -124,7 +127,10 @@ export class Claims {
     return undefined
   }
 
-  /** A key has a digest of its message. A numbered message is compared with the first one, if that is still kept. */
+  /**
+   * Describes the original of a duplicate, and checks that both have the same content. A key has a digest for that. A
+   * producer's message is compared with the original, if that is still kept.
+   */
   #describe(holder: Entry, claim: Claim, message: NewMessage): Repeat {
     const { database, number = 0 } = message
     if (claim.digest !== undefined)
@@ -138,7 +144,8 @@ export class Claims {
       const first = later.origin.at(later.seq - distance)
       return { id: idBefore(later, distance), conflict: first && differs(first, message) ? keyConflict : undefined }
     }
-    // The message is stored, but its own holder is gone. The id of a later message is still a valid cursor.
+    // The original is stored, but its exact id is no longer known. The id of a later message of the producer is still a
+    // valid cursor.
     const settled = this.#entryOrNone(cells.at(-1))?.claim?.settled ?? 0
     return {
       id: idOf(holder),
@@ -147,8 +154,8 @@ export class Claims {
   }
 
   /**
-   * Makes a stored message a holder. If both sides of a split accepted its claim, every node keeps the same one: that
-   * which knows more ids, or else the later one in the order.
+   * Makes a stored record the holder of its claim. If both sides of a network split accepted the claim, every node
+   * keeps the same holder: the one that knows more ids, or else the later one in the order.
    */
   hold(entry: Entry): void {
     const { database, claim, number } = entry
@@ -164,7 +171,8 @@ export class Claims {
     const rival = next?.number === number ? next : undefined
     const isAdjacent = previous !== undefined && previous.number + 1 >= entry.since
     entry.since = Math.min(entry.since, next?.since ?? number, isAdjacent ? previous.since : number)
-    // The ranges of two sides of a split may overlap. Each holder within the merged range gets its start, for `#cover`.
+    // The number ranges from two sides of a split may overlap. Give every holder within the merged range that range's
+    // start, as `#cover` expects.
     for (let i = rival ? index : index - 1; i >= 0 && this.#entry(cells[i] ?? 0).since > entry.since; i--)
       this.#entry(cells[i] ?? 0).since = entry.since
     if (rival && (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run)) {
@@ -185,7 +193,10 @@ export class Claims {
     owner.budget.add(owner, (rival ? 0 : 1) - settled.length)
   }
 
-  /** The usual case within a request: the record takes the place of the one before it, which was the newest holder. */
+  /**
+   * The fast path within a request: the record replaces its predecessor as the producer's newest holder. Returns false
+   * if it does not directly follow that one.
+   */
   #extend(entry: Entry, claim: Claim): boolean {
     const { claims } = this.#findOwner(entry.database, claim)
     const holders = claims.get(claim.key)
@@ -217,7 +228,10 @@ export class Claims {
     return taken
   }
 
-  /** Releases the holders that no record can repeat any more. The records of an origin expire in their order. */
+  /**
+   * Releases the holders whose claims have expired. Within one origin, records expire in the order of their sequence
+   * numbers.
+   */
   expire(nowMs: number): void {
     const { orderedLog, budgets } = this.#context
     const hasHolders = budgets.keys.holders + budgets.producers.holders > 0
@@ -226,7 +240,7 @@ export class Claims {
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 
-  /** Releases the holders of an origin up to a record. */
+  /** Releases all holders of an origin up to sequence number `seq`, because the origin is being forgotten. */
   forget(origin: OriginLog, seq: number): void {
     this.#releaseWhile(origin, (entry) => entry.seq <= seq)
   }
@@ -265,14 +279,17 @@ export class Claims {
     return owner
   }
 
-  /** Returns the first holder whose range contains this number. A key has no numbers, so all its records count as 0. */
+  /**
+   * Returns the holder that vouches for this sequence number of a producer. For an idempotency key, the number is
+   * always 0.
+   */
   #cover(database: string, claim: Claim, number: number): Entry | undefined {
     const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
     const holder = this.#entryOrNone(cells[this.#search(cells, number)])
     return holder && holder.since <= number ? holder : undefined
   }
 
-  /** Returns the index of the first holder with at least this number. */
+  /** Returns the index of the first holder in `cells` whose sequence number is at least `number`. */
   #search(cells: readonly number[], number: number): number {
     let low = 0
     let high = cells.length
@@ -292,7 +309,10 @@ export class Claims {
     return cell === undefined ? undefined : this.#entry(cell)
   }
 
-  /** By the monotonic clock, so a wall clock that is wrong or jumps ends no claim. */
+  /**
+   * True if a holder's claim has expired. This uses the monotonic clock, so a wall clock that is wrong or jumps never
+   * ends a claim early.
+   */
   #isOver({ bornMs, claim }: Entry, nowMs: number): boolean {
     return nowMs - bornMs > (claim?.holdMs ?? this.#context.holdMs)
   }

@@ -1,12 +1,12 @@
 /**
- * A text in which each `*` matches any characters, or none. Rights, subscriptions and retention rules all use it.
- * Each part between two stars is searched once, so no input takes long.
+ * A pattern in which each `*` matches any characters, or none. Token rights, subscriptions and retention rules all use
+ * it. Each part between two stars is searched only once, so matching never backtracks.
  */
 export class Glob {
-  /** The text before the first star. */
+  /** The part of the pattern before its first star. */
   readonly prefix: string
   readonly #middle: readonly string[]
-  /** The text after the last star. Undefined if there is no star. */
+  /** The part of the pattern after its last star, or undefined if it has no star. */
   readonly #suffix: string | undefined
 
   constructor(text: string) {

@@ -1,3 +1,4 @@
+// Joins the parts that hold one ordered set of messages: the log, the channels and the subscribers.
 import { auditChannels, auditCommitted, auditMemory } from '../invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -8,22 +9,31 @@ import { Channels } from './channels.js'
 import type { Repeat } from './claims.js'
 import { Subscribers } from './subscribers.js'
 
-/** Is called for each record that is committed, while it still has its content. */
+/**
+ * Is told of each commit while the record still has its payload. `Followers` implements it to pass commits on to
+ * observers.
+ */
 export interface CommitListener {
   commit(entry: Entry, nowMs: number): void
-  /** The last one repeats a key. */
+  /** Called after `commit` if that record has turned out to be a duplicate. */
   repeats(): void
-  /** The log has changed in another way than by a commit. */
+  /** Called when the log has changed by something other than a commit, so that observers must synchronize again. */
   restart(): void
 }
 
-/** Messages in one order, with their channels and subscribers. */
+/**
+ * The messages of one total order, with their channels and subscribers. A mesh node has one store, and a JetStream node
+ * has one for each database.
+ */
 export class MessageStore {
   readonly orderedLog = new OrderedLog()
   readonly channels: Channels
   readonly subscribers: Subscribers
   listener: CommitListener | undefined
-  /** False if `ageMs` compares wall clocks, which may be far apart. */
+  /**
+   * True if message ages come from a clock that all nodes share. Otherwise they compare different wall clocks, and
+   * cannot be trusted for a time to live.
+   */
   hasClusterClock = false
 
   constructor(readonly context: MessageStoreOptions) {
@@ -39,12 +49,15 @@ export class MessageStore {
     orderedLog.slabs.onFailure = (error) => context.results.contain(error)
   }
 
-  /** Keeps a record that is now in the order, unless it repeats another message. That one is then returned. */
+  /**
+   * Adds a newly committed record to its channels. If it is a duplicate, it is dropped instead, and its original is
+   * returned.
+   */
   commit(entry: Entry): Repeat | undefined {
     const { results, options, ageMs } = this.context
     const age = Math.max(0, ageMs(entry))
     if (age < options.retentionMs) results.deliveryTimes.add(age)
-    // The time to live counts from the publish, however long the message took to come here.
+    // The time to live counts from the publish, however long the message took to reach this node.
     if (entry.ttlMs !== undefined && this.hasClusterClock) entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
     results.counters.committed++
     try {
@@ -60,7 +73,10 @@ export class MessageStore {
     }
   }
 
-  /** A bug keeps this message from its subscribers, so they receive a gap. Observers learn of it when they follow again. */
+  /**
+   * Gives up on a message after a bug, so that its subscribers receive a gap. Observers synchronize again, and so learn
+   * of that gap.
+   */
   #lose(entry: Entry): undefined {
     const { origin, seq } = entry
     origin.failedSeq = Math.max(origin.failedSeq, seq)
@@ -69,7 +85,7 @@ export class MessageStore {
     this.listener?.restart()
   }
 
-  /** Adds a message that other nodes have committed. What they decided about its key stands. */
+  /** Adds a message that other nodes have already committed, and keeps their decision on whether it is a duplicate. */
   adopt(entry: Entry): void {
     const { results } = this.context
     try {
@@ -88,7 +104,10 @@ export class MessageStore {
     usage.budgets.producers.enforce(results)
   }
 
-  /** Other nodes evicted messages that never came here: those below the floors, and all up to `lost`. */
+  /**
+   * Records that other nodes have evicted messages that this node never received: those below the floors, and all up to
+   * sequence number `lost`.
+   */
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
     for (const floor of floors) this.channels.raise(origin, floor, this.context.results.nowMs)
     if (lost <= origin.evictedUpTo) return
@@ -96,7 +115,10 @@ export class MessageStore {
     this.channels.touchAll()
   }
 
-  /** Cursors older than `horizon` get a gap from now on, and so do the subscribers that have been waiting at `before`. */
+  /**
+   * Gives a gap to every cursor that is older than the Lamport time `horizon`, including the subscribers that have been
+   * waiting at `before`.
+   */
   raiseHorizon(horizon: number, before: Position): void {
     this.orderedLog.raiseHorizon(horizon)
     if (before.time < horizon) this.channels.touchAll()

@@ -1,11 +1,13 @@
+// A sorted index of channel names, in which a pattern finds all names that begin with its prefix.
+
 interface Named {
   readonly name: string
 }
 
-/** A block is split beyond this length. */
+/** A block of the index is split in two when it grows beyond this many items. */
 const blockMax = 256
 
-/** Returns the index of the first item whose name is not before `name`. */
+/** A binary search: returns the index of the first item whose name does not sort before `name`. */
 const search = <Item>(items: readonly Item[], name: string, nameOf: (item: Item) => string): number => {
   let low = 0
   let high = items.length
@@ -20,9 +22,9 @@ const search = <Item>(items: readonly Item[], name: string, nameOf: (item: Item)
 const ownName = ({ name }: Named): string => name
 const lastName = (block: readonly Named[]): string => block[block.length - 1]?.name ?? ''
 
-/** Items in the order of their names. They lie in short blocks, so adding one moves few others. */
+/** Items sorted by name. They are kept in short blocks, so that adding an item moves only a few others. */
 export class NameIndex<Item extends Named> {
-  /** No block is empty. */
+  /** The blocks in ascending order. An empty block is removed immediately. */
   readonly #blocks: Item[][] = []
 
   add(item: Item): void {
@@ -36,7 +38,7 @@ export class NameIndex<Item extends Named> {
     }
   }
 
-  /** Removes an item of this index. */
+  /** Removes an item, which must be in the index. */
   delete({ name }: Item): void {
     const at = search(this.#blocks, name, lastName)
     const block = this.#blocks[at]
@@ -44,7 +46,7 @@ export class NameIndex<Item extends Named> {
     if (block?.length === 0) this.#blocks.splice(at, 1)
   }
 
-  /** Yields the items in order, beginning with the first whose name is not before this one. */
+  /** Yields the items in order, starting with the first whose name does not sort before `name`. */
   *from(name: string): Generator<Item> {
     for (let at = search(this.#blocks, name, lastName); at < this.#blocks.length; at++) {
       const block = this.#blocks[at] as Item[]

@@ -1,6 +1,9 @@
 import type { Pattern } from './channel.js'
 
-/** The patterns of a database, by their text before the first star. A name needs one lookup for each length in use. */
+/**
+ * Finds the patterns that match a channel name. Patterns are indexed by their text before the first star, so a name
+ * needs one lookup for each prefix length in use.
+ */
 export class PatternIndex {
   readonly #byLength = new Map<number, Map<string, Set<Pattern>>>()
 

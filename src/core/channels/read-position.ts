@@ -1,4 +1,10 @@
-import { type Cursor, formatCursor, idOf, type OriginMark } from '../log/cursor.js'
+// Compares a client's cursor with this node's log: what the subscriber has read, what it has lost, and its next cursor.
+//
+// `AnswerBuilder` creates a `ReadPosition` for each poll. A cursor is a version vector with one sequence number for
+// each origin, and may come from any node, even from the other side of a network split. The numbers of origins that
+// this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a message that can
+// never be delivered is reported as a gap exactly once.
+import { type Cursor, formatCursor, idOf, type OriginMark, originMarks } from '../log/cursor.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -6,38 +12,52 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { GapReason, Now } from '../protocol.js'
 import { isPresenceName } from './names.js'
 
+const { none, gapReported, gapPending } = originMarks
+
+/** An origin that a cursor names, but whose log this node does not have. */
 interface UnknownOrigin {
   readonly id: NodeId
   readonly seq: number
   mark: OriginMark
-  /** True while this node may still learn of the origin. */
+  /**
+   * True while this node may still learn of the origin, because it could be a member that has only just joined. No gap
+   * is reported until then.
+   */
   inGracePeriod: boolean
 }
 
 /**
- * The position of a subscriber: a number for each known origin, by slot, and the numbers of origins that this node does
- * not know. The latter stay in the cursor, or messages would be delivered twice (R7).
+ * The position of a subscriber: a sequence number for each origin that this node knows, and separately those of unknown
+ * origins. The latter stay in the cursor, or their messages would be delivered twice when the subscriber returns to a
+ * node that has them (rule R7).
  */
 export class ReadPosition {
-  /** Origins of the cursor that this node does not know. */
+  /** The origins in the subscriber's cursor that this node does not know. */
   readonly unknownOrigins: UnknownOrigin[] = []
-  /** Why messages are missing that can never be delivered. The subscriber hears of it once. */
+  /**
+   * Set if the cursor shows that messages are lost for good, with the reason. The subscriber receives that gap once.
+   */
   missed: GapReason | undefined
-  /** True if the subscriber has no cursor, so it cannot have missed anything. */
+  /** True if the subscriber came without a cursor, so that it cannot have missed anything. */
   isFresh = false
-  /** True if it has no cursor, and wants its channels from their beginning. */
+  /** True if the subscriber starts from `earliest`, and so receives a gap if its channels have evicted anything. */
   isEarliest = false
-  /** Only messages that are at most this old are read. */
+  /** If set, only messages that were accepted within this many milliseconds are read. */
   recentMs: number | undefined
-  /** Only this many of the newest messages of each channel are read. */
+  /** If set, only this many of the newest messages of each channel are read. */
   last: number | undefined
-  /** The channels of its poll. Some of them may not exist. */
+  /** The names that the poll asks for, including those of channels that do not exist at this node. */
   names: readonly string[] | undefined
-  /** See `Cursor`. */
+  /**
+   * The position up to which losses were already reported to this subscriber, so that a gap is not repeated on every
+   * page.
+   */
   reported: Position | undefined
-  /** The record at which a search of the log has stopped. */
+  /**
+   * The last record that a scan of the log has looked at before it ran out of work. The next cursor continues after it.
+   */
   scanned: Entry | undefined
-  /** True if messages may be left after those that were found last. */
+  /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
   originsMax = Number.POSITIVE_INFINITY
 
@@ -49,38 +69,45 @@ export class ReadPosition {
 
   static at(orderedLog: OrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
     const isOurs = cursor.origins === orderedLog.ids
-    // A cursor that does not name a returned origin has read all that was forgotten of it.
+    // If an origin has returned after being forgotten, a cursor that does not name it has read the forgotten part.
     const seqs = isOurs ? cursor.seqs.slice() : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
     if ('reported' in cursor) reading.reported = cursor.reported
     if (isOurs) return reading
-    // Unknown origins beside known ones belong to the other side of a split, and nothing is missing.
+    // If a cursor names both known and unknown origins, the unknown ones belong to the other side of a network split,
+    // and nothing is lost.
     let isRelated = false
     cursor.origins.forEach((id, i) => {
       const seq = cursor.seqs[i] ?? 0
       const origin = orderedLog.get(id)
-      const mark = 'marks' in cursor ? (cursor.marks[i] ?? 0) : 0
+      const mark = 'marks' in cursor ? (cursor.marks[i] ?? none) : none
       if (origin) {
         reading.seqs[origin.slot] = seq
-        // With mark 1, the subscriber has since moved to a cluster that was founded without this origin.
-        isRelated ||= mark !== 1
+        // An origin whose gap was reported does not relate the cursor to this cluster: its subscriber has since moved
+        // to a cluster that was founded without it.
+        isRelated ||= mark !== gapReported
       } else reading.#meet(id, seq, mark, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
-    // A cursor without space for all origins leaves out those whose gap was reported. So report them now.
+    // A cursor with too many origins drops unknown ones whose gap was reported. So if this cursor is full, report the
+    // gaps now to make room.
     const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
-    // A gap stays due until one node knows all origins. An observer of the former cluster knows only the old ones.
-    const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(2))
+    // A pending gap stays pending until some node knows all origins of the cursor. An observer of the former cluster
+    // knows only the old ones.
+    const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(gapPending))
     for (const origin of reading.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false
-      if (origin.mark === 0 && (isCrowded || isApart)) origin.mark = 2
+      if (origin.mark === none && (isCrowded || isApart)) origin.mark = gapPending
     }
     return reading
   }
 
-  /** Other nodes may have forgotten an origin that this node still knows. Their cursors do not name it. */
+  /**
+   * Counts dead origins as fully read if the cursor does not name them but lies after their end. The node that issued
+   * the cursor may have forgotten them already.
+   */
   #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? -1] ?? 0
     for (const { id, slot, committed } of this.orderedLog.origins)
@@ -92,30 +119,33 @@ export class ReadPosition {
     if (originStatus === 'missed') this.missed = 'evicted'
     if (originStatus === 'other_log' || originStatus === 'replaced') {
       this.missed = originStatus === 'replaced' ? 'unknown_origin' : originStatus
-      // The time belongs to another order.
+      // The cursor's Lamport time belongs to a different log, and cannot be compared with the times here.
       this.time = 0
     }
     if (originStatus === 'beyond')
-      this.unknownOrigins.push({ id, seq, mark, inGracePeriod: mark !== 1 && unknownOrigins.inGracePeriod(id) })
+      this.unknownOrigins.push({ id, seq, mark, inGracePeriod: mark !== gapReported && unknownOrigins.inGracePeriod(id) })
   }
 
   covers(entry: Entry): boolean {
     return (this.seqs[entry.origin.slot] ?? 0) >= entry.seq
   }
 
-  /** True if the subscriber must get this message. A list of members that comes late is out of date. */
+  /**
+   * True if the subscriber should receive this message: it has not read it, and it has not expired. A presence list
+   * that arrives late is skipped as outdated.
+   */
   wants(entry: Entry, nowMs: number): boolean {
     if (this.covers(entry) || entry.expiresMs <= nowMs) return false
     return entry.time >= this.time || !isPresenceName(entry.channel)
   }
 
-  /** True if the subscriber has neither read this origin up to `seq`, nor heard that it is lost. */
+  /** True if the subscriber has neither read this origin up to `seq`, nor been told that those messages are lost. */
   lacks({ id, slot }: OriginLog, seq: number): boolean {
     const { seqs, reported } = this
     return (seqs[slot] ?? 0) < seq && (reported?.seqs[reported.origins.indexOf(id)] ?? 0) < seq
   }
 
-  /** True if the subscriber is ahead of this node in some way. */
+  /** True if the subscriber has read something that this node has not committed yet, or does not know. */
   get isAhead(): boolean {
     const { lastTime, committed } = this.orderedLog
     return (
@@ -125,16 +155,22 @@ export class ReadPosition {
     )
   }
 
-  /** True if the cursor comes from nodes that are unknown here, and the subscriber has not heard of the gap. */
+  /**
+   * True if the cursor comes from a cluster that this node does not know, and the subscriber has not received that gap
+   * yet.
+   */
   get hasNewGap(): boolean {
-    return this.unknownOrigins.some(({ mark, inGracePeriod }) => mark === 2 && !inGracePeriod)
+    return this.unknownOrigins.some(({ mark, inGracePeriod }) => mark === gapPending && !inGracePeriod)
   }
 
   markGapReported(): void {
-    for (const origin of this.unknownOrigins) if (!origin.inGracePeriod) origin.mark = 1
+    for (const origin of this.unknownOrigins) if (!origin.inGracePeriod) origin.mark = gapReported
   }
 
-  /** Moves the subscriber up to a position. Returns true if the subscriber was not ahead of it in any way. */
+  /**
+   * Advances the subscriber to at least this position. Returns true if it is now exactly there, and was not ahead for
+   * any origin.
+   */
   merge(position: Position): boolean {
     const exact = position.origins === this.orderedLog.ids ? this.#mergeSlots(position.seqs) : this.#mergeIds(position)
     const same = exact && this.unknownOrigins.length === 0 && this.time <= position.time
@@ -162,36 +198,37 @@ export class ReadPosition {
     return this.#mergeSlots(seqs)
   }
 
-  /** Moves the subscriber behind a message. Returns the id that this subscriber gets for it. */
+  /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
     const { position } = entry
     return position && this.merge(position) ? idOf(entry) : this.text()
   }
 
   /**
-   * Returns the unknown origins for the next cursor. If there is no space for all, the oldest are left out whose gap
-   * was reported. Should they return, their messages are delivered again.
+   * Returns the unknown origins to keep in the next cursor. If they do not all fit, the oldest ones whose gap was
+   * reported are left out. Should those return, their messages are delivered again.
    */
   #kept(): UnknownOrigin[] {
     const known = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
     const excess = this.unknownOrigins.length + Math.max(1, known) - this.originsMax
     if (excess <= 0) return this.unknownOrigins
-    const reported = this.unknownOrigins.filter(({ mark }) => mark === 1).sort((a, b) => (a.id < b.id ? -1 : 1))
+    const reported = this.unknownOrigins.filter(({ mark }) => mark === gapReported).sort((a, b) => (a.id < b.id ? -1 : 1))
     const dropped = new Set(reported.slice(0, excess))
     return this.unknownOrigins.filter((each) => !dropped.has(each))
   }
 
   cursor(): Cursor {
-    const unknown = this.#kept().filter(({ seq, mark }) => seq > 0 || mark === 2)
+    const unknown = this.#kept().filter(({ seq, mark }) => seq > 0 || mark === gapPending)
     const components = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
     this.orderedLog.ids.forEach((id, slot) => {
       const seq = this.seqs[slot] ?? 0
-      if (seq > 0) components.push([id, seq, 0])
+      if (seq > 0) components.push([id, seq, none])
     })
-    // Even before the first message, a cursor names its cluster. After a restart of all nodes it then reveals the gap.
+    // Even before the first message, a cursor names one origin of its cluster. That way it reveals the gap after a
+    // restart of all nodes.
     const [oldest] = this.orderedLog.ids
     if (oldest && components.length === unknown.length && unknown.length < this.originsMax)
-      components.push([oldest, 0, 0])
+      components.push([oldest, 0, none])
     components.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {
       time: this.time,
@@ -206,37 +243,37 @@ export class ReadPosition {
   }
 }
 
-/** How far the wall clocks of two nodes may differ. */
+/** The difference between the wall clocks of two nodes that is tolerated when the age of an origin is judged. */
 const skewMs = 5000
 const seenMax = 1024
 
 /**
- * What a cursor's number says about an origin. `known`: the subscriber has all its messages. `missed`: it lacks some.
- * `beyond`: this node knows less than the cursor. `other_log` and `replaced`: the origin will not return, so the next
- * cursor does not name it.
+ * How a cursor's number for an origin compares with what this node remembers. `known`: the subscriber has all of its
+ * messages. `missed`: it lacks some. `beyond`: the cursor knows more than this node. `other_log` and `replaced`: the
+ * origin will never return, so the next cursor omits it.
  */
 export type OriginStatus = 'known' | 'missed' | 'beyond' | 'other_log' | 'replaced'
 
 interface UnknownOriginsOptions {
-  /** Compares the number of a cursor with what this node remembers of a forgotten origin. */
+  /** Compares a cursor's number for an origin that is not in the log with what this node remembers of that origin. */
   readonly originStatus: (id: NodeId, seq: number) => OriginStatus
-  /** When this node's view began, by the earliest clock of all nodes. */
+  /** Returns when this node's view began, by the earliest clock of all nodes. */
   readonly viewSince: () => number
-  /** The latest time that any node's clock shows. */
+  /** Returns the latest time that the clock of any known node shows. */
   readonly latestMs: (now: Now) => number
-  /** How long a node may need to learn of a new one. */
+  /** The longest time that this node may need to learn of a new member. */
   readonly graceMs: number
-  /** The node knows all members that there were at this time, by its monotonic clock. */
+  /** Returns the latest time, by the monotonic clock, at which this node is sure to have known all members. */
   readonly currentMs?: () => number
   readonly originsMax: number
-  /** True if a subscriber at these numbers has read all messages of this dead origin. */
+  /** True if a subscriber whose cursor has `reached` these numbers has read all messages of this dead origin. */
   readonly isOver?: (id: NodeId, reached: (member: NodeId) => number) => boolean
 }
 
 /**
- * Decides about origins in a cursor that this node does not know. Most belong to a former cluster or another one, and
- * the subscriber hears of the gap. A slow node may also get a cursor from a node that is ahead. So an origin that is
- * younger than the view may still become known, and gets some time.
+ * Decides whether an unknown origin in a cursor means a gap. Usually it belongs to a former or different cluster, and
+ * the subscriber receives one. But a slow node may also get a cursor from a node that is ahead of it. So an origin that
+ * started after the current view gets a grace period in which it may become known.
  */
 export class UnknownOrigins {
   readonly #seenMs = new Map<NodeId, number>()
@@ -251,14 +288,14 @@ export class UnknownOrigins {
   inGracePeriod(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
     const bornMs = bornAt(id)
-    // The origin is older than the view, or its clock was ahead.
+    // An origin that started before this view, or by its id in the future, cannot be a member that has just joined.
     if (bornMs < viewSince() - skewMs || bornMs > latestMs(this.#now) + skewMs) return false
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? 0
     return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)
   }
 
-  /** Starts the grace period of an origin at this time. */
+  /** Records when this origin was first seen in a cursor, which starts its grace period. */
   see(id: NodeId, ms: number): void {
     const [oldest] = this.#seenMs.keys()
     if (this.#seenMs.size >= seenMax && oldest) this.#seenMs.delete(oldest)

@@ -1,3 +1,8 @@
+// Finds the next messages that a subscriber has not read, in the total order, within the limits of one page.
+//
+// `AnswerBuilder` calls these functions for every poll. They merge the rings of the subscriber's channels, or scan the
+// log if a pattern matches too many channels for that. Each search counts its work and stops at the limit of a step. It
+// then sets `reading.hasMore`, so that a costly poll continues later instead of blocking other clients.
 import { byOrder, precedes } from '../log/lamport-order.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from './channel.js'
@@ -5,37 +10,52 @@ import type { ReadPosition } from './read-position.js'
 
 // Finds the messages that a subscriber gets next, in their order. Afterwards `reading.hasMore` is true if others may be left.
 
-/** The limits of one search. One message always fits. */
+/**
+ * The limits of one search: the number of messages, their size, and the work. The first message is returned even if it
+ * exceeds `bytes`.
+ */
 export interface Page {
   readonly limit: number
   readonly bytes: number
-  /** The time of the step, and the work that it has done. */
+  /** The time of the current step, and the work that the step has done so far. A search adds its own work to it. */
   readonly step: { readonly nowMs: number; work: number }
   /** The search ends early when the step has done this much work. */
   readonly workMax: number
-  /** See the option `patternChannelsMax`. */
+  /** If patterns match more channels than this, the search scans the log instead of merging their rings. */
   readonly mergedMax: number
 }
 
-/** Rings up to this size are read from the start. It is small, because records lie in many places in memory. */
+/**
+ * A ring with at most this many records is read from its start, without a search. The number is small, because each
+ * record may cost a cache miss.
+ */
 const smallRing = 4
 
-/** Each id repeats the unknown origins of the subscriber's cursor. One answer may name this many of them. */
+/**
+ * The most unknown origins that the ids in one answer may name together. Every message id repeats all unknown origins
+ * of the subscriber's cursor.
+ */
 const namedOriginsMax = 16_000
 
 const nothing: readonly Entry[] = []
 
-/** The names of several channels count, too. Each answer filters them, and may have to list them all. */
+/**
+ * Returns the bytes that a message counts towards the size of a page. For a message on several channels, that includes
+ * their names, which the answer may have to list.
+ */
 export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
   contentBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
 
-/** True if the subscriber has all messages of this node. */
+/** True if the subscriber has read everything that this node has committed. */
 const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
   for (let slot = 0; slot < committed.length; slot++) if ((seqs[slot] ?? 0) < (committed[slot] ?? 0)) return false
   return true
 }
 
-/** Returns the time of the oldest record that the subscriber has not read. Rings can be read from that time on. */
+/**
+ * Returns the Lamport time of the oldest record, on any channel, that the subscriber has not read. Earlier records in a
+ * ring can be skipped.
+ */
 const firstUnreadTime = ({ orderedLog, seqs }: ReadPosition): number => {
   let time = Number.POSITIVE_INFINITY
   for (const origin of orderedLog.origins)
@@ -45,7 +65,7 @@ const firstUnreadTime = ({ orderedLog, seqs }: ReadPosition): number => {
 
 const isLarge = ({ ring }: Channel): boolean => ring.length > smallRing
 
-/** Returns the first messages of the channels after the subscriber's position. */
+/** Returns the first page of messages on these channels after the subscriber's position. */
 export const unread = (channels: readonly Channel[], reading: ReadPosition, wanted: Page): readonly Entry[] => {
   reading.hasMore = false
   if (atTip(reading)) return nothing
@@ -63,12 +83,16 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
         : first(merged(all, startOf, reading, page), reading, page)
     if (found.length > 0 || !reading.hasMore) return found
   }
-  // Rings may begin with any number of expired or known messages. A scan of the log advances in any case.
+  // Rings may begin with so many expired or read messages that merging them makes no progress. A scan of the log always
+  // advances the cursor.
   reading.hasMore = false
   return first(scanned(channels, reading, page), reading, page)
 }
 
-/** Returns the newest `count` messages of each channel. Expired ones do not count, as far as the work allows. */
+/**
+ * Returns the newest `count` messages of each channel. Expired messages are not counted, unless skipping them takes too
+ * much work.
+ */
 export const newest = (
   channels: readonly Channel[],
   count: number,
@@ -85,7 +109,7 @@ export const newest = (
   return first(merged(channels, startOf, reading, page), reading, page)
 }
 
-/** Returns the messages that were accepted since then. */
+/** Returns the messages on these channels that were accepted at or after `sinceMs`. */
 export const recent = (
   channels: readonly Channel[],
   sinceMs: number,
@@ -96,14 +120,15 @@ export const recent = (
   return first(merged(channels, startOf, reading, page), reading, page)
 }
 
-/** Counts a record that the subscriber does not get, and ends the search if the step has no work left. */
+/** Counts the work of skipping one record, and ends the search if the step has used up its work. */
 const pass = (reading: ReadPosition, { step, workMax }: Page): void => {
   if (++step.work > workMax) reading.hasMore = true
 }
 
-/** Returns the messages of one channel, from this index on. */
+/** Returns the first page of unread messages in a single channel, starting at this index of its ring. */
 const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page: Page): readonly Entry[] => {
-  // Usually there is only one message.
+  // The array is created with its first element, because usually there is only one message and a push would reserve 17
+  // slots.
   let found: Entry[] | undefined
   let left = page.bytes
   for (let i = from; i < ring.length && !reading.hasMore; i++) {
@@ -120,7 +145,7 @@ const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page:
   return found ?? nothing
 }
 
-/** Returns as many of these messages as fit. */
+/** Returns as many of the given messages as fit into one page. */
 const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }: Page): readonly Entry[] => {
   const found: Entry[] = []
   let left = bytes
@@ -133,14 +158,14 @@ const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }
   return found
 }
 
-/** The next unread message of one channel. */
+/** The next unread message of one channel, and its index in that channel's ring. */
 interface Head {
   readonly ring: Ring
   at: number
   entry: Entry
 }
 
-/** Returns the first unread message from this index on. */
+/** Returns the first unread message in a ring, starting at this index. */
 const headOf = (ring: Ring, from: number, reading: ReadPosition, page: Page): Head | undefined => {
   for (let at = from; at < ring.length && !reading.hasMore; at++) {
     const entry = ring.at(at)
@@ -150,7 +175,7 @@ const headOf = (ring: Ring, from: number, reading: ReadPosition, page: Page): He
   return undefined
 }
 
-/** Restores the order of a binary heap below this index. The oldest message is at index 0. */
+/** Restores the order of a binary min-heap below this index. The earliest message is at index 0. */
 const siftDown = (heap: Head[], from: number): void => {
   const moved = heap[from]
   if (!moved) return
@@ -169,8 +194,8 @@ const siftDown = (heap: Head[], from: number): void => {
 }
 
 /**
- * Yields the unread messages of several channels, each once. A subscriber may have a thousand channels with a thousand
- * messages each, and takes only the first ones.
+ * Yields the unread messages of several channels in order, each once, by a k-way merge. It is lazy, because a
+ * subscriber may have a thousand full channels and takes only the first page.
  */
 function* merged(
   channels: readonly Channel[],
@@ -194,15 +219,15 @@ function* merged(
 
 const isPattern = (channel: Channel): boolean => channel instanceof Pattern
 
-/** Returns the channels, with those that the patterns list in their place. */
+/** Returns these channels with each pattern replaced by the channels that it matches. */
 export const listed = (channels: readonly Channel[]): readonly Channel[] =>
   channels.flatMap((channel) => (channel instanceof Pattern ? [...channel.channels] : channel))
 
-/** Returns the number of channels that the patterns among these match. */
+/** Returns how many channels the patterns in this list match in total. */
 export const countMatches = (channels: readonly Channel[]): number =>
   channels.reduce((sum, each) => sum + (each instanceof Pattern ? each.channels.size : 0), 0)
 
-/** Returns a test whether a subscriber of these names and patterns follows a channel. */
+/** Returns a predicate that is true for the channels that a subscriber of these names and patterns follows. */
 export const selecting = (names: readonly string[]): ((channel: Channel) => boolean) => {
   const followed = new Set(names)
   return ({ name, patterns }) => followed.has(name) || patterns.some((pattern) => followed.has(pattern.name))
@@ -211,10 +236,10 @@ export const selecting = (names: readonly string[]): ((channel: Channel) => bool
 const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number =>
   committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? 0)), 0)
 
-/** Returns the first committed record of an origin after `seq`. */
+/** Returns an origin's first committed record whose sequence number is above `seq`. */
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
-/** Reads the logs of all origins in their order, and yields the unread messages of these channels. */
+/** Scans the logs of all origins in the total order, and yields the unread messages that belong to these channels. */
 function* scanned(channels: readonly Channel[], reading: ReadPosition, { step, workMax }: Page): Generator<Entry> {
   const isSelected = selecting(channels.map(({ name }) => name))
   const database = channels[0]?.database

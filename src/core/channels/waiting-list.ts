@@ -1,11 +1,15 @@
+// Keeps track of all waiting polls and streams, and finds the polls whose timeout has passed, with a timing wheel.
 import { type Subscription, TimeoutNode } from './channel.js'
 import type { Channels } from './channels.js'
 
 const bucketMs = 20
-/** Polls that end in one step. Thousands may have begun at the same time, and other requests are served in between. */
+/**
+ * The most polls that time out in one step. Thousands may have begun together, and other requests must be served in
+ * between.
+ */
 const dueMax = 200
 
-/** The start and end of such a list. */
+/** The sentinel of a circular linked list, which holds the polls whose timeouts fall into the same 20 ms. */
 class Bucket extends TimeoutNode {
   constructor(readonly number: number) {
     super()
@@ -17,18 +21,21 @@ const link = (before: TimeoutNode, after: TimeoutNode): void => {
   after.last = before
 }
 
-/** Waiting polls by their timeout, and streams. Adding and removing one takes the same time, however many there are. */
+/** The waiting polls by their timeout, and all streams. Adding or removing a subscription takes constant time. */
 export class Timeouts {
   readonly #buckets = new Map<number, Bucket>()
-  /** Streams have no timeout. */
+  /** Streams never time out, so they have a list of their own. */
   readonly #streams = new Bucket(Number.POSITIVE_INFINITY)
   streams = 0
-  /** The bucket that was used last, because most polls wait equally long. Only this one may be empty. */
+  /**
+   * The bucket that was used last, which is cached because most polls wait equally long. It is the only bucket that may
+   * be empty.
+   */
   #recent: Bucket | undefined
   #soonest = Number.POSITIVE_INFINITY
   size = 0
 
-  /** When `due` should be called next, by the monotonic clock. It may be early, but never late. */
+  /** When `due` should be called next, by the monotonic clock. The time may be too early, but is never too late. */
   get nextMs(): number {
     return this.#soonest * bucketMs
   }
@@ -63,7 +70,7 @@ export class Timeouts {
     if (next === last && next instanceof Bucket && next !== this.#recent) this.#buckets.delete(next.number)
   }
 
-  /** Returns some of the polls that have timed out. They must be removed before the next call. */
+  /** Returns some of the polls that have timed out. The caller must remove them before it calls again. */
   due(nowMs: number): Subscription[] {
     if (nowMs < this.nextMs) return []
     const subscribers: Subscription[] = []
@@ -89,12 +96,15 @@ export class Timeouts {
   }
 }
 
-/** Buckets contain only waiting polls. */
+/** Yields the subscriptions in a bucket's list, without the bucket itself. */
 function* members(bucket: Bucket): Generator<Subscription> {
   for (let at = bucket.next; at !== bucket; at = at.next) yield at as Subscription
 }
 
-/** All polls and streams that wait, with their channels and their limits. */
+/**
+ * Adds and removes waiting subscriptions everywhere at once: in the timing wheel, in their channels, and in the node's
+ * limits.
+ */
 export class WaitingList extends Timeouts {
   constructor(readonly channels: Channels) {
     super()

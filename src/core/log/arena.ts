@@ -1,18 +1,26 @@
+// Keeps the payloads of messages outside the JavaScript heap, in large reusable blocks of memory.
+//
+// `RecordStore` owns one `Arena`, and stores in its own columns where each payload lies. The arena copies a payload in
+// when its record is stored, and compacts its blocks incrementally as records are evicted, so that its memory stays
+// proportional to the payloads that are kept.
 import { Piece } from './record.js'
 
 const none = new Int32Array(0)
 const leastRoom = 4
-/** A larger array shrinks when less than a quarter of it is in use. */
+/** A ring buffer with more slots than this shrinks when less than a quarter of them are in use. */
 const keptRoom = 64
 
-/** A ring buffer of numbers that grows and shrinks as needed. Large ones lie outside the heap. Both ends are fast. */
+/**
+ * A double-ended queue of integers, in a ring buffer that grows and shrinks as needed. Its typed array is not scanned
+ * by the garbage collector.
+ */
 export class Int32Ring {
-  /** Its length is 0 or a power of two. */
+  /** The slots. Their number is 0 or a power of two, so that an index wraps around with a bit mask. */
   #ring: Int32Array = none
   #head = 0
   length = 0
 
-  /** Returns undefined after the end. The index must not be negative. */
+  /** Returns the number at this index, or undefined beyond the end. The index must not be negative. */
   at(index: number): number | undefined {
     return index < this.length ? this.#ring[this.#place(index)] : undefined
   }
@@ -33,14 +41,14 @@ export class Int32Ring {
     if (length > keptRoom && this.length < length / 4) this.#resize(length / 2)
   }
 
-  /** Inserts a number, and moves the ones after it. */
+  /** Inserts a number at this index, and moves all later numbers back by one. */
   insert(index: number, cell: number): void {
     this.push(cell)
     for (let i = this.length - 1; i > index; i--) this.put(i, this.at(i - 1) ?? 0)
     this.put(index, cell)
   }
 
-  /** Removes a number, and moves the shorter side. */
+  /** Removes the number at this index, and closes the gap from whichever end is nearer. */
   remove(index: number): void {
     if (index < this.length / 2) {
       for (let i = index; i > 0; i--) this.put(i, this.at(i - 1) ?? 0)
@@ -63,20 +71,29 @@ export class Int32Ring {
   }
 }
 
-/** Special values for the region of a text: there is none, or the text is too long for a region. */
+/**
+ * Values of a record's `regions` column that name no region: the record has no payload, or its payload has a buffer of
+ * its own.
+ */
 export const noRegion = -1
 const ownRegion = -2
 
-/** A longer text gets a buffer of its own, because it would leave too much of a region unused. */
+/** A payload above this size gets a buffer of its own, because it could leave too much of a region unused. */
 export const longMost = 2 ** 18
 
 const regionBytes = 2 ** 20
-/** This many empty regions are kept. An arena also tolerates this much unused space before it moves texts. */
+/**
+ * The number of empty regions that are kept for reuse. An arena also tolerates this much unused space before it
+ * compacts.
+ */
 const slackRegions = 4
-/** Limit of texts that are checked and moved when another one is released. */
+/** The most payloads that one release may check and move for compaction, which keeps each step short. */
 const movesMost = 256
 
-/** Texts below this length are copied for each subscriber. Longer copies are shared. */
+/**
+ * A payload below this size is copied for each subscriber that reads it. For a longer one, the subscribers of a step
+ * share one copy.
+ */
 const sharedBytes = 2048
 
 export const cellBits = 10
@@ -84,7 +101,7 @@ export const slabCells = 2 ** cellBits
 
 export const indexOf = (cell: number): number => cell & (slabCells - 1)
 
-/** The columns of a slab that say where the text of each record is. */
+/** The columns of a slab that say in which region, and where within it, the payload of each record lies. */
 interface TextColumns {
   readonly regions: Int32Array
   readonly ats: Int32Array
@@ -93,62 +110,66 @@ interface TextColumns {
   cellOf(index: number): number
 }
 
-/** Copies content into a buffer, and returns its length. */
+/** Copies a payload into a buffer at the given offset, and returns the number of bytes. */
 export const copyContent = (content: string | Piece, target: Buffer, at: number): number => {
   if (content.length === 0) return 0
   if (typeof content === 'string') return target.write(content, at, content.length, 'latin1')
   return content.bytes.copy(target, at, content.at, content.at + content.length)
 }
 
-/** A block of memory with many texts. */
+/** A block of one mebibyte that holds many payloads, in the order in which they were stored. */
 class Region {
-  /** Index in its arena. */
+  /** The index of this region in the arena that currently uses it. */
   number = 0
   readonly bytes = Buffer.allocUnsafeSlow(regionBytes)
-  /** For each text the cell of its record, or -1 once it is released. */
+  /** For each payload in this region, the cell of its record, or -1 once the payload is released. */
   cells = new Int32Ring()
-  /** Offset of the next text. */
+  /** The offset at which the next payload is written. */
   used = 0
-  /** Bytes that are in use. */
+  /** The total size of the payloads in this region that are not released yet. */
   live = 0
 }
 
-/** Empty regions for all arenas. JetStream has one arena for each database. */
+/** Empty regions, which all arenas share. On JetStream, each database has an arena of its own. */
 const spare: Region[] = []
 
 /**
- * Holds the texts of messages outside the heap, one byte per character. On the heap, V8 would copy young texts twice
- * and visit old ones in every collection. With many messages, that takes longer than all other work.
- * Texts lie in regions. A region is reused once all its texts are released. Usually the oldest texts go first, and so
- * do the regions. Otherwise the texts of the emptiest region are moved, a few at a time. So all regions together are at
- * most half again as large as their texts, plus a few regions.
- * Subscribers get copies, so a reused region harms no one. Subscribers of a long text in the same step share one copy.
+ * Holds the payloads of messages outside the heap. On the heap, V8 would copy each young string twice and visit old
+ * ones in every collection, which with many messages takes longer than all other work.
+ *
+ * Payloads are appended to regions, and a region is reused once all of its payloads are released. Usually the oldest
+ * payloads go first, which empties whole regions. Otherwise the payloads of the emptiest region are moved, a few at a
+ * time. So the regions are at most one and a half times as large as their payloads, plus a few spare regions.
+ * Subscribers get copies, so reusing a region cannot change what they receive.
  */
 export class Arena {
   readonly #regions: (Region | undefined)[] = []
   readonly #numbers: number[] = []
-  /** The region that is being filled. */
+  /** The region to which new payloads are appended. */
   #open: Region | undefined
-  /** The region that is being emptied, and the next text to move. */
+  /** The region that compaction is emptying. `#left` is the index of its next payload to move. */
   #leaving: Region | undefined
   #left = 0
-  /** Regions that were emptied in this step. Its effects may still borrow their bytes, so they are reused only later. */
+  /**
+   * Regions that became empty in this step. The effects of the step may still point into them, so they are reused only
+   * afterwards.
+   */
   readonly #freed: Region[] = []
-  /** Copies of long texts that were read in this step, by cell. */
+  /** The string copies of long payloads that were made in this step, by cell, so that subscribers share them. */
   readonly #fresh = new Map<number, string>()
-  /** Texts that are too long for a region, by cell. */
+  /** The buffers of payloads that are too long for a region, by cell. */
   readonly #own = new Map<number, Buffer>()
-  /** Total size of the texts in regions. */
+  /** The total size of the payloads that lie in regions, in bytes. */
   bytes = 0
 
   constructor(readonly slabOf: (cell: number) => TextColumns) {}
 
-  /** Total size of the regions in use. */
+  /** The total size of the regions in use, including their unused space. */
   get capacity(): number {
     return (this.#regions.length - this.#numbers.length) * regionBytes
   }
 
-  /** Keeps `head` and `tail` as one text. */
+  /** Stores `head` followed by `tail` as the payload of the record at this index of a slab. */
   hold(slab: TextColumns, index: number, tail: string | Piece, head = ''): void {
     const length = head.length + tail.length
     slab.lengths[index] = length
@@ -180,11 +201,14 @@ export class Arena {
     return this.borrow(slab, index).toString()
   }
 
-  /** Returns a text where it lies, without its first `skip` bytes. The piece is valid until the next step begins. */
+  /**
+   * Returns a view of a payload without copying it, starting `skip` bytes in. The view is valid only until the next
+   * step begins.
+   */
   borrow(slab: TextColumns, index: number, skip = 0): Piece {
     const region = slab.regions[index] ?? noRegion
     const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
-    if (!bytes) throw new Error('a text is read that has been let go')
+    if (!bytes) throw new Error('use after free: this record\'s payload was released')
     return new Piece(bytes, (slab.ats[index] ?? 0) + skip, (slab.lengths[index] ?? 0) - skip)
   }
 
@@ -249,11 +273,11 @@ export class Arena {
     if (this.#freed.length < slackRegions) this.#freed.push(region)
   }
 
-  /** Moves some texts out of the emptiest region. */
+  /** Compacts the arena a little, by moving some payloads out of its emptiest region. */
   #evacuate(): void {
     if (!this.#leaving) this.#begin()
     const from = this.#leaving
-    // The region is free once its last text is moved. It is then no longer `#leaving`.
+    // Moving the last payload frees the region and resets `#leaving`, which ends this loop.
     for (let n = 0; n < movesMost && from && from === this.#leaving; n++) {
       const cell = from.cells.at(this.#left++) ?? -1
       if (cell >= 0) this.#move(cell, from)

@@ -8,14 +8,20 @@ const leastRoom = 16
 
 export class CellIndex {
   #seqs = new Float64Array(0)
-  /** A removed record leaves a negative number: this many places, from its own on, are known to be empty. */
+  /**
+   * The cell of each record. A removed record leaves a negative number -n, which says that the next n places from here
+   * are empty.
+   */
   #cells = new Int32Array(0)
-  /** The places in use. The first one always holds a record. */
+  /** The range of places in use. The place at `#start` always holds a record. */
   #start = 0
   #end = 0
   #count = 0
 
-  /** Adds a record. Its number must be higher than all that were added since the last `compact`, or are held. */
+  /**
+   * Adds a record. Its sequence number must be higher than that of every record that is held or was removed since the
+   * last `compact`.
+   */
   push(seq: number, cell: number): void {
     if (this.#end === this.#cells.length) this.compact()
     this.#seqs[this.#end] = seq
@@ -23,7 +29,7 @@ export class CellIndex {
     this.#count++
   }
 
-  /** Returns the cell of a record. */
+  /** Returns the cell of the record with this sequence number, or undefined if it is not held. */
   get(seq: number): number | undefined {
     const place = this.#search(seq)
     const cell = place < this.#end && this.#seqs[place] === seq ? (this.#cells[place] ?? -1) : -1
@@ -52,11 +58,12 @@ export class CellIndex {
     if (8 * (--this.#count + leastRoom) < this.#cells.length) this.compact()
   }
 
-  /** Frees the places of removed records, after which their numbers may be added again. */
+  /** Rebuilds the arrays without the places of removed records. Their sequence numbers may then be added again. */
   compact(): void {
     const room = 2 * this.#count + leastRoom
     const [seqs, cells] = [new Float64Array(room), new Int32Array(room)]
-    // Usually the oldest records go first. The rest then has no gaps, and is copied in one piece.
+    // Usually the oldest records are removed first. The remaining ones then have no holes between them, and are copied
+    // in one piece.
     let end = this.#end - this.#start === this.#count ? this.#count : 0
     seqs.set(this.#seqs.subarray(this.#start, this.#start + end))
     cells.set(this.#cells.subarray(this.#start, this.#start + end))
@@ -73,8 +80,8 @@ export class CellIndex {
   }
 
   /**
-   * Returns the first place with at least this number. Numbers rise by at least one for each place, which narrows the
-   * binary search. Without gaps, no step of it is left.
+   * Returns the first place whose sequence number is at least `seq`. Numbers rise by at least one per place, which
+   * narrows the binary search, and makes it unnecessary if there are no holes.
    */
   #search(seq: number): number {
     const seqs = this.#seqs
@@ -91,7 +98,10 @@ export class CellIndex {
     return low
   }
 
-  /** Returns the first place from here that holds a record, and shortens the way for the next call. */
+  /**
+   * Returns the first place from here on that holds a record. It compresses the path, so that the next call skips the
+   * same holes in one step.
+   */
   #skipRemoved(from: number): number {
     const cells = this.#cells
     let found = from

@@ -21,7 +21,9 @@ export interface Cursor extends Position {
  * The number of `~` before an origin. 1: the subscriber has heard that no node knows it. 2: the origin shares no
  * history with the nodes that the cursor was used at. If it stays unknown, the subscriber must hear of a gap.
  */
-export type OriginMark = 0 | 1 | 2
+export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
+
+export const originMarks = { none: 0, gapReported: 1, gapPending: 2 } as const
 
 const version = '1.'
 const point = 0x2e

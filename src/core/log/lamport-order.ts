@@ -1,7 +1,10 @@
+// The total order of all records, and the logical clock from which it follows (Lamport, 1978).
 import type { Now } from '../protocol.js'
 import type { Entry } from './record-store.js'
 
-/** The order of all records: by Lamport time, then by origin. Ties are broken only here (Lamport 1978). */
+/**
+ * True if record `a` comes before `b` in the total order: by Lamport time, and for equal times by the id of the origin.
+ */
 export const precedes = (a: Entry, b: Entry): boolean =>
   a.time < b.time || (a.time === b.time && a.origin.id < b.origin.id)
 
@@ -10,20 +13,25 @@ export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.
 /** Lamport time has 1,024 ticks per millisecond. It stays a safe integer until the year 2248. */
 export const ticksPerMs = 1024
 
-/** Latest time of any clock, in milliseconds. Later stamps would not be safe integers. */
+/**
+ * The latest time that a clock may show, in milliseconds. Beyond it, Lamport times would no longer be safe integers.
+ */
 export const clockMostMs = Math.floor(Number.MAX_SAFE_INTEGER / ticksPerMs) - 1
 
-/** A stamp further ahead than this is a fault. Accepting it would move the time of all nodes for ever. */
+/**
+ * A Lamport time that is further ahead than this is rejected as a fault. Accepting it would push the time of all nodes
+ * forward permanently.
+ */
 const aheadMaxMs = 3_600_000
 
 /**
- * R1: the Lamport time of a node. It never runs behind the cluster's clock. That clock starts as the wall clock of the
- * first node, advances by monotonic time, and is taken over by nodes that join. So a wall clock that is wrong or jumps
- * changes neither the order nor the age of keys.
+ * A hybrid logical clock (Kulkarni et al., 2014): a Lamport time that never runs behind the cluster's clock (rule R1).
+ * The cluster's clock starts from the wall clock of the first node, advances with monotonic time, and is adopted by
+ * nodes that join. So a wall clock that is wrong or jumps changes neither the order nor the age of idempotency keys.
  */
 export class Lamport {
   #time = 0
-  /** The cluster's clock is the monotonic clock plus this. */
+  /** The difference between the cluster's clock and this node's monotonic clock. */
   #offsetMs: number
 
   constructor(start: Now) {
@@ -39,7 +47,7 @@ export class Lamport {
     return nowMs + this.#offsetMs
   }
 
-  /** Returns the earliest time that the next stamp can have. */
+  /** Returns the current Lamport time without advancing it. No later record of this node gets an earlier time. */
   at(nowMs: number): number {
     return Math.max(this.#time, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
   }
@@ -53,17 +61,23 @@ export class Lamport {
     if (time > this.#time) this.#time = time
   }
 
-  /** Takes over the clock of the cluster that this node joins, even if it is behind. */
+  /** Sets the cluster's clock, even backwards. A joining node uses this to adopt the clock of its cluster. */
   setClock(clockMs: number, nowMs: number): void {
     this.#offsetMs = clockMs - nowMs
   }
 
-  /** Of two ready nodes, the one with the earlier clock follows the other. */
+  /**
+   * Moves the cluster's clock forward to a peer's reading, but never backwards. So ready nodes converge on the latest
+   * clock.
+   */
   advanceClock(clockMs: number, nowMs: number): void {
     if (clockMs > this.clockMs(nowMs)) this.setClock(clockMs, nowMs)
   }
 
-  /** `peerClockMs`: a later clock of another node, if known. */
+  /**
+   * True if a Lamport time from a peer is plausible: at most an hour ahead of this node's clock, or of `peerClockMs` if
+   * that is later.
+   */
   admits(time: number, nowMs: number, peerClockMs = 0): boolean {
     const latest = Math.max(this.at(nowMs), peerClockMs * ticksPerMs)
     return Number.isSafeInteger(time) && time >= 0 && time <= latest + aheadMaxMs * ticksPerMs

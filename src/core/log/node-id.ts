@@ -1,28 +1,41 @@
-/** Identifies one life of a node: 8 characters of its start time and 6 random ones. As text, older ids sort first. */
+// The ids of origins: of one incarnation of a node, or of a stream on JetStream.
+
+/**
+ * Identifies one incarnation of a node: 8 characters for its start time and 6 random ones. Older ids sort first as
+ * strings.
+ */
 export type NodeId = string & { readonly __node: unique symbol }
 
-/** The digits in ASCII order, so that numbers sort as text. They are safe in URLs, headers and JSON. */
+/**
+ * The digits of base 64 in ASCII order, so that numbers of equal length sort as strings. They need no escaping in URLs,
+ * headers or JSON.
+ */
 export const alphabet = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 
 const form = /^[-0-9A-Z_a-z]{14}$/
 
-/** Returns `number` as exactly `width` digits of base 64. It must be a whole number that fits. */
+/** Returns a non-negative integer as exactly `width` digits of base 64. */
 const digits = (number: number, width: number): string => {
   const digitAt = (_: unknown, i: number) => alphabet.charAt(Math.floor(number / 64 ** (width - 1 - i)) % 64)
   return Array.from({ length: width }, digitAt).join('')
 }
 
-/** Creates an id from the wall clock in milliseconds and a random number in [0, 1). */
+/**
+ * Creates the id of a new incarnation from the wall-clock time in milliseconds and a source of random numbers in [0,
+ * 1).
+ */
 export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
   (digits(wallMs, 8) + digits(Math.floor(random() * 2 ** 36), 6)) as NodeId
 
 /**
- * First character of the id of a stream. Ids of nodes start with their time, and reach this character after the year
- * 2248.
+ * The first character of every stream id. Node ids begin with their time, and will not reach this character before the
+ * year 2248.
  */
 const streamMark = 'z'
 
-/** Returns the id of a stream: its mark, 7 characters of its creation time, and 6 of a digest. */
+/**
+ * Returns the id of a JetStream stream: the mark, 7 characters for its creation time, and 6 for a digest of its name.
+ */
 export const makeStreamId = (createdMs: number, digest: number): NodeId =>
   (streamMark + digits(createdMs, 7) + digits(digest, 6)) as NodeId
 
@@ -31,6 +44,6 @@ export const isStreamId = (id: NodeId): boolean => id.startsWith(streamMark)
 export const parseNodeId = (text: unknown): NodeId | undefined =>
   typeof text === 'string' && form.test(text) ? (text as NodeId) : undefined
 
-/** Returns when the node started, by its own wall clock, in milliseconds. */
+/** Returns when the node with this id started, in milliseconds by its own wall clock. */
 export const bornAt = (id: NodeId): number =>
   [...id.slice(0, 8)].reduce((ms, digit) => ms * 64 + alphabet.indexOf(digit), 0)

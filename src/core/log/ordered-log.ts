@@ -1,24 +1,28 @@
+// The logs of all origins at one node, and how far the total order over them is committed.
 import type { LogEnd } from '../peer-messages.js'
 import type { NodeId } from './node-id.js'
 import type { Position } from './record.js'
 import { type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
 
 /**
- * The logs of all origins that this node knows, sorted by id, and how far each is committed. Origins come and go only
- * with a new view, so all positions between two views share one list of ids.
+ * The logs of all origins that this node knows, sorted by id. Origins are added and removed only with a new view, so
+ * all positions between two views share one array of ids.
  */
 export class OrderedLog {
   origins: readonly OriginLog[] = []
   ids: readonly NodeId[] = []
-  /** How far each origin is committed, by slot. */
+  /** The last committed sequence number of each origin, in the order of `origins`. */
   committed: number[] = []
   lastTime = 0
   lastOrigin: NodeId | '' = ''
-  /** The latest time of any forgotten origin. An older cursor may have missed some of its messages. */
+  /**
+   * The latest Lamport time of any forgotten origin. A cursor from before this time may have missed messages, and
+   * receives a gap.
+   */
   horizon = 0
   readonly slabs = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
-  /** The run that the next record of the same origin continues. */
+  /** The shared position of the latest committed records, which the next record reuses if it has the same origin. */
   #run: { readonly origin: OriginLog; readonly positions: PositionRun } | undefined
 
   get(id: NodeId): OriginLog | undefined {
@@ -37,7 +41,7 @@ export class OrderedLog {
     return this.#byId.get(id) ?? this.#put(new OriginLog(id, this.slabs))
   }
 
-  /** Adds an origin that returns after it was forgotten up to this record. */
+  /** Adds the log of an origin that has returned after it was forgotten up to sequence number `seq`. */
   reopen(id: NodeId, seq: number, nowMs: number): void {
     const origin = new OriginLog(id, this.slabs)
     origin.skip(seq, 0, nowMs)
@@ -67,27 +71,27 @@ export class OrderedLog {
     this.#run = undefined
   }
 
-  /** The order has passed this time, whether or not its records were here. */
+  /** Raises the horizon to this Lamport time, so that every older cursor receives a gap. */
   raiseHorizon(time: number): void {
     this.horizon = Math.max(this.horizon, time)
     this.passTime(this.horizon)
   }
 
-  /** Everything up to this Lamport time is committed or gone. */
+  /** Advances the log's time: every record up to this Lamport time is either committed or no longer exists. */
   passTime(time: number): void {
     if (this.lastTime >= time) return
     this.lastTime = time
     this.lastOrigin = ''
   }
 
-  /** Returns how far each origin is held, without incomplete batches. */
+  /** Returns how far this node holds the log of each origin, not counting an incomplete batch at its end. */
   reach(): LogEnd[] {
     return this.origins.map((origin) => [origin.id, origin.whole] as const)
   }
 
   /**
-   * Returns the Lamport time up to which all records are committed. Another origin may still have a record of the same
-   * time.
+   * Returns the Lamport time up to which every record is committed. That may be just before the last commit, because
+   * another origin can have a record with the same time.
    */
   seen(): number {
     let time = this.lastTime
@@ -110,7 +114,10 @@ export class OrderedLog {
     this.lastOrigin = entry.origin.id
   }
 
-  /** Marks all records up to this one as committed. Some may have been evicted elsewhere. */
+  /**
+   * Marks all records of an origin up to `seq` as committed, including those that another node evicted before this one
+   * could copy them.
+   */
   advanceTo(origin: OriginLog, seq: number): void {
     if (seq <= origin.committed) return
     origin.committed = seq
@@ -122,7 +129,7 @@ export class OrderedLog {
     return { time: this.lastTime, origins: this.ids, seqs: this.committed.slice() }
   }
 
-  /** Returns the position of the record that was committed last. */
+  /** Returns the position to store with a record that has just been committed. */
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
     if (this.#run?.origin !== entry.origin) {
@@ -133,7 +140,10 @@ export class OrderedLog {
     return this.#run.positions
   }
 
-  /** Returns the position of a late record: for each origin, the records that are not after it. */
+  /**
+   * Returns the position of a record that is committed late, after a network split: for each origin, the last record
+   * that is not ordered after it.
+   */
   cut(entry: Entry): Position {
     const seqs = this.origins.map((origin) =>
       origin === entry.origin

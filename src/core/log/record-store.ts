@@ -1,3 +1,9 @@
+// Stores the records of all origins in columns of typed arrays, instead of one object for each record.
+//
+// `RecordStore` hands out cells in slabs, `Entry` is a temporary view of one cell, and `OriginLog` finds the records of
+// one origin by their sequence numbers. Payloads lie in the `Arena`. The logs and the channels of the core all refer to
+// records by cell, so a node can keep millions of messages without slowing down the garbage collector. A released cell
+// stays readable until the current step ends.
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { CellIndex } from './cell-index.js'
 import type { NodeId } from './node-id.js'
@@ -13,45 +19,49 @@ import type {
   Unfinished,
 } from './record.js'
 
-/** This many empty slabs are kept for new records. */
+/** The most empty slabs that are kept for reuse. */
 const spareMost = 4
 
 /**
- * A table with records of one origin, in one typed array for each field. Objects would be copied while they are young,
- * and slow down each garbage collection later. Typed arrays are not scanned and need half the memory.
+ * A table of 1,024 records of one origin, with one typed array for each field. As objects, records would be copied
+ * while they are young and would slow down every later garbage collection. Typed arrays are not scanned, and need half
+ * the memory.
  */
 export class Slab {
   readonly seqs = new Float64Array(slabCells)
   readonly times = new Float64Array(slabCells)
   readonly bornMs = new Float64Array(slabCells)
-  /** Memory that each record needs, in bytes. */
+  /** The size that each record is charged against the retention limit, in bytes. */
   readonly sizes = new Int32Array(slabCells)
-  /** Where the text of each record is. See `Arena`. */
+  /** The region of the `Arena` in which each record's payload lies. `ats` and `lengths` say where within it. */
   readonly regions = new Int32Array(slabCells).fill(noRegion)
   readonly ats = new Int32Array(slabCells)
   readonly lengths = new Int32Array(slabCells)
-  /** The length of `head`, with which each text begins. */
+  /** For each record, how many bytes at the start of its payload come before the place of the message id. */
   readonly headLengths = new Int32Array(slabCells)
   readonly ranks = new Int32Array(slabCells)
-  /** 1 while a ring holds the record; 2 if it is also pinned. */
+  /** For each record: 0 if no channel's ring holds it, 1 if one does, and 2 if it is also pinned against eviction. */
   readonly kept = new Uint8Array(slabCells)
   readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
   readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
-  /** -1 for a record without a time to live. */
+  /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly mores = new Uint16Array(slabCells)
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
-  /** 1 for a holder. See `Claims`. */
+  /** 1 for each record that is kept to remember an idempotency key or a producer. See `Claims`. */
   readonly held = new Uint8Array(slabCells)
-  /** These columns are created for the first record that needs them. `numbers` has `number`, `since` and `run` in turn. */
+  /**
+   * Optional columns, which are allocated when the first record needs them. `numbers` has three values per record:
+   * `number`, `since` and `run`.
+   */
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
-  /** The free cells. The lowest ones are used first. */
+  /** A stack of the indexes of free cells. The lowest indexes are used first. */
   readonly #free = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
   #freeCount = slabCells
 
   constructor(
-    /** The origin of all records. */
+    /** The origin to which all records in this slab belong. */
     public origin: OriginLog,
     readonly number: number,
   ) {}
@@ -68,7 +78,7 @@ export class Slab {
     return (this.number << cellBits) | index
   }
 
-  /** Returns the index of a free cell. */
+  /** Reserves a free cell of this slab, and returns its index. */
   take(): number {
     return this.#free[--this.#freeCount] ?? 0
   }
@@ -86,19 +96,19 @@ export class Slab {
 }
 
 /**
- * Holds the records of all origins in cells of slabs, each with a number. A released cell stays unchanged until the
- * step ends, so it can still be read in this step, but not later.
+ * Allocates the cells of all slabs, each of which has a unique number. A released cell stays unchanged until the step
+ * ends, so it can still be read during that step.
  */
 export class RecordStore {
   readonly arena = new Arena((cell) => this.#of(cell))
   readonly #slabs: (Slab | undefined)[] = []
   readonly #spare: Slab[] = []
-  /** Free numbers for new slabs. */
+  /** The numbers of slabs that were discarded, which new slabs reuse. */
   readonly #numbers: number[] = []
-  /** Cells that were released in this step. */
+  /** The cells that were released in the current step, and become free when it ends. */
   #gone: number[] = []
   count = 0
-  /** Is told of a bug that has cost a record its content. */
+  /** Called with the exception when a bug has made a record lose its payload. */
   onFailure: (error: unknown) => void = () => {}
 
   get size(): number {
@@ -115,7 +125,7 @@ export class RecordStore {
     return slab
   }
 
-  /** Returns a free cell for a record of this origin. */
+  /** Reserves a cell for a new record of this origin. */
   take(origin: OriginLog): Entry {
     const { slabsWithSpace } = origin
     const slab = slabsWithSpace.length > 0 ? (slabsWithSpace[slabsWithSpace.length - 1] as Slab) : this.#open(origin)
@@ -133,7 +143,7 @@ export class RecordStore {
     return slab
   }
 
-  /** Releases a record. Its cell can be used again from the next step on. */
+  /** Releases the cell of a record. It can be reused from the next step on. */
   release(cell: number): void {
     this.#gone.push(cell)
     this.count--
@@ -170,7 +180,10 @@ export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[
 
 export const isRun = (source: PositionSource | undefined): source is PositionRun => Array.isArray(source)
 
-/** A position, or the run that contains it. */
+/**
+ * What a committed record stores to compute its position: the position itself, or a run that it shares with its
+ * neighbours.
+ */
 export type PositionSource = Position | PositionRun
 
 export interface ChannelRef {
@@ -180,13 +193,14 @@ export interface ChannelRef {
 
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
 
-/** Returns a copy of the content. Subscribers of a long text in the same step share one copy. */
+/** Returns the payload of a record as a string. For a long payload, all callers in the same step get the same copy. */
 const textOf = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.slabs.arena.read(entry.slab, entry.index)
 
 /**
- * A temporary view of a stored record, valid until the current step ends. The record itself lies in a cell of a slab
- * (`RecordStore`). `kept` is true while a ring holds it. Without content, it is kept only for its claim.
+ * A temporary view of a stored record, which is valid until the current step ends. The data lies in one cell of a slab.
+ * `kept` is true while the ring of some channel holds the record. A record without a payload is stored only to
+ * recognize duplicates.
  */
 export class Entry {
   constructor(
@@ -194,7 +208,7 @@ export class Entry {
     readonly index: number,
   ) {}
 
-  /** The number under which the record store finds it again. */
+  /** The number by which `RecordStore.entry` finds this record again in a later step. */
   get cell(): number {
     return this.slab.cellOf(this.index)
   }
@@ -215,7 +229,7 @@ export class Entry {
     return this.slab.times[this.index] ?? 0
   }
 
-  /** When it was accepted, by this node's monotonic clock, in whole milliseconds. */
+  /** When some node accepted this message, in integer milliseconds of this node's monotonic clock. */
   get bornMs(): number {
     return this.slab.bornMs[this.index] ?? 0
   }
@@ -224,7 +238,7 @@ export class Entry {
     this.slab.bornMs[this.index] = Math.floor(ms)
   }
 
-  /** From this time on, nobody receives it. */
+  /** When the message's time to live ends, after which no subscriber receives it. Infinity if it has none. */
   get expiresMs(): number {
     return this.bornMs + (this.ttlMs ?? Number.POSITIVE_INFINITY)
   }
@@ -234,7 +248,10 @@ export class Entry {
     return ttlMs < 0 ? undefined : ttlMs
   }
 
-  /** The memory that it needs, in bytes. It never changes. */
+  /**
+   * The bytes that this record is charged against the retention limit. The value stays the same when its payload is
+   * dropped.
+   */
   get size(): number {
     return this.slab.sizes[this.index] ?? 0
   }
@@ -247,7 +264,9 @@ export class Entry {
     this.slab.kept[this.index] = isKept ? 1 : 0
   }
 
-  /** True for a kept record that the limits for all channels do not evict. See `Retention`. */
+  /**
+   * True if the node-wide limits on age and size must not evict this record, as for presence leases. See `Retention`.
+   */
   get isPinned(): boolean {
     return this.slab.kept[this.index] === 2
   }
@@ -256,7 +275,7 @@ export class Entry {
     this.slab.kept[this.index] = isPinned ? 2 : 1
   }
 
-  /** Its channel once it is committed. Before that, the channel may be gone by now. */
+  /** The channel of this record. Until the record is committed, this may be a channel that has been removed since. */
   get channelRef(): ChannelRef | undefined {
     return this.slab.channelRefs[this.index]
   }
@@ -273,7 +292,7 @@ export class Entry {
     return this.channelRef?.name ?? ''
   }
 
-  /** Set when the record is committed. See `position`. */
+  /** The compact form of the record's position, which is set at its commit. The getter `position` expands it. */
   get positionSource(): PositionSource | undefined {
     return this.slab.positionSources[this.index]
   }
@@ -282,7 +301,7 @@ export class Entry {
     this.slab.positionSources[this.index] = positionSource
   }
 
-  /** The position of the record in the order. Undefined before it is committed. */
+  /** The position of this record in the total order, or undefined while it is not committed. */
   get position(): Position | undefined {
     const { positionSource } = this
     if (!isRun(positionSource)) return positionSource
@@ -295,7 +314,10 @@ export class Entry {
     return this.slab.attributes?.[this.index]
   }
 
-  /** A committed record has its claim only while it is a holder. */
+  /**
+   * The record's idempotency key or producer. After the commit, it is kept only if this record is the one that
+   * remembers it.
+   */
   get claim(): Claim | undefined {
     return this.slab.claims[this.index]
   }
@@ -312,12 +334,15 @@ export class Entry {
     this.slab.held[this.index] = isHolder ? 1 : 0
   }
 
-  /** As in `NewMessage`, and 0 for a record without a producer. */
+  /** The message's sequence number at its producer, or 0 if it has no producer. */
   get number(): number {
     return this.slab.numbers?.[3 * this.index] ?? 0
   }
 
-  /** As in `Terms`. */
+  /**
+   * The lowest sequence number of the producer for which this record vouches: all messages from there up to `number`
+   * are stored.
+   */
   get since(): number {
     return this.slab.numbers?.[3 * this.index + 1] ?? 0
   }
@@ -326,7 +351,10 @@ export class Entry {
     if (this.slab.numbers) this.slab.numbers[3 * this.index + 1] = since
   }
 
-  /** As in `Terms`. */
+  /**
+   * How many of the producer's earlier messages directly precede this record in the order, so that their ids follow
+   * from its id.
+   */
   get run(): number {
     return this.slab.numbers?.[3 * this.index + 2] ?? 0
   }
@@ -335,7 +363,7 @@ export class Entry {
     if (this.slab.numbers) this.slab.numbers[3 * this.index + 2] = run
   }
 
-  /** As in `Terms`. */
+  /** In the first record of a batch, the number of further records in that batch. Otherwise 0. */
   get more(): number {
     return this.slab.mores[this.index] ?? 0
   }
@@ -344,7 +372,7 @@ export class Entry {
     this.slab.mores[this.index] = more
   }
 
-  /** Takes over what another node has decided when it committed this record. */
+  /** Adopts the position and the decision about duplicates from another node that has committed this record. */
   decide(copy: ReplicatedRecord): void {
     this.positionSource = copy.position
     this.claim = copy.claim
@@ -353,7 +381,7 @@ export class Entry {
     if (copy.tail === '') this.strip()
   }
 
-  /** As in `MessageBody`. */
+  /** The part of the message's JSON before the place of its id, which is usually empty. See `MessageBody`. */
   get head(): string {
     const length = this.slab.headLengths[this.index] ?? 0
     return length === 0 ? '' : textOf(this).slice(0, length)
@@ -364,12 +392,12 @@ export class Entry {
     return from === 0 ? textOf(this) : textOf(this).slice(from)
   }
 
-  /** Size of the content in bytes. */
+  /** The size of the payload in bytes, or 0 if it was dropped. */
   get contentBytes(): number {
     return lengthOf(this)
   }
 
-  /** The part of it that is in an arena. */
+  /** The size of the payload if it lies in a region of the arena, and otherwise 0. */
   get heldBytes(): number {
     return (this.slab.regions[this.index] ?? -1) >= 0 ? lengthOf(this) : 0
   }
@@ -379,7 +407,10 @@ export class Entry {
     if (this.slab.attributes) this.slab.attributes[this.index] = undefined
   }
 
-  /** Drops the content, because storing or reading it has thrown. Every node that commits it without content reports a gap. */
+  /**
+   * Drops the payload after an exception in storing or reading it. Each node that commits the record without a payload
+   * reports a gap.
+   */
   fail(error: unknown): void {
     const { slab, index, origin } = this
     this.strip()
@@ -417,8 +448,8 @@ export class Entry {
 }
 
 /**
- * Stores a record in a free cell. Its origin must then keep it (`append`) and release it (`drop`). `channelRef`: its
- * channel, if that exists already.
+ * Stores a record in a free cell. The caller must then `append` it to its origin, which later releases it with `drop`.
+ * `channelRef` is the record's channel, if that exists already.
  */
 export const entryOf = (
   origin: OriginLog,
@@ -457,30 +488,36 @@ export const entryOf = (
 }
 
 /**
- * The records of one node, from 1 to `received`. Old ones are removed one by one. A missing record was committed and
- * evicted, here or on the node that it was copied from.
+ * The log of one origin: its records with sequence numbers from 1 to `received`. Records are removed individually. A
+ * missing record was committed and then evicted, either here or at the node from which the log was copied.
  */
 export class OriginLog {
-  /** Index in the vectors of `OrderedLog`. It changes when origins come or go. */
+  /** The index of this origin in the vectors of `OrderedLog`. It changes when origins are added or removed. */
   slot = 0
   received = 0
   committed = 0
-  /** All channels: records up to here may be evicted, and no channel remembers it. An older cursor hears of a gap. */
+  /**
+   * A low-water mark for all channels: records up to this number may be evicted without their channel remembering it,
+   * so a cursor below it receives a gap.
+   */
   evictedUpTo = 0
-  /** The latest record that a bug has cost its content at this node. */
+  /** The sequence number of the latest record whose payload this node has lost because of a bug. */
   failedSeq = 0
-  /** The origin was forgotten up to here before it returned. A cursor that does not name it has read these records. */
+  /**
+   * If this origin has returned after being forgotten, the sequence number up to which it was forgotten. A cursor that
+   * does not name the origin has read that far.
+   */
   forgotten = 0
-  /** Lamport time of the last record. */
+  /** The Lamport time of this origin's latest record. */
   time = 0
-  /** The record whose id was made last, and that id. See `idOf`. */
+  /** A cache for `idOf`: the sequence number of the record whose id was formatted last, and that id. */
   namedSeq = 0
   name = ''
-  /** When its last record arrived. A dead origin is forgotten some retention times later. */
+  /** When the latest record of this origin arrived. A dead origin is forgotten a few retention times later. */
   touchedMs = 0
   readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
-  /** No record before this one is in a ring. */
+  /** A lower bound for `oldest`: no record with a smaller sequence number is in any channel's ring. */
   #oldest = 1
 
   constructor(
@@ -493,19 +530,24 @@ export class OriginLog {
     return cell === undefined ? undefined : this.slabs.entry(cell)
   }
 
-  /** Returns the first record that is held after `seq`, unless it comes after `last`. */
+  /** Returns the first stored record whose sequence number is above `seq` and at most `last`. */
   next(seq: number, last = this.received): Entry | undefined {
     const cell = this.#cells.after(seq)
     const entry = cell === undefined ? undefined : this.slabs.entry(cell)
     return entry && entry.seq <= last ? entry : undefined
   }
 
-  /** Yields the records that are held after `seq`, up to and including `last`. The caller may drop them meanwhile. */
+  /**
+   * Yields the stored records whose sequence numbers are above `seq` and at most `last`. The caller may drop records
+   * while it iterates.
+   */
   *between(seq: number, last = this.received): Generator<Entry> {
     for (let entry = this.next(seq, last); entry; entry = this.next(entry.seq, last)) yield entry
   }
 
-  /** Returns the end of a range after `seq` that holds at most `count` records, however many are missing between them. */
+  /**
+   * Returns the end of a range of sequence numbers that starts after `seq` and contains at most `count` stored records.
+   */
   limit(seq: number, count: number): number {
     return Math.min(this.received, this.#cells.limit(seq, count))
   }
@@ -517,20 +559,25 @@ export class OriginLog {
     this.touchedMs = entry.bornMs
   }
 
-  /** Moves `received` up to `seq`. The records between were evicted where they came from. */
+  /**
+   * Advances the end of the log to `seq` without records, because the node that it was copied from had evicted them.
+   */
   skip(seq: number, time: number, nowMs: number): void {
     this.received = seq
     this.time = Math.max(this.time, time)
     this.touchedMs = nowMs
   }
 
-  /** The last position before an incomplete batch. Delivered messages belong to complete batches. */
+  /**
+   * The end of this log without an incomplete batch. A batch is committed only when it is complete, so nothing beyond
+   * this was delivered.
+   */
   get whole(): number {
     for (const { seq, more } of this.between(this.committed)) if (seq + more > this.received) return seq - 1
     return this.received
   }
 
-  /** Drops all records that were not committed. */
+  /** Truncates the log to its committed records. */
   cut(): void {
     if (this.received === this.committed) return
     this.time = this.timeAt(this.committed)
@@ -547,12 +594,12 @@ export class OriginLog {
     this.#cells.delete(seq)
   }
 
-  /** A ring holds this record now. Later records may have come first. */
+  /** Notes that a ring now holds this record, so that `oldest` finds it even if later records were kept first. */
   keep(seq: number): void {
     if (seq < this.#oldest) this.#oldest = seq
   }
 
-  /** Returns the oldest record that is in a ring and not pinned. */
+  /** Returns this origin's oldest record that retention may evict: one that is in a ring and not pinned. */
   oldest(): Entry | undefined {
     for (let entry = this.next(this.#oldest - 1, this.committed); entry; entry = this.next(entry.seq, this.committed)) {
       this.#oldest = entry.seq
@@ -561,7 +608,10 @@ export class OriginLog {
     return undefined
   }
 
-  /** Returns the last number that is held with at most this time, or 0 if such records are gone. */
+  /**
+   * Returns the highest sequence number whose record has at most this Lamport time, or 0 if all such records are
+   * evicted.
+   */
   upTo(time: number): number {
     if (this.time <= time) return this.received
     let found = 0
@@ -574,7 +624,10 @@ export class OriginLog {
     return found
   }
 
-  /** Returns the time of a record. If it is gone, the result lies between its time and that of the next one. */
+  /**
+   * Returns the Lamport time of a record. For an evicted record, the result is an upper bound below the time of the
+   * next stored one.
+   */
   timeAt(seq: number): number {
     if (seq >= this.received) return this.time
     const entry = this.at(seq)
@@ -584,16 +637,25 @@ export class OriginLog {
   }
 }
 
-/** V8 copies shorter parts of a text. A longer part keeps the whole text in memory. */
+/**
+ * V8 copies a substring that is shorter than this. A longer substring is a view, which keeps the whole original string
+ * in memory.
+ */
 const pieceLength = 13
 
-/** Returns a copy that does not keep the original text in memory. The text must have no lone surrogate. */
+/**
+ * Returns a copy of a substring that does not keep the original string in memory. The string must have no lone
+ * surrogate.
+ */
 export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
 
 const detachBytes = (text: string): string =>
   text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
 
-/** Returns a message that is valid after the current step. Its content may still be in the buffer of its request. */
+/**
+ * Returns a copy of a message that stays valid after the current step. The original's payload may still lie in the
+ * buffer of its request.
+ */
 export const detachMessage = (message: NewMessage): OwnedMessage => {
   const { head, tail } = message
   return { ...message, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
@@ -601,7 +663,10 @@ export const detachMessage = (message: NewMessage): OwnedMessage => {
 
 const overhead = 200
 
-/** Returns the memory that a record needs: its content, and an estimate for the rest. */
+/**
+ * Returns the bytes that a record is charged against the retention limit: its payload and channel name, plus a fixed
+ * overhead.
+ */
 export const sizeOf = (message: Pick<NewMessage, 'head' | 'tail' | 'channel'>): number =>
   message.head.length + message.tail.length + message.channel.length + overhead
 

@@ -1,25 +1,29 @@
+// The forms that a message takes in the core: as published, as a record in a log, and as a copy for another node.
 import type { NodeId } from './node-id.js'
 
 /**
- * A message without its id: a JSON object with one character per byte (latin1), which is cheaper to keep and write than
- * bytes. Usually `head` is empty and `tail` follows the opening brace. The id and a comma are put before it. If the
- * object had its own `message_id`, or was empty, the id stands between `head` and `tail`. The core never parses the
- * text. A record without `tail` is kept only for its claim.
+ * The JSON object of a message, split where its `message_id` is inserted. The strings have one character per byte
+ * (latin1), which is cheaper to keep and write than a buffer. Usually `head` is empty and `tail` is everything after
+ * the opening brace, so the id becomes the first property. If the object is empty or has a `message_id` of its own, the
+ * id goes between `head` and `tail`. The core never parses this JSON.
  */
 export interface MessageBody {
   readonly head: string
   readonly tail: string
 }
 
-/** What a piece needs of a Buffer. The status page imports these types, and has none of Node.js. */
+/**
+ * The methods of a Buffer that `Piece` needs. The status page imports this file's types, and cannot use those of
+ * Node.js.
+ */
 interface Bytes extends Uint8Array {
   toString(encoding?: 'latin1', from?: number, end?: number): string
   copy(target: Uint8Array, at: number, from: number, end: number): number
 }
 
 /**
- * Content that is still in the buffer where it arrived or is stored, so that it travels from a request to the store and
- * to the peers without becoming a string. It is valid only until the next step, which may overwrite the buffer.
+ * A view of a payload in the buffer where it arrived or is stored. It lets a payload travel from a request to the store
+ * and to the peers without becoming a string. It is valid only until the next step, which may overwrite the buffer.
  */
 export class Piece {
   constructor(
@@ -33,78 +37,104 @@ export class Piece {
   }
 }
 
-/** An idempotency key, or a producer. The numbered messages of one request share one object. See `Claims`. */
+/**
+ * What identifies a message when it is published again: an idempotency key, or the id of its producer. All numbered
+ * messages of a request share one such object. See `Claims`.
+ */
 export interface Claim {
   /** The subject of the publisher's token, or the empty string. Each subject has its own keys and producers. */
   readonly subject: string
   /** The idempotency key, or the id of the producer. */
   readonly key: string
-  /** Present for a key: 31 bits of a hash of the channel and the content. It reveals a key that is used twice. */
+  /**
+   * Present only for an idempotency key: 31 bits of a hash of the channel and the payload. It reveals a key that is
+   * reused for a different message.
+   */
   readonly digest?: number | undefined
-  /** The producer will never repeat a number below this one. */
+  /** The producer has the results of all its sequence numbers below this one, and will never send them again. */
   readonly settled?: number | undefined
-  /** The accepting node had committed all records up to this Lamport time, and none of them held the claim. */
+  /** The Lamport time up to which the accepting node had committed all records, none of which carried this claim. */
   readonly seen?: number | undefined
-  /** How long the record holds the claim, in milliseconds. */
+  /** For how many milliseconds after its publish this record makes a later one with the same claim a duplicate. */
   readonly holdMs?: number | undefined
 }
 
-/** A new message. The API has checked its names, and that its content is one JSON object. */
+/**
+ * A message that a client has published. The front end has checked its names, and that its payload is one JSON object.
+ */
 export interface NewMessage {
   readonly database: string
-  /** One name, or several: see `joinNames`. */
+  /** The name of the channel, or several names that `joinNames` has joined into one string. */
   readonly channel: string
-  /** As in `MessageBody`. */
+  /** The JSON before the place of the message id, and in `tail` the JSON after it. See `MessageBody`. */
   readonly head: string
   readonly tail: string | Piece
   /** Lets the cluster recognize the message if it is published again. */
   readonly claim?: Claim
-  /** Its number among the messages of the producer that `claim` names. */
+  /** The sequence number of this message among those of the producer that `claim` names. */
   readonly number?: number
-  /** Further members of the JSON object that subscribers receive, each after a comma. The core never reads them. */
+  /**
+   * JSON properties that subscribers receive beside the message, such as `traceparent`, each preceded by a comma. The
+   * core never reads them.
+   */
   readonly attributes?: string
-  /** Nobody receives the message when it is older. Its loss is no gap. */
+  /** The time to live in milliseconds. An expired message is skipped, and no gap is reported. */
   readonly ttlMs?: number
 }
 
-/** A message that is valid after the current step. */
+/** A message whose payload is a string of its own, so that it stays valid after the current step. */
 export interface OwnedMessage extends NewMessage {
   readonly tail: string
 }
 
-/** What the accepting node adds to a record. */
+/** Bookkeeping that nodes add to a message when it becomes a record. */
 export interface Terms {
-  /** In a copy of a holder: all messages of its producer from this number up to its own are stored. */
+  /**
+   * Set when a record that remembers a producer is copied: all of that producer's messages from this sequence number up
+   * to the record's own are stored.
+   */
   readonly since?: number
-  /** In a copy of a holder: this many of those messages directly precede it in the order, so their ids follow from its own. */
+  /**
+   * Set together with `since`: this many of the producer's messages directly precede the record in the order, so their
+   * ids can be computed from its id.
+   */
   readonly run?: number
-  /** In the first record of a batch: the number of records that follow. */
+  /** Set in the first record of a batch: how many further records belong to that batch. */
   readonly more?: number
 }
 
-/** An accepted message with its number in the log of its node, and its Lamport time. */
+/**
+ * An accepted message with its sequence number in its origin's log and its Lamport time. Its payload may be valid only
+ * during the current step.
+ */
 export interface BorrowedRecord extends NewMessage, Terms {
   readonly seq: number
   readonly time: number
 }
 
-/** A record that is valid after the current step. */
+/** A record whose payload is a string of its own, so that it stays valid after the current step. */
 export interface Record extends BorrowedRecord {
   readonly tail: string
 }
 
-/** A position in the order: for each origin, the number of its last record before it. Ids are ascending. */
+/**
+ * A position in the total order, as a version vector: for each origin, the sequence number of its last record up to
+ * that point. The origins ascend by id.
+ */
 export interface Position {
-  /** Lamport time of the latest record at or before the position. */
+  /** The Lamport time of the latest record at or before this position. */
   readonly time: number
   readonly origins: readonly NodeId[]
   readonly seqs: readonly number[]
 }
 
-/** A value that gets its fields one by one. Optional fields are faster to add than to spread. */
+/**
+ * Makes the properties of a type writable, for code that adds optional properties one by one because that is faster
+ * than a spread.
+ */
 export type Unfinished<T> = { -readonly [Name in keyof T]: T[Name] }
 
-/** A record for a node that missed it, with its age. It has a position if the sender has committed it. */
+/** A record as it is copied to a node that lacks it, with its age. It has a position if the sender has committed it. */
 export interface ReplicatedRecord extends Record {
   readonly ageMs: number
   readonly position?: Position

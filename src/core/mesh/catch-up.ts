@@ -1,3 +1,8 @@
+// Fetches the records that this node lacks from other nodes, so that it can take part in a new view.
+//
+// `MeshLog` calls `ahead` outside of view changes, to copy the bulk of the records while the members keep working.
+// `ViewChange` calls `target` during a view change, to copy the rest. Fetched records wait in `Staging` and enter the
+// log only when the whole target is here (rule R6), so a log never holds a message without the ones before it.
 import type { NodeId } from '../log/node-id.js'
 import {
   type FetchRequest,
@@ -11,16 +16,23 @@ import type { MemberContext } from './cluster-log.js'
 import type { Member } from './failure-detector.js'
 import type { HeldFloors } from './state-transfer.js'
 
-/** What a view change decided about one log, as seen by this node. */
+/** What a view change has decided about the log of one origin, from the point of view of this node. */
 export interface Decision {
   readonly id: NodeId
-  /** All members will hold the log up to here. */
+  /** The sequence number up to which every member must hold this log before the view begins. */
   readonly to: number
+  /** A member that holds the log up to `to`, and can send its records. */
   readonly holder: NodeId
-  /** Some member has committed the log up to here, so ids and keys are decided. */
+  /**
+   * The highest sequence number that any member has committed. Up to there, message ids and duplicates are already
+   * decided.
+   */
   readonly decided: number
   readonly decider: NodeId
-  /** True if the decider was in this node's old view. The same records then give the same order, without a request. */
+  /**
+   * True if the member that committed furthest was in this node's previous view. This node then arrives at the same
+   * order from its own records, and need not fetch their positions.
+   */
   readonly ours: boolean
 }
 
@@ -34,22 +46,31 @@ export const decisionsOf = (sync: Sync, view: ViewId): Decision[] => {
   })
 }
 
-/** A request is repeated if it brings nothing for this long. */
+/** A request for records is sent again if no response has arrived for this long. */
 const patienceMs = 300
 
-/** Fetches missing records: before a view change from nodes of other views, and during it up to the target. */
+/** Fetches missing records: before a view change from nodes of other views, and during it up to the agreed target. */
 export class CatchUp {
-  /** Floors of records that are in the log and not yet committed. Nodes that copy from this one need them. */
+  /**
+   * Eviction marks (floors) that came with fetched records, and take effect when those are committed. Until then, they
+   * are passed on to nodes that copy from this one.
+   */
   readonly held: HeldFloors[] = []
   readonly #mesh: MemberContext
   #askedMs = Number.NEGATIVE_INFINITY
   #asked: NodeId | undefined
   #targetMs = Number.NEGATIVE_INFINITY
-  /** Number of open requests for each node. Responses without a request are ignored. */
+  /** The number of unanswered requests to each node. A response from any other node is ignored. */
   readonly #expected = new Map<NodeId, number>()
-  /** Nodes that know all that this one has copied. It matters while this node joins. */
+  /**
+   * The nodes that were in the view of every sender so far, and so have committed all that this joining node has
+   * copied.
+   */
   #committedBy: readonly NodeId[] | undefined
-  /** True once this node has held all messages of a view. Others may have counted it as a copy since then. */
+  /**
+   * True once this node has held the whole target of a view. The members may have counted it as a replica since then,
+   * so it must never drop its copies.
+   */
   #heldTarget = false
 
   constructor(mesh: MemberContext) {
@@ -57,16 +78,19 @@ export class CatchUp {
   }
 
   /**
-   * A change to a view with these members begins. Late responses to earlier requests no longer count, because their
-   * senders may take no part.
+   * Called when a change to a view with these members begins. Responses to earlier requests are ignored from now on,
+   * because their senders may not be among the members.
    */
   begin(members: readonly NodeId[]): void {
     this.#expected.clear()
-    // A node that is alone for now goes on copying.
+    // A joining node that proposes a view of only itself keeps its copies, and goes on fetching.
     if (members.length > 1) this.dropOrphans(members)
   }
 
-  /** Applies the floors to records that are committed by now. Later records may still arrive (I7). */
+  /**
+   * Applies the fetched eviction marks, but only up to the committed records, because later records may still arrive
+   * (invariant I7).
+   */
   applyFloors(): void {
     for (const { origin, floors, lost } of this.held.splice(0)) {
       const { committed } = origin
@@ -75,7 +99,10 @@ export class CatchUp {
     }
   }
 
-  /** Nodes outside the view can leave only the start of a batch behind, and no node has the rest. */
+  /**
+   * Drops the uncommitted records of origins outside the new view. Such records can only be the start of a batch whose
+   * rest no member holds.
+   */
   dropUncommitted(members: readonly NodeId[]): void {
     const { orderedLog, staging } = this.#mesh
     for (const origin of orderedLog.origins) {
@@ -89,12 +116,15 @@ export class CatchUp {
     return this.#mesh.staging.reach(id, this.#mesh.tombstones.held(id))
   }
 
-  /** Copies records of other views ahead, from one node at a time, so the view change has little left to copy. */
+  /**
+   * Copies records from nodes of other views in advance, one node at a time, so that the view change has little left to
+   * copy.
+   */
   ahead(): void {
     const { staging, members, options, viewChange, isCaughtUp, now } = this.#mesh
     if (now.ms - this.#askedMs < patienceMs || staging.bytes > options.retentionBytes) return
     const outsiders = members.reachable(now.ms).filter((peer) => !sameView(peer.state.view, viewChange.view.id))
-    // Another node that joins has only a part.
+    // A joining node copies only from ready nodes, because another joining node holds only a part of the records.
     const sources = outsiders.filter((peer) => isCaughtUp || peer.state.ready)
     const best = sources.map((peer) => ({ peer, wants: this.#wants(peer) })).filter(({ wants }) => wants.length > 0)
     best.sort((a, b) => Number(b.peer.state.ready) - Number(a.peer.state.ready))
@@ -112,7 +142,10 @@ export class CatchUp {
     })
   }
 
-  /** Takes a response. Returns true if it ends the request, so the next one can be sent. */
+  /**
+   * Stages the records of a response. Returns true if this frame ends the response, so that the next request can be
+   * sent.
+   */
   take(from: NodeId, copies: FetchResponse): boolean {
     const { staging, tombstones, members, self, now } = this.#mesh
     if (!this.#expected.has(from)) return false
@@ -126,7 +159,10 @@ export class CatchUp {
     return copies.last
   }
 
-  /** For records that are held and not committed: adopts the positions that another node gave them. */
+  /**
+   * For records that this node holds but has not committed, adopts the positions that the sender gave them at its
+   * commit.
+   */
   #settle({ origin: id, after, to, records, floors, lost }: FetchResponse): void {
     const origin = this.#mesh.orderedLog.get(id)
     if (!origin || Math.max(after, origin.committed) >= origin.received) return
@@ -141,14 +177,18 @@ export class CatchUp {
     this.held.push({ origin, floors: floors.filter(({ seq }) => seq > origin.committed), lost: Math.min(lost, end) })
   }
 
-  /** Moves the target into the log if all of it is here. Otherwise requests the rest. */
+  /**
+   * Moves the target of a view into the log and returns true, if all of it is here. Otherwise requests the missing
+   * records.
+   */
   target(sync: Sync, decisions: readonly Decision[]): boolean {
     const { orderedLog, lamport, staging, tombstones, now } = this.#mesh
     for (const [id] of sync.target) tombstones.revive(id, now.ms)
     const wants = this.#missing(decisions)
     if (wants.size === 0) {
       this.held.push(...staging.commit(orderedLog, sync.target, now.ms))
-      // This node holds these records now, and may soon be the last one. So they count even if this view never begins.
+      // This node may soon be the last one that holds these records. So its Lamport clock must pass them even if this
+      // view is never installed.
       lamport.witness(sync.time)
       this.#heldTarget ||= sync.members.length > 1 && sync.target.some(([, seq]) => seq > 0)
       return true
@@ -158,12 +198,16 @@ export class CatchUp {
       this.#targetMs = now.ms
       this.#expected.clear()
     }
-    // Send one request at a time to each node. If each response led to requests to all, they would double each round.
+    // Keep at most one request open at each node. If every response triggered requests to all nodes, their number would
+    // double in each round.
     for (const [peer, list] of wants) if (!this.#expected.has(peer)) this.#ask(peer, list)
     return false
   }
 
-  /** Decided records come from the node that committed them, all others from any node that holds them. */
+  /**
+   * Lists the missing ranges by the node to ask. Committed records must come from the node that committed them, since
+   * only it has their positions.
+   */
   #missing(decisions: readonly Decision[]): Map<NodeId, FetchRequest['wants'][number][]> {
     const wants = new Map<NodeId, FetchRequest['wants'][number][]>()
     for (const decision of decisions) {
@@ -179,8 +223,8 @@ export class CatchUp {
   }
 
   /**
-   * Moves what another node has sent ahead into the log. Returns decisions for it: all members of that node's view have
-   * committed it.
+   * Moves the records that were fetched in advance into the log. Returns them as decided, because all members of their
+   * sender's view have committed them.
    */
   adopt(): readonly Decision[] {
     const { orderedLog, staging, lamport, self, now } = this.#mesh
@@ -191,8 +235,8 @@ export class CatchUp {
   }
 
   /**
-   * Drops what this node has copied while it joins, if none of these members has committed it. A part is no use without
-   * the rest: a batch could be incomplete, or an answer without its question.
+   * Drops everything that this joining node has copied, if none of these members has committed it. A partial copy is
+   * unsafe on its own: it may hold half a batch, or a reply without the message that caused it.
    */
   dropOrphans(members: readonly NodeId[]): void {
     const { staging, isCaughtUp } = this.#mesh
@@ -205,7 +249,10 @@ export class CatchUp {
     this.held.length = 0
   }
 
-  /** Returns how far this log is ready for the view. Records that others have committed must have their positions. */
+  /**
+   * Returns the sequence number up to which this log is ready for the new view. A record that another view has
+   * committed counts only if its position is known here.
+   */
   #settled({ id, decided, ours }: Decision): number {
     const { orderedLog, staging } = this.#mesh
     const origin = orderedLog.get(id)
@@ -228,7 +275,7 @@ export class CatchUp {
   }
 }
 
-/** Returns how far each log is held, with records that are fetched and not yet in the log. */
+/** Returns how far this node holds the log of each origin, including fetched records that are still staged. */
 export const reachOf = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
   const ids = new Set([...orderedLog.ids, ...staging.ids()])
   return [...ids].map((id) => [id, staging.reach(id, orderedLog.received(id))])

@@ -1,3 +1,7 @@
+// The part of a replicated log that members and observers have in common.
+//
+// `MeshLog` and `ObserverLog` extend `ClusterLog`. It owns the one message store of the node, serves polls from it, and
+// lets observers follow it. Because both kinds of node use this same code, a cursor means the same at each of them.
 import { MessageStore } from '../channels/message-store.js'
 import { UnknownOrigins } from '../channels/read-position.js'
 import type { LogContext } from '../engine.js'
@@ -28,18 +32,21 @@ import type { Quorum } from './quorum.js'
 import type { Staging } from './state-transfer.js'
 import { Tombstones } from './tombstones.js'
 
-/** How long a slow node may take to learn of a new one, besides the time to notice a silent node. */
+/** The time that a slow node may need to learn of a new node, in addition to the time for noticing a silent one. */
 const newsMs = 2000
 
-/** What members and observers have in common: one store has all messages of the cluster, and observers may follow. */
+/**
+ * The base class of members and observers: one store holds all messages of the cluster, and further observers may
+ * follow it.
+ */
 export abstract class ClusterLog {
   draining = false
   info = noInfo
-  /** True while this node has all messages that it should have. */
+  /** True once this node has copied all messages of its cluster, or has founded the cluster. */
   isCaughtUp = false
-  /** Why this node serves no clients although it is caught up. */
+  /** Why this node refuses clients although it is caught up, for instance because it reaches too few members. */
   #hindrance: Refusal | undefined
-  /** The time of the current step. */
+  /** The monotonic and wall-clock time of the step that is running. */
   now: Now
   readonly self: NodeId
   readonly options: CoreOptions
@@ -52,7 +59,7 @@ export abstract class ClusterLog {
   readonly followers: Followers
   readonly #unknownOrigins: UnknownOrigins
 
-  /** `silenceMs`: how long a silent node may go unnoticed. */
+  /** `silenceMs` is how long the failure of a node may go unnoticed here. */
   constructor({ self, options, random, now, results, usage, onPresence }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
@@ -77,36 +84,39 @@ export abstract class ClusterLog {
     this.followers = new Followers(this)
   }
 
-  /** Why polls and publishes are refused while this node is not caught up. */
+  /** The refusal that polls and publishes get while this node is still copying messages. */
   abstract readonly notCaughtUp: Refusal
-  /** When the view began, by the earliest clock of all nodes. */
+  /** When the current view began, by the earliest clock of all nodes. */
   abstract readonly viewSinceMs: number
-  /** The latest time that any node's clock shows. */
+  /** The latest time that the clock of any known node shows. */
   abstract readonly latestMs: number
-  /** What observers learn of the clocks. */
+  /** The clocks that this node reports to the observers that follow it. */
   abstract readonly clockTimes: SourceClocks
   abstract readonly viewMembers: readonly KnownMember[]
-  /** Observers that do not follow this node, as far as other nodes have reported them. */
+  /** The observers that follow other nodes, as far as those nodes have reported them. */
   protected abstract readonly reportedObservers: readonly ObserverState[]
-  /** This node knows all members that there were at this time. */
+  /** The latest time, by the monotonic clock, at which this node is sure to have known all members of the cluster. */
   abstract readonly currentMs: number
-  /** See `Pong`. */
+  /** How far this node lags behind the members. This and `rank` are reported to observers in `Pong`. */
   abstract readonly behindMs: number
   abstract readonly rank: number
-  /** Returns the last sign of life of a member. */
+  /** Returns the latest sign of life of a member, which this node passes on to its observers. */
   abstract pulse(): Pulse
-  /** Returns how long ago a node accepted this message, by the clock of the cluster. */
+  /** Returns how many milliseconds ago some node accepted this message, by the cluster's clock. */
   abstract ageMs(entry: Entry): number
-  /** Takes a publish that an observer has passed on. */
+  /** Takes a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 
-  /** Why this node takes no requests. */
+  /** Why this node refuses requests, or undefined if it serves them. */
   get refusal(): Refusal | undefined {
     if (this.draining) return stopping
     return this.#hindrance ?? (this.isCaughtUp ? undefined : this.notCaughtUp)
   }
 
-  /** Stops serving clients for this reason, or goes on. Subscribers get their cursor, and continue at another node. */
+  /**
+   * Stops serving clients for the given reason, or resumes if there is none. Waiting subscribers get their cursor, so
+   * that they can continue at another node.
+   */
   hinder(refusal: Refusal | undefined): void {
     const wasServing = this.serves
     this.#hindrance = refusal
@@ -116,7 +126,7 @@ export abstract class ClusterLog {
     this.results.report('not_ready', { reason: refusal.reason })
   }
 
-  /** Drops all that this node has copied, as if it had just started. */
+  /** Drops every record that this node has copied from others, as if it had just started. */
   clear(): void {
     const { orderedLog, tombstones, store, self } = this
     for (const origin of orderedLog.origins) {
@@ -162,7 +172,7 @@ export abstract class ClusterLog {
     this.store.subscribers.refreshCursors(subscribers)
   }
 
-  /** Observers look for another source. Publishes under way are finished, and polls wait only for messages. */
+  /** Tells the observers to look for another source, because this node is stopping. Nothing else waits on the log. */
   drain(): void {
     this.followers.restart()
   }
@@ -171,20 +181,23 @@ export abstract class ClusterLog {
     return auditOrigins(this.orderedLog)
   }
 
-  /** The observers behind this node, without its workers. Workers are observers with the URL of this node. */
+  /** The observers that follow this node, except for its own workers, which are observers with this node's URL. */
   get otherObservers(): readonly ObserverState[] {
     return this.followers.known.filter(({ url }) => url !== this.options.url)
   }
 
-  /** All observers of the cluster. One that has just changed its source is reported twice, and the newer report counts. */
+  /**
+   * All observers of the cluster. An observer that has just changed its source is reported twice, and the newer report
+   * wins.
+   */
   get allObservers(): readonly ObserverState[] {
     return [...new Map([...this.reportedObservers, ...this.otherObservers].map((each) => [each.id, each])).values()]
   }
 }
 
-/** What the parts of a member share. `MeshLog` implements it. */
+/** What the parts of a member, such as gossip and replication, may use of each other. `MeshLog` implements it. */
 export interface MemberContext extends ClusterLog {
-  /** The log of this node. */
+  /** The log of the records that this node itself has accepted. */
   readonly origin: OriginLog
   readonly lamport: Lamport
   readonly members: FailureDetector

@@ -1,45 +1,64 @@
+// Decides from heartbeats which nodes are alive, and by which route each of them can be reached.
+//
+// `Gossip` feeds the detector with the states that nodes report. `ViewChange` asks it which nodes should form the next
+// view, and `MeshLog` asks it whether a message must be relayed through a neighbour. Like every failure detector, it
+// can be wrong (Chandra and Toueg, 1996). That can delay messages but never reorder or lose them, because only an
+// agreed view excludes a member (rules R6 and R9).
 import type { NodeId } from '../log/node-id.js'
 import { type CoreOptions, shownMs } from '../options.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 
-/** What this node knows about another one. */
+/**
+ * What this node knows about one incarnation of another node. A restart creates a new incarnation with the same name.
+ */
 export class Member {
   linked = false
-  /** When our own link last brought a message. */
+  /** When a message last arrived on this node's direct link to the peer. */
   heardMs = Number.NEGATIVE_INFINITY
-  /** Refused connection attempts since the last sign of life. */
+  /** The number of connection attempts that the peer's address has refused since its last heartbeat. */
   refusals = 0
-  /** When it last may have served clients in another view. */
+  /**
+   * The last time at which the peer was ready but outside this node's view, and so may have served clients separately.
+   */
   otherViewMs = Number.NEGATIVE_INFINITY
-  /** True if another node hears it over its own link. Refused connections then do not prove that it is dead. */
+  /** True if a neighbour still hears the peer. Refused connections then do not prove that its process has ended. */
   heardByOthers = false
-  /** When our own link was last silent for too long. */
+  /** The last time at which the direct link had been silent for half of the suspect timeout. */
   quietMs = Number.NEGATIVE_INFINITY
-  /** When it last used a neighbour although we hear it directly. It does not hear us. */
+  /**
+   * When the peer last sent a message through a neighbour although its direct messages arrive here. That means that the
+   * link is broken in the other direction.
+   */
   detouredMs = Number.NEGATIVE_INFINITY
-  /** The neighbour that relays our messages. Undefined if they go directly. */
+  /** The neighbour that currently relays messages to this peer, or undefined if they go over the direct link. */
   neighbour: NodeId | undefined
-  /** True if the node was restarted. This life is dead, whatever others report. */
+  /**
+   * True if a newer incarnation has this node's name. This incarnation then counts as dead, whatever gossip says about
+   * it.
+   */
   superseded = false
-  /** True if an operator has removed it. A sign of life undoes that. */
+  /** True if an operator has removed the peer with `carillon remove`. A newer heartbeat from the peer undoes that. */
   isRemoved = false
-  /** What the log and the dialer were last told of it, so that each change is reported once. */
+  /** The state that was last written to the log and told to the dialer, so that each change is reported only once. */
   reported: 'alive' | 'lost' | 'forgotten' = 'alive'
-  /** True if its state was not passed on yet. */
+  /** True until `learn` has returned this peer as newly discovered. */
   isNew = true
-  /** It joins no view before this time. */
+  /** The peer has stalled or ignored a proposal, and is left out of every view until this time. */
   excludedUntilMs = 0
   excludedMs = 0
-  /** It has rejected one of our views, so it is not asked again before this time. */
+  /** The peer has rejected a proposal of this node, and is not asked again until this time. */
   busyUntilMs = 0
   busyMs = 0
-  /** How far its wall clock is ahead of ours. Unknown until it reports its clock over its own link. */
+  /**
+   * How far the peer's wall clock is ahead of this node's. Undefined until the peer has reported its clock over a
+   * direct link.
+   */
   wallAheadMs: number | undefined
   readonly hears: Set<NodeId>
 
   constructor(
     public state: MemberState,
-    /** When its heartbeat counter last rose. */
+    /** When this node last learned of a newer heartbeat of the peer, directly or by gossip. */
     public aliveMs: number,
   ) {
     this.hears = new Set(state.hears)
@@ -49,7 +68,9 @@ export class Member {
     return this.state.id
   }
 
-  /** Takes a state. Returns false if it is not newer. */
+  /**
+   * Replaces the peer's state by a newer one. Returns false if the heartbeat counter of the given state is not higher.
+   */
   update(state: MemberState, nowMs: number): boolean {
     if (state.counter <= this.state.counter) return false
     this.state = state
@@ -62,17 +83,20 @@ export class Member {
     return true
   }
 
-  /** True if its process has ended: nothing listens at its address, and no other node hears it. */
+  /** True if the peer's process has ended: its address has refused two connections, and no other node hears it. */
   get refused(): boolean {
     return this.refusals >= 2 && !this.heardByOthers
   }
 
-  /** True if it may be asked to join a view. */
+  /** True if the peer may be included in a proposal, because it is neither excluded nor has recently rejected one. */
   mayJoin(nowMs: number): boolean {
     return nowMs >= this.excludedUntilMs && nowMs >= this.busyUntilMs
   }
 
-  /** It has joined a view with us. Forget why it was excluded, or the next view would exclude it again. */
+  /**
+   * Called when the peer has installed a view with this node. Ends its exclusion, or the next view would leave it out
+   * again.
+   */
   settled(): void {
     this.busyMs = 0
     this.busyUntilMs = 0
@@ -90,20 +114,25 @@ export class Member {
   }
 }
 
-/** The state of a node that has been silent for this many suspicion times is not passed on. */
+/** Gossip stops passing on the state of a node that has been silent for this many suspect timeouts. */
 const gossipLives = 3
-/** If room is needed, nodes are forgotten that were silent and unlinked for this long. */
+/**
+ * When the table of peers is full, a peer without a link that has been silent for this long makes room for a new one.
+ */
 const forgetMs = 60_000
 
-/**
- * Decides which nodes are alive, which hear each other, and the route to each: its own link, or one neighbour. The
- * order depends only on views, so a wrong decision cannot break it (R6, R9).
- */
+/** The table of all known peers, with their liveness and their routes: over a direct link, or through one neighbour. */
 export class FailureDetector {
   readonly #peers = new Map<NodeId, Member>()
-  /** A link may be up before its first heartbeat. */
+  /**
+   * The ids of all linked peers. This is separate from the table of peers, because a link is up before its first
+   * heartbeat arrives.
+   */
   readonly #links = new Set<NodeId>()
-  /** Removed nodes that this node has never heard of. The roster of `--min-members` may still list them. */
+  /**
+   * Nodes that an operator has removed, but that this node has never heard of. The roster of `--min-members` may still
+   * list them.
+   */
   readonly #removedUnknown = new Set<NodeId>()
 
   constructor(
@@ -111,30 +140,33 @@ export class FailureDetector {
     readonly options: CoreOptions,
   ) {}
 
-  /** False if the node is unknown, has restarted, or shows no life. */
+  /** False if the peer is unknown, has been replaced by a restart, or shows no sign of life. */
   isAlive(peer: Member | undefined, nowMs: number): boolean {
     return peer !== undefined && !peer.superseded && this.showsLife(peer, nowMs)
   }
 
-  /** False if the node leaves, refuses connections, or has been silent for `silenceMs`. */
+  /** False if the peer has announced that it stops, refuses connections, or has been silent for `silenceMs`. */
   showsLife(peer: Member, nowMs: number, silenceMs = this.options.suspectMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
-  /** True if this incarnation will not return: it has left, was removed, or has been silent for `goneMs`. */
+  /** True if this incarnation will not return: it has left, was removed, or has been silent for `--gone-timeout`. */
   isGone(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
     if (!peer) return this.#removedUnknown.has(id)
     return peer.state.leaving || this.isForgotten(peer, nowMs)
   }
 
-  /** True if the status no longer shows this node. Its entry stays, so that old gossip cannot bring it back. */
+  /**
+   * True if the cluster's status no longer lists this peer. Its entry stays in the table, so that old gossip cannot
+   * bring it back.
+   */
   isForgotten(peer: Member, nowMs: number): boolean {
     const isOver = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
     return peer.isRemoved || (isOver && !this.showsLife(peer, nowMs))
   }
 
-  /** Applies the removals that an operator has asked for at any node. A node that shows life is not removed. */
+  /** Marks the peers that an operator has removed at any node. A peer that is still alive is not removed. */
   remove(ids: readonly NodeId[], nowMs: number): void {
     for (const id of ids) {
       const peer = this.#peers.get(id)
@@ -151,7 +183,7 @@ export class FailureDetector {
     return this.#peers.values()
   }
 
-  /** Returns all nodes with a link to this one. */
+  /** The ids of all peers that have an open link to this node. */
   get links(): readonly NodeId[] {
     return [...this.#links]
   }
@@ -169,7 +201,9 @@ export class FailureDetector {
     this.#countHearers()
   }
 
-  /** Nothing listens at the last address of this peer. */
+  /**
+   * Records that a connection to the peer's last known address was refused, which suggests that its process has ended.
+   */
   refused(id: NodeId): void {
     const peer = this.#peers.get(id)
     if (!peer) return
@@ -177,7 +211,7 @@ export class FailureDetector {
     this.#countHearers()
   }
 
-  /** Among the peers whose address refuses connections, notes those that a neighbour still hears. */
+  /** For each peer whose address refuses connections, notes whether a linked neighbour still reports hearing it. */
   #countHearers(): void {
     for (const peer of this.#peers.values())
       if (peer.refusals > 0)
@@ -191,16 +225,21 @@ export class FailureDetector {
     if (peer) peer.heardMs = nowMs
   }
 
-  /** This node was paused, so the silence of the others does not count. */
+  /**
+   * Restarts the timeouts of all peers after this process was paused, because it could not have heard them meanwhile.
+   */
   resetTimers(nowMs: number): void {
     for (const peer of this.#peers.values()) {
-      // A node that was already missing before the pause must not look alive again.
+      // A peer that had already failed before the pause must not look alive again.
       if (peer.reported === 'alive' && !peer.state.leaving) peer.aliveMs = nowMs
       if (peer.linked) peer.heardMs = nowMs
     }
   }
 
-  /** Returns the nodes that are new or known again, and those that were replaced by a restart. */
+  /**
+   * Merges the states in a heartbeat into the table. Returns the peers to dial (`fresh`), and those that a restart has
+   * replaced.
+   */
   learn(heartbeat: Heartbeat, nowMs: number) {
     for (const state of heartbeat.states) {
       if (state.id === this.self) continue
@@ -218,7 +257,10 @@ export class FailureDetector {
     this.#peers.set(peer.id, peer)
   }
 
-  /** R1: if a name has several lives, the one counts that shows signs of life, is ready, and is the youngest. */
+  /**
+   * Several incarnations may share a name. This picks the one that counts, and marks the others as superseded. It
+   * prefers a live incarnation, then a ready one, then the newest.
+   */
   #judgeNames(nowMs: number) {
     const holders = new Map<string, Member>()
     for (const peer of this.#peers.values()) {
@@ -228,7 +270,8 @@ export class FailureDetector {
     const fresh: Member[] = []
     const replaced: Member[] = []
     for (const peer of this.#peers.values()) {
-      // A node with the name of this one is never its peer: one of the two stops.
+      // An incarnation with this node's own name is never a peer: either it is a former self, or one of the two nodes
+      // must stop.
       const superseded = peer.state.name === this.options.name || holders.get(peer.state.name) !== peer
       if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
       else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
@@ -239,13 +282,14 @@ export class FailureDetector {
   }
 
   /**
-   * Ids rise with the wall clock. After that was set back, a restarted node looks older than its former life. So only
-   * living ones count.
+   * True if `a` rather than `b` should hold their common name. Liveness comes before age, because ids follow the wall
+   * clock: after that clock was set back, a restarted node looks older than its former incarnation.
    */
   #outranks(a: Member, b: Member, nowMs: number): boolean {
     const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
     if (aLives !== bLives) return aLives === true
-    // Of two dead incarnations, the one that crashed still claims to be ready. The one that held the name last keeps it.
+    // Between two dead incarnations, readiness says nothing, since a crashed one still claims to be ready. The current
+    // holder keeps the name.
     if (!aLives && a.superseded !== b.superseded) return b.superseded
     return aLives && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
@@ -264,7 +308,7 @@ export class FailureDetector {
     return [...this.#peers.values()].filter((peer) => this.isAlive(peer, nowMs))
   }
 
-  /** Returns the states that are worth passing on. */
+  /** Returns the states of the peers that were alive recently, which this node passes on in its heartbeats. */
   gossip(nowMs: number): MemberState[] {
     const recentMs = nowMs - gossipLives * this.options.suspectMs
     return [...this.#peers.values()]
@@ -272,7 +316,7 @@ export class FailureDetector {
       .map((peer) => peer.state)
   }
 
-  /** Returns the nodes that this node hears over its own links. */
+  /** Returns the peers from which a message has arrived on a direct link within the suspect timeout. */
   heard(nowMs: number): NodeId[] {
     return [...this.#peers.values()].filter((peer) => this.#hears(peer, nowMs)).map((peer) => peer.id)
   }
@@ -281,12 +325,15 @@ export class FailureDetector {
     return peer.linked && nowMs - peer.heardMs < this.options.suspectMs
   }
 
-  /** A link counts only if both ends hear each other. Otherwise confirmations may never come back. */
+  /**
+   * True if the direct link to the peer works in both directions. Over a one-way link, confirmations would never come
+   * back.
+   */
   direct(peer: Member, nowMs: number): boolean {
     return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears.has(this.self)
   }
 
-  /** Returns a neighbour with links to both nodes, preferably one that was heard just now. */
+  /** Returns a neighbour that can relay between this node and the peer, preferably one that was heard recently. */
   via(peer: Member, nowMs: number): Member | undefined {
     if (!this.isAlive(peer, nowMs)) return undefined
     let quiet: Member | undefined
@@ -299,14 +346,15 @@ export class FailureDetector {
     return quiet
   }
 
-  /** True if our own link has been silent for half of the suspicion time. */
+  /** True if the direct link to the peer has been silent for half of the suspect timeout. */
   #isQuiet(peer: Member, nowMs: number): boolean {
     return nowMs - peer.heardMs > this.options.suspectMs / 2
   }
 
   /**
-   * Returns the neighbour through which to reach this peer. Undefined if our own link works. A link counts as broken
-   * before its peer becomes suspect. Otherwise a broken link looks like a slow member, and splits the cluster.
+   * Returns the neighbour through which messages to this peer should go, or undefined if the direct link works. The
+   * route changes before the peer becomes suspect. Otherwise one broken link would look like a failed member, and split
+   * the cluster.
    */
   neighbourFor(peer: Member, nowMs: number): Member | undefined {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
@@ -317,16 +365,20 @@ export class FailureDetector {
     return other && !this.#isQuiet(other, nowMs) ? other : undefined
   }
 
-  /** A message came from this peer, directly or through a neighbour. The peer answers on the route that it hears. */
+  /**
+   * Records whether a message from the peer came directly or through a neighbour. A detour shows that the peer does not
+   * hear this node on the direct link.
+   */
   noteRoute(id: NodeId, direct: boolean, nowMs: number): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
-    // If this node does not hear the peer either, the peer only answers our own detour.
+    // If this node has recently used a detour itself, the peer's detour is only the reply to that, and says nothing
+    // about the link.
     else if (nowMs - peer.quietMs > 2 * this.options.suspectMs && !this.#isQuiet(peer, nowMs)) peer.detouredMs = nowMs
   }
 
-  /** Returns the members whose route has changed since the last call. */
+  /** Returns those of the given members whose route has changed since the last call. */
   rerouted(ids: readonly NodeId[], nowMs: number): NodeId[] {
     return ids.filter((id) => {
       const peer = this.#peers.get(id)
@@ -338,7 +390,10 @@ export class FailureDetector {
     })
   }
 
-  /** Notes which nodes may serve clients in another view. */
+  /**
+   * Records the current time for every ready peer outside this view, because such a peer may be serving clients in a
+   * view of its own.
+   */
   noteOtherViews(view: readonly NodeId[], nowMs: number): void {
     for (const peer of this.#peers.values()) {
       const { state, superseded, refused, id } = peer
@@ -347,8 +402,8 @@ export class FailureDetector {
   }
 
   /**
-   * True if a node outside of this view may still run. It may return with old records, and its clients may continue
-   * here. A silent node may be cut off, until `goneMs` have passed.
+   * True if a node outside this view may still be running. It could return with old records, and its clients could
+   * continue here. A silent node may merely be cut off, so it counts until `--gone-timeout` has passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
     for (const { superseded, refused, id } of this.#peers.values())
@@ -356,13 +411,16 @@ export class FailureDetector {
     return false
   }
 
-  /** True if another node may have served clients in another view since this time. */
+  /** True if any peer other than `except` may have served clients in another view since the given time. */
   servedOtherViews(except: NodeId, sinceMs: number): boolean {
     for (const { id, otherViewMs } of this.#peers.values()) if (id !== except && otherViewMs >= sinceMs) return true
     return false
   }
 
-  /** True if a living node does not hear another living node. States must then be passed on more often. */
+  /**
+   * True if some live node does not hear another live node. Gossip may then be their only sign of each other's life, so
+   * it must be sent more often.
+   */
   hasBrokenLinks(nowMs: number): boolean {
     const living = this.living(nowMs)
     return living.some((a) => !this.#hears(a, nowMs) || living.some((b) => a !== b && !a.hears.has(b.id)))
@@ -372,7 +430,9 @@ export class FailureDetector {
     return [...this.#peers.values()].filter((peer) => this.direct(peer, nowMs) || this.via(peer, nowMs) !== undefined)
   }
 
-  /** True if these two nodes reach each other, directly or through a living neighbour, as far as heartbeats tell. */
+  /**
+   * True if, according to their heartbeats, these two peers reach each other directly or through one live neighbour.
+   */
   connected(a: Member, b: Member, nowMs: number): boolean {
     if (a.hears.has(b.id) && b.hears.has(a.id)) return true
     const both = (id: NodeId, hears: ReadonlySet<NodeId>) =>

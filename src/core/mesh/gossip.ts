@@ -1,12 +1,13 @@
+// Heartbeats: how members spread their states (`Gossip`), and how they agree on the cluster's clock (`Clocks`).
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 import { reachOf } from './catch-up.js'
 import type { MemberContext } from './cluster-log.js'
 
-/** News is sent at once, but not more often than this. */
+/** After a change, the next heartbeat is sent early, but at least this long after the previous one. */
 const newsMs = 20
-/** One in this many heartbeats describes all nodes. The others describe only their sender. */
+/** One in this many heartbeats carries the states of all known nodes. The others describe only their sender. */
 const wholeEvery = 4
 
 interface GossipContext extends MemberContext {
@@ -15,9 +16,10 @@ interface GossipContext extends MemberContext {
 }
 
 /**
- * Sends heartbeats to all neighbours, at each interval and when something has changed. The states of other nodes are
- * passed on with news, and otherwise once a second, to save bytes. If two living nodes have no link, states are passed
- * on each time: they may be the only sign of life.
+ * Sends heartbeats to all linked peers, at a fixed interval and whenever something has changed. To save bytes, the
+ * states of other nodes are included only after a change, and otherwise once a second. While two live nodes lack a
+ * link, those states go into every heartbeat, because they may be the only sign of life that these nodes get of each
+ * other.
  */
 export class Gossip {
   readonly #mesh: GossipContext
@@ -35,7 +37,7 @@ export class Gossip {
     return this.#sentMs + (this.#news ? newsMs : this.#mesh.options.heartbeatMs)
   }
 
-  /** Something should be sent before the next heartbeat. */
+  /** Requests an early heartbeat, because something has changed that the peers should know. */
   touch(): void {
     this.#news = true
   }
@@ -45,14 +47,15 @@ export class Gossip {
     const { fresh, replaced } = members.learn(heartbeat, now.ms)
     for (const { state, id } of fresh) results.emit({ type: 'dial', peer: id, address: state.address })
     for (const { state, id } of replaced) results.emit({ type: 'forget', peer: id, address: state.address })
-    // Believe only the node itself, because others may still describe a life that has ended.
+    // Trust only the state that the sender gives of itself. Other nodes may still be describing an incarnation that has
+    // ended.
     const own = heartbeat.states.find(({ id }) => id === from)
     if (own) clocks.heard(own)
     if (own && own.name === options.name && own.id !== self && !own.leaving) this.#mesh.resolveDuplicateName(own)
     if (fresh.length > 0 || members.heard(now.ms).join() !== this.#sentHears) this.touch()
   }
 
-  /** Sends a heartbeat if it is time. Returns true if it did. */
+  /** Sends a heartbeat if one is due, and returns whether it did. */
   tick(): boolean {
     const { members, now, results } = this.#mesh
     if (now.ms < this.nextMs) return false
@@ -68,33 +71,43 @@ export class Gossip {
   }
 }
 
-/** Describes this node to the others, in heartbeats. */
+/** Returns the state with which this node describes itself in a heartbeat. */
 const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: number): MemberState => {
   const { self, options, lamport, viewChange, now } = mesh
   const { name, address, url } = options
   const { roster, isOut, promised } = viewChange
   const { members } = viewChange.view
-  // As in `Leave`, a node that leaves names the last view that it may have joined.
+  // A stopping node reports the last view that it has promised to join, because that view may have been installed
+  // elsewhere.
   const view = isOut ? promised : viewChange.view.id
   const ready = mesh.isCaughtUp && !mesh.draining
   const own = { id: self, name, address, url, counter, ready, leaving: isOut, roster, info: mesh.info }
-  // A node that joins may hold copies from a former cluster with a later clock. Others check them against this time.
+  // A joining node may hold records of a former cluster whose clock was ahead. It reports their time, or its peers
+  // would reject them as coming from the future.
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
   return { ...own, view, members, hears, have: reachOf(mesh), observers: mesh.otherObservers, clocks }
 }
 
-/** Returns the median. Of an even number it is the greater middle value, because time should not go back. */
+/** Returns the median. Of two middle values it takes the greater, because the cluster's clock should never go back. */
 const medianOf = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0
 
 const remedy = 'the clock of this machine differs from those of most other nodes: set all clocks by NTP'
 
-/** Sets the cluster's clock from the clocks of ready nodes, and checks the wall clock of this node. */
+/**
+ * Keeps the cluster's clock in step with the ready members, and warns if this machine's wall clock differs from theirs.
+ */
 export class Clocks {
-  /** How far this node's wall clock is ahead of most others, if that is too much. */
+  /**
+   * How many seconds this node's wall clock is ahead of most others. Undefined while the difference is within the
+   * tolerance.
+   */
   aheadSeconds: number | undefined
-  /** When the view began, by the earliest clock of all nodes. Nodes that start later have later identities. */
+  /**
+   * When the current view began, by the earliest clock of all nodes. Any node that starts later has an id with a later
+   * time.
+   */
   viewSinceMs: number
   readonly #mesh: MemberContext
   #differsSince: number | undefined
@@ -105,7 +118,7 @@ export class Clocks {
     this.viewSinceMs = mesh.now.wall
   }
 
-  /** Takes the clocks that a node reports over its own link. */
+  /** Takes the wall clock and the cluster's clock that a peer has reported over its direct link. */
   heard({ clocks, ready, id }: MemberState): void {
     const { lamport, members, now, isCaughtUp } = this.#mesh
     const peer = members.get(id)
@@ -117,8 +130,8 @@ export class Clocks {
   }
 
   /**
-   * This node is the first to become ready: the cluster's clock starts at the median of all wall clocks. It starts
-   * later if this node has messages of a cluster that had a later time, and has ended.
+   * Starts the cluster's clock when this node is the first to become ready. The clock begins at the median of all wall
+   * clocks, or at the time of the newest record that this node holds if that is later.
    */
   start(): void {
     const { lamport, now } = this.#mesh
@@ -126,12 +139,12 @@ export class Clocks {
     lamport.advanceClock(lamport.time / ticksPerMs, now.ms)
   }
 
-  /** A view begins now. */
+  /** Records the time at which a new view is installed. */
   installed(): void {
     this.viewSinceMs = Math.min(...this.#all)
   }
 
-  /** The latest time that any node's clock shows. */
+  /** The latest time that the cluster's clock or the wall clock of any live node shows. */
   get latestMs(): number {
     return Math.max(...this.#all)
   }
@@ -141,7 +154,7 @@ export class Clocks {
     return [lamport.clockMs(now.ms), now.wall, ...this.#differences.map((aheadMs) => now.wall + aheadMs)]
   }
 
-  /** Reports once when this node's wall clock differs from most others. */
+  /** Logs a warning, once, if this node's wall clock differs from those of most other nodes. */
   check(): void {
     const { options, now, results } = this.#mesh
     const others = this.#differences
@@ -153,7 +166,7 @@ export class Clocks {
       return
     }
     this.#differsSince ??= now.ms
-    // A heartbeat that was read late shows an old time, so the difference must last.
+    // A heartbeat that waited in a socket shows an old time, so only a difference that lasts is reported.
     if (now.ms - this.#differsSince < options.suspectMs) return
     this.aheadSeconds = Math.round(-medianOf(far) / 1000)
     if (this.#isReported) return
@@ -161,7 +174,7 @@ export class Clocks {
     results.report('clock_differs', { ahead_seconds: this.aheadSeconds, remedy })
   }
 
-  /** How far the wall clock of each other node is ahead of this one. */
+  /** For each live peer, the milliseconds by which its wall clock is ahead of this node's. */
   get #differences(): readonly number[] {
     const { members, now } = this.#mesh
     return members.living(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])

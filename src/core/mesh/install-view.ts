@@ -1,3 +1,4 @@
+// The last step of a view change: every member commits the records of the agreed target in the same order.
 import type { Repeat } from '../channels/claims.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
@@ -15,16 +16,18 @@ interface InstallContext extends MemberContext {
   readonly replication: Replication
 }
 
-/** R6, the end of a view change: all members hold the target, and commit it in the same order. */
+/** Installs a view (rule R6). All members hold its target by now, and each commits those records in the same order. */
 export const install = (mesh: InstallContext, sync: Sync, decisions: readonly Decision[]): void => {
   const { orderedLog, lamport, store, tombstones, own, catchUp, now } = mesh
   const { members, ends } = sync
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
-  // A joining node may have copied an origin that the members have forgotten since. Its ids must not name that origin.
+  // A joining node may have copied an origin that the members have forgotten since. It forgets that origin first, or
+  // its message ids would differ from theirs.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  // The holes of closed logs are passed last. Nodes know their times differently, so ids would differ otherwise.
+  // Records beyond the end of a closed log are dropped, and the order passes their numbers last. Nodes know different
+  // times for these holes, so passing them earlier would give different message ids.
   const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, open)
   passEnds(orderedLog, decisions)
@@ -55,15 +58,18 @@ const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: 
 }
 
 /**
- * A node that joins commits what it has fetched, in the order of the nodes that sent it. So the view change has little
- * left to do, and the members wait for it only briefly. Nobody reads from this node yet.
+ * Commits the records that a joining node has fetched so far, in the order that their senders gave them. This leaves
+ * little work for the view change, during which all members wait. No client reads from this node yet.
  */
 export const adoptFetched = (mesh: InstallContext): void => {
   merge(mesh, mesh.catchUp.adopt())
   mesh.catchUp.applyFloors()
 }
 
-/** R10. The records leave holes, so no number is used twice. Returns the decision without them. */
+/**
+ * Drops the records that an origin accepted after a majority had gone on without it (rule R10). Their sequence numbers
+ * stay unused. Returns the decision without those records.
+ */
 const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
   const { id, decided, to } = decision
   const end = Math.min(to, Math.max(closed.find(({ origin }) => origin === id)?.seq ?? to, decided))
@@ -71,7 +77,7 @@ const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision
   return { ...decision, to: end }
 }
 
-/** I2: no member has committed more than the target, and all of the target is here. */
+/** Checks invariant I2: this node has committed nothing beyond the target of the view, and holds all of the target. */
 const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void => {
   const target = new Map([...sync.forget, ...sync.target])
   const forgotten = new Set(sync.forget.map(([id]) => id))
@@ -85,9 +91,11 @@ const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void 
 }
 
 /**
- * Commits all records that any member held before the view, in the same order on every node. First come the records
- * that members of this node's old view committed, in the order of their keys. Then come those that other views
- * committed, with the positions and keys that were decided there. The rest comes last.
+ * Commits every record that any member held before the new view, in three passes, so that all nodes give it the same
+ * id:
+ * 1. records that a member of this node's previous view has committed, in Lamport order;
+ * 2. records that another view has committed, with the positions and duplicates that were decided there;
+ * 3. records that nobody has committed yet, in Lamport order.
  */
 const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   const { orderedLog, store } = mesh
@@ -115,7 +123,8 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     store.adopt(entry)
     confirm(entry, undefined)
   }
-  // Some decided records were evicted before this node could copy them. The ids of the rest must cover those, too.
+  // Some committed records were evicted before this node could copy them. The ids of the remaining records must still
+  // lie after them.
   for (const { id, to, decided } of decisions)
     passHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
   for (const entry of entries) if (entry.positionSource === undefined) commit(entry)
@@ -129,7 +138,10 @@ const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void 
   }
 }
 
-/** Moves the order over records that were evicted elsewhere, as soon as it reaches them. */
+/**
+ * Advances an origin's committed position over records that were evicted elsewhere, once the order has reached their
+ * time.
+ */
 const passHoles = (orderedLog: OrderedLog, id: NodeId, to: number, time: number): void => {
   const origin = orderedLog.get(id)
   if (origin === undefined) return

@@ -1,3 +1,9 @@
+// The replicated log of a cluster member, in which every member of the view holds every message.
+//
+// `Engine` calls this class for each publish, peer message and timer tick. It decides little itself: it owns the parts
+// of the mesh (gossip, failure detector, view change, catch-up and replication), and passes each input to the right
+// one. Together they provide virtual synchrony (Birman and Joseph, 1987): all members of a view commit the same
+// messages in the same order, and a publish is acknowledged only when every member holds it.
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { Lamport, ticksPerMs } from '../log/lamport-order.js'
@@ -35,19 +41,19 @@ import { OwnLog, Replication } from './replication.js'
 import { isInOrder, Staging, serve } from './state-transfer.js'
 import { ViewChange } from './view-change.js'
 
-/** How often the cluster checks itself: normally, and during a change. */
+/** Interval of the periodic checks of membership and replication: normally, and during a view change. */
 const checkMs = 100
 const busyCheckMs = 20
-/** After a step that comes this late, the process was paused, and the silence of others means nothing. */
+/**
+ * If this much time passes between two steps, this process was paused, and must not blame its peers for their silence.
+ */
 const pauseMs = 1000
+/** Fetched records are dropped if no further ones have arrived for this long, because their sender is probably gone. */
 const leaseMs = 10_000
-/** A record is committed sooner, unless a member is silent. */
+/** If a record has waited this long for its commit, a member is not confirming, and the order counts as stalled. */
 const stalledMs = 500
 
-/**
- * The log that the nodes keep themselves: every member of the view holds all messages. It connects the parts of the
- * mesh, which find each other here: link → gossip → membership → view → replication.
- */
+/** The state of one cluster member. Its parts reach each other through this object, as their `MemberContext`. */
 export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
   readonly behindMs = 0
@@ -84,7 +90,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       log: this.own,
       channels: () => this.store.channels,
       refusal: () => this.refusal,
-      // R4: this node accepts nothing during a view change.
+      // Rule R4: during a view change, publishes wait in the queue, or the new view could begin without them.
       isOpen: () => !this.viewChange.frozen,
       copies: () => this.viewChange.view.members.length,
       unconfirmedBytes: () => this.own.uncommittedBytes + this.publishing.queue.bytes,
@@ -123,7 +129,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return this.members.living(this.now.ms).flatMap(({ state }) => state.observers)
   }
 
-  /** A new member needs a new view. While all members report this one, there is none. */
+  /**
+   * The latest time at which this node is sure to have known all members. A node joins only by a view change, so there
+   * is no unknown member while all members keep reporting the current view.
+   */
   get currentMs(): number {
     const { viewChange, members, options, now, self } = this
     const others = viewChange.view.members.filter((id) => id !== self).map((id) => members.get(id)?.aliveMs ?? 0)
@@ -135,8 +144,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * The oldest member announces, but not while the order stands still: the renewal of a lease may be waiting. A node
-   * that has just started waits too: it may have formed a view with other new nodes before its old cluster finds it.
+   * The id of the view if this node is the one that publishes presence lists, which is the task of the oldest member.
+   * It pauses while the order is stalled, because the renewal of a lease may be among the waiting records. A node that
+   * has just started pauses too: it may have formed a view with other new nodes before its old cluster finds it.
    */
   get announcerTerm(): string | undefined {
     const { view, frozen } = this.viewChange
@@ -166,7 +176,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return Math.min(this.#nextCheckMs, gossip.nextMs, replicator.nextMs, publishing.nextMs, followers.nextMs)
   }
 
-  /** Starts a step. Lost time must be noticed before any peer is judged by its silence. */
+  /** Starts a step. It first detects whether this process was paused, before any peer is judged by its silence. */
   override begin(now: Now): void {
     const lostMs = now.ms - this.now.ms
     if (lostMs > this.options.retentionMs) this.viewChange.pausedTooLong = true
@@ -215,7 +225,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         this.readiness.dialled = input
         break
       case 'log':
-        // Only JetStream has such events.
+        // Events of the type `log` come from NATS JetStream, which a mesh does not use.
         break
       default:
         input satisfies never
@@ -223,8 +233,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * Passes a message from the link of `from` to the part that handles it. Relayed messages go one hop: this node passes
-   * on only those of the link's own peer.
+   * Passes a message from the link to `from` on to the part that handles it. A relayed message travels one hop at most:
+   * this node forwards it only if the peer on this link is its author.
    */
   #dispatch(from: NodeId, message: MemberMessage): void {
     const { members, now, results, self } = this
@@ -283,7 +293,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   #takeBatch(from: NodeId, batch: Batch): void {
     const { viewChange, replication } = this
-    // A member speaks in the view that this node still waits for. That proves that all members hold the target.
+    // A batch from the view that this node is still waiting to install proves that the view has begun, even if the
+    // `install` message was lost.
     if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
     if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
     replication.receive(from, batch)
@@ -319,10 +330,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   #work(): void {
     const { ms } = this.now
-    // The row goes with each heartbeat, because it may be lost like any message.
+    // With every heartbeat, also tell the members how far this node holds each log, in case the last report was lost.
     if (this.gossip.tick()) this.replication.replicator.touch()
     if (ms >= this.#nextCheckMs) this.#check(ms)
-    // On a single node, a request that has waited for its predecessor needs no confirmation that would commit it.
+    // A publish that waited for its predecessor may be appended now. On a single node, no confirmation will arrive to
+    // trigger its commit.
     if (this.publishing.expire(ms)) this.replication.commit()
     this.replication.flush()
   }
@@ -344,7 +356,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.clocks.check()
   }
 
-  /** Applies removals, warns of members that have failed, and stops dialling those that will not return. */
+  /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
     const { members, results } = this
     for (const { info } of [this, ...members.living(nowMs).map(({ state }) => state)])
@@ -356,15 +368,18 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const why = peer.refused || peer.superseded ? 'its process has ended without a goodbye' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, why })
-      // A silent node is dialled for ever, so that even a very long split heals. One that has left is dialled for
-      // `--gone-timeout`: it may return when the only node in its `--join` is gone, and would then found a cluster.
+      // A silent node is dialled indefinitely, so that even a very long network split heals. A node that has left
+      // cleanly is still dialled for `--gone-timeout`: if it returned after the only node in its `--join` was gone, it
+      // would otherwise found a second cluster.
       if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.goneMs)) continue
       peer.reported = 'forgotten'
       results.emit({ type: 'forget', peer: id, address: state.address })
     }
   }
 
-  /** Sends a message directly if both ends hear each other, and otherwise through one neighbour. */
+  /**
+   * Sends a message to each peer directly if the link works in both directions, and otherwise through one neighbour.
+   */
   send(to: readonly NodeId[], message: Direct): void {
     const { members, self, results } = this
     const direct: NodeId[] = []
@@ -394,7 +409,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   install(sync: Sync, decisions: readonly Decision[]): void {
     const { view } = this.viewChange
-    // The log changes in another way than by commits.
+    // Installing a view changes the log in ways that the stream of commits does not show, so observers must synchronize
+    // again.
     this.followers.restart()
     install(this, sync, decisions)
     this.clocks.installed()
@@ -413,8 +429,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * Two living nodes have the same name. The ready one stays. If both are ready, the younger stays, because it replaced
-   * the other.
+   * Decides which of two running nodes with the same name must stop. A ready node wins over one that is still joining.
+   * If both are in the same state, the younger one wins, because it was started to replace the other.
    */
   resolveDuplicateName(other: MemberState): void {
     const stays = this.isCaughtUp === other.ready ? this.self > other.id : this.isCaughtUp
@@ -449,7 +465,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     }
   }
 
-  /** Returns all known nodes, sorted by name. */
+  /** Returns the status of this node and of every peer that it knows, sorted by name. */
   #memberStatuses(nowMs: number): MemberStatus[] {
     const { self, members, viewChange, replication, serves: ready, info } = this
     const alive = [self, ...members.living(nowMs).map((peer) => peer.id)]

@@ -1,3 +1,8 @@
+// The proposer's part of a view change: which members the next view should have, and what they must all hold.
+//
+// `ViewChange` asks `TargetView` for the wanted members, and creates a `Proposal` when they differ from the current
+// view. The proposal collects the state of every member and computes the target: the union of all their logs. So no
+// record that any surviving member holds is lost in a view change.
 import type { NodeId } from '../log/node-id.js'
 import type { CoreOptions } from '../options.js'
 import {
@@ -15,8 +20,9 @@ import {
 import type { FailureDetector, Member } from './failure-detector.js'
 
 /**
- * A new node joins the view when it lacks nothing, or comes no closer for a while. The view change copies the rest, and
- * all members wait for that. So the time is short only for a node that lacks few records.
+ * A joining node enters the view when it lacks no records, or has stopped getting closer. All members wait while the
+ * view change copies the rest. So a node that lacks at most `few` records is admitted after `fewMs`, and any other only
+ * after `manyMs`.
  */
 const few = 2000
 const fewMs = 500
@@ -26,16 +32,21 @@ const missing = (theirs: readonly LogEnd[], mine: (id: NodeId) => number): numbe
   theirs.reduce((sum, [id, seq]) => sum + Math.max(0, seq - mine(id)), 0)
 
 /**
- * Chooses the members that the next view should have: all nodes that can reach each other. A new node joins once it has
- * copied most messages.
+ * Chooses the members of the next view: the nodes that can all reach each other, including new nodes that have copied
+ * most records.
  */
 export class TargetView {
-  /** For each new node, the fewest records that it lacked, and since when. */
+  /**
+   * For each joining node, the smallest number of records that it has lacked so far, and when it reached that number.
+   */
   readonly #closest = new Map<NodeId, { readonly behind: number; readonly sinceMs: number }>()
 
   constructor(readonly members: FailureDetector) {}
 
-  /** Returns the ids in ascending order, with the id of this node. `isReady`: it has all messages. */
+  /**
+   * Returns the ids of the wanted members in ascending order, including this node. `isReady` is true if this node has
+   * all messages.
+   */
   now(view: View, have: () => Map<NodeId, number>, nowMs: number, isReady: boolean): NodeId[] {
     const reachable = this.members.reachable(nowMs).filter((peer) => peer.mayJoin(nowMs))
     const chosen: Member[] = []
@@ -50,7 +61,8 @@ export class TargetView {
     }
     const ids = [this.members.self, ...chosen.map(({ id }) => id)].sort()
     if (isReady || !reachable.some(({ state }) => state.ready)) return ids
-    // A node that joins waits for a ready one, which has the messages, and for all members of that node's view.
+    // A joining node proposes a view only if that includes a ready node and all members of that node's view. Otherwise
+    // it would split the cluster.
     const canJoin = ({ state }: Member): boolean => state.ready && state.members.every((id) => ids.includes(id))
     return chosen.some(canJoin) ? ids : [this.members.self]
   }
@@ -59,7 +71,8 @@ export class TargetView {
     const theirs = new Map(peer.state.have)
     const behind = missing([...mine], (id) => theirs.get(id) ?? 0) + missing(peer.state.have, (id) => mine.get(id) ?? 0)
     if (behind === 0) {
-      // It stays caught up while it lacks few records. Otherwise each new message would delay the view again.
+      // From now on the node counts as caught up while it lacks few records. Otherwise each new message would delay its
+      // admission again.
       this.#closest.set(peer.id, { behind, sinceMs: nowMs - fewMs })
       return true
     }
@@ -69,7 +82,7 @@ export class TargetView {
     return false
   }
 
-  /** True if a member is alive and wanted, and cannot be reached. */
+  /** True if a member of the current view is alive and not excluded, but is missing from the `reached` nodes. */
   misses(view: View, reached: readonly NodeId[], nowMs: number): boolean {
     return view.members.some((id) => {
       const peer = reached.includes(id) ? undefined : this.members.get(id)
@@ -77,7 +90,7 @@ export class TargetView {
     })
   }
 
-  /** True if a member reports another view than this node. */
+  /** True if a live member of this node's view reports being in a different view. */
   divided(view: View, nowMs: number): boolean {
     return view.members.some((id) => {
       const peer = this.members.get(id)
@@ -86,7 +99,7 @@ export class TargetView {
   }
 }
 
-/** The greatest number that members report for a log, and one of them. */
+/** The highest sequence number that any member reports for one log, and a member that reports it. */
 interface Furthest {
   readonly seq: number
   readonly by: NodeId
@@ -99,16 +112,16 @@ interface TargetLog {
 }
 
 /**
- * The proposer's side of a view change. It collects a STATE message from every member, announces what all must hold,
- * and waits until they do. Any failure ends the whole proposal. The next one has a higher ballot and starts from the
- * beginning.
+ * The proposer's side of one attempt at a view change. It collects a `State` from every member, announces what all of
+ * them must hold, and waits until they do. Any failure ends the whole attempt, and the next one starts afresh with a
+ * higher ballot.
  */
 export class Proposal {
   readonly states = new Map<NodeId, State>()
   readonly synced = new Set<NodeId>()
   sync: Sync | undefined
   sentMs: number
-  /** When the last response arrived. */
+  /** When a member last responded to this proposal. Time limits count from here. */
   movedMs: number
 
   constructor(
@@ -120,12 +133,15 @@ export class Proposal {
     this.movedMs = startedMs
   }
 
-  /** Returns the members that have not answered the current step. */
+  /** The members that have not yet responded to the current phase of the proposal. */
   get silent(): NodeId[] {
     return this.members.filter((id) => !(this.sync ? this.synced.has(id) : this.states.has(id)))
   }
 
-  /** Returns the silent nodes whose time is over. A member of the current view gets the whole suspicion time (R9). */
+  /**
+   * Returns the silent members whose time limit has passed. A live member of the current view gets the whole suspect
+   * timeout (rule R9).
+   */
   overdue(nowMs: number, { proposeMs, suspectMs }: CoreOptions, isLivingMember: (id: NodeId) => boolean): NodeId[] {
     if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectMs)) return this.silent
     const waitedMs = nowMs - this.movedMs
@@ -133,11 +149,14 @@ export class Proposal {
     return this.silent.filter((id) => waitedMs > suspectMs || !isLivingMember(id))
   }
 
-  /** All states are here. Returns the target of the view. `ends`: what this node knows of dead origins. */
+  /**
+   * Computes the target of the view, once the states of all members have arrived. `ends` says where the logs of dead
+   * origins end.
+   */
   conclude(self: NodeId, ends: readonly DeadEnd[], roster: Roster): Sync {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
-    // Of equal numbers, that of this node wins.
+    // If several members hold a log equally far, prefer this node as its holder.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
     const logs = new Map<NodeId, TargetLog>()
@@ -152,7 +171,8 @@ export class Proposal {
       })
     }
     const forgotten = this.#forgotten()
-    // All records of members are needed. Of dead nodes, only records after the forgotten ones are new.
+    // The target includes the log of every member. The log of a dead origin is included only if it goes beyond what
+    // some member has already forgotten.
     const wanted = [...logs.values()]
       .filter(({ origin, held }) => this.members.includes(origin) || held.seq > (forgotten.get(origin) ?? -1))
       .sort((a, b) => (a.origin < b.origin ? -1 : 1))
@@ -171,7 +191,8 @@ export class Proposal {
       time,
       ready: states.some(({ ready }) => ready),
       forget: [...done, ...[...forgotten].filter((end) => !isInTarget(end))],
-      // R11: a horizon beyond all times so far gives every existing cursor a gap.
+      // Rule R11: if acknowledged messages may be lost, the horizon moves past all times so far, which gives every
+      // existing cursor a gap.
       horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
@@ -182,9 +203,10 @@ export class Proposal {
   }
 
   /**
-   * R10: a node that was cut off may hold records that the majority never got. They would come late, so they are dropped.
-   * As in Paxos, the latest view that any member has accepted decides, because it may have begun somewhere. Records
-   * stay if their holder was in a later view than the one that closed their log: that view may have acknowledged them.
+   * Returns the logs that are closed under `--min-members` (rule R10). A node that was cut off may hold records that
+   * the majority never received. They would be delivered late, so they are dropped. As in Paxos (Lamport, 1998), the
+   * latest view that any member has accepted decides, because it may have been installed somewhere. Records stay if
+   * their holder was in a later view than the one that closed their log, since that view may have acknowledged them.
    */
   #closed(logs: readonly TargetLog[]): ClosedLog[] {
     const states = [...this.states.values()]
@@ -204,7 +226,9 @@ export class Proposal {
     })
   }
 
-  /** Returns for each forgotten log the greatest number up to which any member has forgotten it. */
+  /**
+   * Returns, for each origin that some member has forgotten, the highest sequence number up to which it is forgotten.
+   */
   #forgotten(): Map<NodeId, number> {
     const greatest = new Map<NodeId, number>()
     for (const { forgotten } of this.states.values())
@@ -213,8 +237,8 @@ export class Proposal {
   }
 
   /**
-   * A log is forgotten once every member that knows it can do without it. A node that joins has copied it from another
-   * one, so it decides only if no other member knows the log.
+   * Returns the logs that the new view forgets: those that every member which knows them can do without. A joining node
+   * has only copied a log, so its opinion counts only if no ready member knows that log.
    */
   #done(target: readonly LogEnd[]): LogEnd[] {
     const states = [...this.states.values()].map(({ ready, have, expired }) => ({

@@ -29,14 +29,17 @@ export interface Quorum {
   readonly roster: Roster
 }
 
-/** Counts the voters that this roster lists. A voter from a cluster that was founded separately does not count. */
+/** Counts the voters that this roster lists. A voter from a separately founded cluster does not count. */
 const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): number =>
   voters.filter(
     ({ id, roster }) =>
       nodes.some((node) => node.id === id) && (roster.founder === founder || roster.nodes.length === 0),
   ).length
 
-/** `voters` begins with the proposer, which becomes the founder if no voter has a roster yet. */
+/**
+ * Decides whether these voters may form a view, and returns its roster. `voters` begins with the proposer, which
+ * becomes the founder if no voter has a roster yet.
+ */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
   const { minMembers, isHandedOver, isGone } = rules
   if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: false } }
@@ -45,12 +48,14 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   const votes = countVotes(best, voters)
   const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
   const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
-  // In a small cluster, such as 2 of 2 or 3 of 4, fewer votes already overlap every earlier view. But a new name needs
-  // the full quorum, because an absent node would otherwise go on counting with the old size.
+  // In a cluster such as 2 of 2 or 3 of 4, fewer votes than `minMembers` already overlap every earlier view. But
+  // admitting a new name needs the full quorum, because an absent node would go on counting with the old size of the
+  // cluster.
   const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
   const remembers = known.size === 0 || votes >= minMembers || (votes + minMembers > known.size && keepsSize)
   const isSafe = remembers || isHandedOver
-  // With `minMembers` as a majority, the cluster has at most this many nodes, so there is nobody left to wait for.
+  // If `minMembers` is a majority, the cluster has at most this many nodes. With all of them present, there is nobody
+  // left to wait for.
   const isComplete = voters.length >= 2 * minMembers - 1
   const isForeign = ({ view, roster }: Voter): boolean =>
     view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== best.founder

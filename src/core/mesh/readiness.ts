@@ -1,3 +1,4 @@
+// Decides when a member may serve clients, and which node founds a new cluster.
 import type { Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import { type NamedNode, sameView } from '../peer-messages.js'
@@ -5,7 +6,10 @@ import type { Dialled } from '../protocol.js'
 import type { CatchUp } from './catch-up.js'
 import type { MemberContext } from './cluster-log.js'
 
-/** A new node waits this many suspicion times for a ready node that has fallen silent. */
+/**
+ * A new node waits this many suspect timeouts for a ready node that has fallen silent, before it founds a cluster of
+ * its own.
+ */
 const silences = 10
 
 export const tooFewMembers = (count: number, { minMembers }: CoreOptions): Refusal => ({
@@ -24,13 +28,12 @@ const awaiting = (nodes: readonly NamedNode[]): Refusal => {
 type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
 
 /**
- * Decides when this node may serve clients. It founds a cluster, or it is in a view with a ready member and has all
- * messages. If no node is ready, the oldest one starts the cluster. It does not start one while another node refuses
- * it.
+ * A node is ready when it has founded a cluster, or has joined a view with a ready member and so holds all messages. If
+ * no node is ready, the oldest one founds the cluster, unless some other node has refused its connection.
  */
 export class Readiness {
   dialled: Dialled = { refusals: [], isUndecided: false }
-  /** The absent nodes that keep this node from being ready. See `Quorum`. */
+  /** The absent nodes that must return, or be removed, before this node can become ready. See `Quorum.awaited`. */
   awaited: readonly NamedNode[] = []
   readonly #mesh: ReadinessContext
   readonly #startedMs: number
@@ -42,8 +45,8 @@ export class Readiness {
   }
 
   /**
-   * True if no other node answers. A node that refuses this one, or is linked and has not sent its state yet, may serve
-   * a cluster, and there must not be two.
+   * True if no unknown node answers at the addresses to join. A node that refuses this one, or that is linked but has
+   * not sent its state yet, may belong to a running cluster, and there must not be two.
    */
   get #isAlone(): boolean {
     const { members } = this.#mesh
@@ -52,8 +55,9 @@ export class Readiness {
   }
 
   /**
-   * A node may found a cluster before the others start, and be refused by them later. It then stops serving, and keeps
-   * its messages. A node that had a peer goes on, because a new node with wrong options must not stop a cluster.
+   * Makes the node unready while it has too few members, or is refused by the nodes that it should join. The latter
+   * happens if it founded a cluster before the others started. A node that has had a peer ignores refusals, because one
+   * new node with wrong options must not stop a running cluster.
    */
   checkService(): void {
     const { viewChange, options, isCaughtUp, notCaughtUp } = this.#mesh
@@ -73,7 +77,7 @@ export class Readiness {
     return this.awaited.length > 0 ? awaiting(this.awaited) : tooFewMembers(count, options)
   }
 
-  /** Returns true if this node has just become the first ready node of its cluster. */
+  /** Updates the readiness of this node. Returns true if it has just founded a cluster, as its first ready node. */
   check(): boolean {
     this.checkService()
     const { members, options, viewChange, now, self } = this.#mesh
@@ -81,7 +85,8 @@ export class Readiness {
     const { view } = viewChange
     const alive = members.living(now.ms)
     const ready = alive.filter((peer) => peer.state.ready)
-    // A ready node that has fallen silent may still be alive. Starting without it could create a second cluster.
+    // A ready node that has fallen silent may still be running. Founding a cluster without it could create a second
+    // one.
     const mayReturn = [...members.all()].some(
       (peer) => peer.state.ready && !peer.superseded && members.showsLife(peer, now.ms, silences * options.suspectMs),
     )

@@ -1,3 +1,9 @@
+// Replication within one view: how a message gets its place in the order, and when it is committed.
+//
+// `OwnLog` stamps the messages that this node accepts with a Lamport time (Lamport, 1978), and answers their
+// publishers. `Replication` takes the records of the other members, and commits all records in the order of (time,
+// origin). A record is committed only when every member holds it, so an acknowledged message survives as long as one
+// member does (rules R2, R3 and R5). `MeshLog` owns both.
 import { completeClaims, type Repeat } from '../channels/claims.js'
 import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
@@ -11,9 +17,9 @@ import type { MemberContext } from './cluster-log.js'
 import { Replicator } from './replicator.js'
 
 /**
- * Which member holds which records, in one view. `rows[j][k]` is how far member j holds the log of member k. It never
- * decreases (I5). A row counts only once this node holds j's own log up to it (R3), so it knows all earlier records of
- * j.
+ * A matrix clock (Wuu and Bernstein, 1984): `rows[j][k]` is how far member j is known to hold the log of member k.
+ * Entries never decrease (invariant I5). A row that j has reported counts only once this node holds j's own log up to
+ * that report (rule R3). Otherwise a record of j with an earlier Lamport time could still be on its way.
  */
 class MatrixClock {
   readonly #index: ReadonlyMap<NodeId, number>
@@ -40,7 +46,7 @@ class MatrixClock {
     return this.#index.has(id)
   }
 
-  /** Returns how far `member` holds the log of `origin`, as far as is known. */
+  /** Returns the sequence number up to which `member` is known to hold the log of `origin`. */
   of(member: NodeId, origin: NodeId): number {
     return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? 0
   }
@@ -50,7 +56,10 @@ class MatrixClock {
     if (pending) raise(pending, row)
   }
 
-  /** Counts rows whose sender's log is held far enough by now. Returns true if there were any. */
+  /**
+   * Accepts the reported rows whose sender's own log has arrived far enough by now. Returns true if any row has
+   * advanced.
+   */
   settle(have: (id: NodeId) => number): boolean {
     let changed = false
     for (let j = 0; j < this.members.length; j++) {
@@ -64,9 +73,9 @@ class MatrixClock {
     return changed
   }
 
-  /** True if all other members hold this record. */
+  /** True if every other member has reported that it holds this record. */
   allHold(origin: NodeId, seq: number): boolean {
-    // A node alone needs no confirmation.
+    // A view with one member needs no confirmation.
     if (this.members.length === 1) return true
     const k = this.indexOf(origin)
     for (let j = 0; j < this.members.length; j++) if (j !== this.#me && (this.#rows[j]?.[k] ?? 0) < seq) return false
@@ -92,10 +101,16 @@ const timedOut: Outcome = {
   unknown: true,
 }
 
-/** The messages that this node accepted. A publish gets its result when every member of the view holds it (rule R2). */
+/**
+ * The log of the messages that this node has accepted. A publisher gets its result when every member of the view holds
+ * its messages (rule R2).
+ */
 export class OwnLog implements PublishLog {
   readonly pending: PendingPublishes
-  /** Size of the messages of all nodes that are held here and not committed yet. */
+  /**
+   * Bytes of the records, of any origin, that this node holds but has not committed. Publishes are refused above a
+   * limit.
+   */
   uncommittedBytes = 0
   readonly #mesh: MemberContext
 
@@ -117,7 +132,8 @@ export class OwnLog implements PublishLog {
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.more = count - 1
-    // A node that is cut off drops what it has accepted alone, so it must not acknowledge that.
+    // With `--min-members`, even `ack: 'local'` waits for the members, because a node that turns out to be cut off
+    // drops what it accepted alone.
     if (ack === 'local' && this.#mesh.options.minMembers === 1) this.#confirmAtOnce(publish)
     else this.pending.add(publish)
   }
@@ -132,7 +148,10 @@ export class OwnLog implements PublishLog {
     return entry
   }
 
-  /** The ids name the messages, but messages of other nodes may still come before them in the order. */
+  /**
+   * Acknowledges a publish with `ack: 'local'` before its commit. The ids are provisional: messages of other nodes may
+   * still be ordered before them.
+   */
   #confirmAtOnce({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
     const { orderedLog, origin, results } = this.#mesh
     const { origins, seqs, time } = orderedLog.position()
@@ -143,7 +162,10 @@ export class OwnLog implements PublishLog {
     results.published(publisher, { ok: true, ids: ids as string[], copies: 1, duplicates })
   }
 
-  /** A message of this node is in the order. `first` is the message whose key it repeats, if it does. */
+  /**
+   * Called when a record of this node is committed. `first` is set if the record is a duplicate, and describes the
+   * original message.
+   */
   committed(entry: Entry, first: Repeat | undefined): void {
     this.passed(entry.seq - 1)
     const publish = this.pending.first
@@ -153,7 +175,10 @@ export class OwnLog implements PublishLog {
     this.pending.settle(publish, publish.outcome(this.#mesh.viewChange.view.members.length))
   }
 
-  /** The order has passed this record. Earlier ones that are still pending were committed and evicted elsewhere. */
+  /**
+   * Acknowledges the pending publishes up to this sequence number. The order has passed them without a commit here,
+   * because another node committed and evicted them.
+   */
   passed(seq: number): void {
     const { pending } = this
     for (let { first } = pending; first && first.lastSeq <= seq; first = pending.first)
@@ -164,15 +189,15 @@ export class OwnLog implements PublishLog {
 type ReplicationContext = MemberContext & { readonly own: OwnLog }
 
 /**
- * Replicates messages between the members of one view. Members send each other their new records and report what they
- * hold. The first record in the order is committed once all members hold it (R3, R5).
+ * Replicates records among the members of one view. Members send each other their new records and report how far they
+ * hold each log. The earliest uncommitted record is committed once all members hold it (rules R3 and R5).
  */
 export class Replication {
-  /** Sends the records of this node, and what it holds. There is a new one for each view. */
+  /** Sends this node's records and reports to the other members. Each view gets a new instance. */
   replicator: Replicator
   readonly #mesh: ReplicationContext
   #matrixClock: MatrixClock
-  /** The logs of the members. Only they have records to commit. */
+  /** The logs of the view's members. Within a view, no other log has uncommitted records. */
   #origins: readonly OriginLog[]
   readonly #send = (to: readonly NodeId[], batch: Batch): void => this.#mesh.send(to, batch)
 
@@ -184,7 +209,7 @@ export class Replication {
     this.replicator = new Replicator(viewChange.view, origin, 0, options, now.ms)
   }
 
-  /** Starts a view. All members hold exactly `target`. */
+  /** Starts replication in a new view, at whose beginning every member holds exactly `target`. */
   begin(target: readonly LogEnd[]): void {
     const { orderedLog, origin, viewChange, options, now } = this.#mesh
     const { view } = viewChange
@@ -195,7 +220,10 @@ export class Replication {
     this.replicator = new Replicator(view, origin, reach.get(origin.id) ?? 0, options, now.ms)
   }
 
-  /** Takes a frame as a whole, or rejects all of it if a part breaks the rules. */
+  /**
+   * Appends the records of a member's batch and counts its report. If any part of the batch is invalid, the link is
+   * closed instead.
+   */
   receive(from: NodeId, batch: Batch): void {
     const { orderedLog, lamport, own, store, results, now } = this.#mesh
     const origin = orderedLog.get(from)
@@ -213,7 +241,7 @@ export class Replication {
       own.uncommittedBytes += entry.size
       lamport.witness(record.time)
     }
-    // Confirm records that were held before, too: they came again because the last confirmation was lost.
+    // Confirm even records that were already here: the sender has repeated them because the last confirmation was lost.
     if (batch.records.length > 0) this.replicator.touch()
     this.#count(from, batch.row, now.ms)
     this.commit()
@@ -237,17 +265,21 @@ export class Replication {
       time = record.time
     }
     const { lamport } = this.#mesh
-    // The first messages of a new cluster can arrive before its clock is known here. It shows the time of some node.
+    // The first messages of a new cluster can arrive before the cluster's clock is known here. So also accept a time
+    // that the wall clock of some node shows.
     const isAdmitted = lamport.admits(time, nowMs) || lamport.admits(time, nowMs, this.#mesh.latestMs)
     return isAdmitted ? undefined : 'a clock that is hours ahead'
   }
 
-  /** R5: commits records in order, as far as all members hold them. */
+  /**
+   * Commits records in Lamport order for as long as all members hold the next one (rule R5), and wakes their
+   * subscribers.
+   */
   commit(): void {
     const { orderedLog, store } = this.#mesh
     let next = this.#next()
     if (!next) return
-    // The position before is needed only for waiting subscribers, and most publishes have none.
+    // Only waiting subscribers need the position before these commits, and copying it costs time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     for (; next; next = this.#next()) this.#commitOne(next)
     if (before) store.subscribers.wake(before)
@@ -263,7 +295,10 @@ export class Replication {
     return least && this.#mayCommit(least) ? least : undefined
   }
 
-  /** The first record of a batch waits until all members hold the last one. */
+  /**
+   * True if every member holds this record. The first record of a batch waits until they hold the whole batch, which
+   * keeps it atomic.
+   */
   #mayCommit({ origin, seq: first, more }: Entry): boolean {
     const seq = first + more
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
@@ -282,13 +317,13 @@ export class Replication {
     if (entry.origin === origin) own.committed(entry, first)
   }
 
-  /** Sends new records, if it is time. */
+  /** Sends this node's new records and its report to the other members, if they are due. */
   flush(): void {
     const { now } = this.#mesh
     if (this.replicator.nextMs <= now.ms) this.replicator.flush(this.#row(), now.ms, this.#send)
   }
 
-  /** Sends records again that may be lost, and reports once more what this node holds. */
+  /** Sends the records again that a member has not confirmed for a while, in case they were lost. */
   resend(): void {
     this.replicator.retransmit(this.#row(), this.#mesh.now.ms, this.#send)
   }

@@ -1,47 +1,62 @@
+// Sends the records of this node to the other members of a view, and retransmits those that are not confirmed.
+//
+// `Replication` creates one `Replicator` for each view. Every frame also carries this node's row of the matrix clock,
+// which says how far it holds each member's log and so serves as its confirmation. The replicator guarantees that each
+// member eventually receives every record without a hole, as long as any route to it works.
 import type { NodeId } from '../log/node-id.js'
 import type { BorrowedRecord } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Batch, View } from '../peer-messages.js'
 
+/** How far one member has been sent, and has confirmed, the records of this node. */
 interface Progress {
   readonly peer: NodeId
-  /** The last of our records that was sent. */
+  /** The sequence number of the last record that was sent to this member. */
   sent: number
-  /** The last record that the member has confirmed, and since when that has not changed. */
+  /** The sequence number of the last record that the member has confirmed. `stillMs` is when that last advanced. */
   confirmed: number
   stillMs: number
   retryMs: number
   resentMs: number
-  /** True if the route to the member has changed since its last confirmation. */
+  /**
+   * True if the route to the member has changed since its last confirmation. Only the first change extends its time
+   * limit.
+   */
   rerouted: boolean
 }
 
 const retryMostMs = 1000
-/** Records in one frame. */
+/** The most records in one frame. */
 const recordsMax = 2000
 
 /**
- * Sends the records of this node and its row to the members of one view, always together. A record alone is sent at
- * once. Under load, records wait for the confirmation of the last frame, and then a little for the next records of the
- * same publishers. So frames grow with the load. Unconfirmed records are sent again, one frame at a time.
+ * Batches records adaptively, like Nagle's algorithm. A single record is sent immediately. Under load, records wait
+ * until the previous frame is confirmed, and then briefly for the next records of the same publishers, so frames grow
+ * with the load. Unconfirmed records are retransmitted one frame at a time.
  */
 export class Replicator {
   readonly #members: Progress[]
-  /** True if others may wait for the row of this node. */
+  /**
+   * True if this node has received records since it last sent its row, so that other members may be waiting for that
+   * confirmation.
+   */
   #owesRow = true
   #flushedMs = Number.NEGATIVE_INFINITY
-  /** When a member last confirmed records, and how many records are likely to come together after that. */
+  /**
+   * When a member last confirmed records. `#expected` estimates how many new records the confirmed publishers will send
+   * next.
+   */
   #confirmedMs = Number.NEGATIVE_INFINITY
   #expected = 0
-  /** The last record that was sent to all members, and how many were sent with it. */
+  /** The sequence number of the last record that was sent to all members. `#sentTogether` is the size of that send. */
   #sent: number
   #sentTogether = 0
 
   constructor(
     readonly view: View,
     readonly origin: OriginLog,
-    /** All members hold our records up to this one. */
+    /** The sequence number up to which all members already hold this node's records when the view begins. */
     held: number,
     readonly options: CoreOptions,
     nowMs: number,
@@ -58,12 +73,12 @@ export class Replicator {
     this.#members = view.members.filter((id) => id !== origin.id).map((peer) => ({ peer, ...start }))
   }
 
-  /** Sends the row soon, with or without records. */
+  /** Makes the next flush send this node's row, even if there are no new records. */
   touch(): void {
     this.#owesRow = true
   }
 
-  /** When `flush` is needed next. */
+  /** The time at which `flush` should be called next. */
   get nextMs(): number {
     return this.#members.length === 0 ? Number.POSITIVE_INFINITY : Math.min(this.#rowMs, this.#recordsMs)
   }
@@ -72,7 +87,10 @@ export class Replicator {
     return this.#members.every(({ sent, confirmed }) => confirmed >= sent)
   }
 
-  /** Others wait for the row, so it goes at once. Among several busy nodes, it waits a little for other rows. */
+  /**
+   * When the row is due. Other members need it to commit, so it goes immediately, unless this node has unconfirmed
+   * records of its own and will soon send a frame anyway.
+   */
   get #rowMs(): number {
     if (!this.#owesRow) return Number.POSITIVE_INFINITY
     return this.#isConfirmed ? 0 : this.#flushedMs + this.options.coalesceMs / 2
@@ -85,12 +103,12 @@ export class Replicator {
     return waiting < this.#expected ? this.#confirmedMs + this.options.coalesceMs : 0
   }
 
-  /** New records that were not sent. */
+  /** The number of this node's records that have not been sent yet. */
   get #waiting(): number {
     return this.origin.received - this.#sent
   }
 
-  /** Returns the new records as frames, with the members that need them. */
+  /** Passes the new records and the row to `send`, in frames. Members that need the same records share a frame. */
   flush(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: Batch) => void): void {
     if (nowMs < this.nextMs) return
     this.#owesRow = false
@@ -148,11 +166,15 @@ export class Replicator {
     member.resentMs = nowMs
     member.rerouted = false
     this.#confirmedMs = nowMs
-    // Publishers that get their result now are likely to publish again.
+    // The publishers that are acknowledged now are likely to publish again immediately, so the next frame waits briefly
+    // for them.
     this.#expected = this.#waiting + this.#sentTogether
   }
 
-  /** The link is new, so frames on the old one are lost. The pauses between retries start again, too. */
+  /**
+   * Called when the link to a member was replaced. Frames on the old link are lost, so its unconfirmed records are sent
+   * again.
+   */
   relinked(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
     if (!member) return
@@ -162,7 +184,10 @@ export class Replicator {
     this.#owesRow = true
   }
 
-  /** The route to this member has changed. It gets unconfirmed records again, and once the full time to confirm. */
+  /**
+   * Called when the route to a member has changed. Its unconfirmed records are sent again, and its time limit for
+   * confirming them restarts once.
+   */
   rerouted(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
     if (!member) return
@@ -172,7 +197,7 @@ export class Replicator {
     member.stillMs = nowMs
   }
 
-  /** Sends records again that were not confirmed for a while. */
+  /** Sends each member the first frame of its unconfirmed records again, with exponential back-off. */
   retransmit(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: Batch) => void): void {
     for (const member of this.#members) {
       if (member.confirmed >= member.sent) {
@@ -187,14 +212,17 @@ export class Replicator {
     }
   }
 
-  /** Returns members that have confirmed nothing for this long, although they should have. */
+  /** Returns the members that have unconfirmed records, and have confirmed nothing for `longMs`. */
   stalled(nowMs: number, longMs: number): NodeId[] {
     return this.#members
       .filter(({ confirmed, sent, stillMs }) => confirmed < sent && nowMs - stillMs >= longMs)
       .map(({ peer }) => peer)
   }
 
-  /** This node was paused, so the silence of the others does not count. */
+  /**
+   * Restarts the members' time limits after this process was paused, because it could not have read their
+   * confirmations.
+   */
   resetTimers(nowMs: number): void {
     for (const member of this.#members) member.stillMs = nowMs
   }

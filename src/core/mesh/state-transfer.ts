@@ -1,3 +1,9 @@
+// State transfer: how one node sends its records to a node that lacks them, and where the receiver keeps them
+// meanwhile.
+//
+// `serve` answers the requests of joining members and of observers. `Staging` collects the responses until they can
+// enter the log together. Evicted records travel as holes with their floors, the marks of what each channel has
+// evicted, so that the receiver reports the same gaps as the sender.
 import type { MessageStore } from '../channels/message-store.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
@@ -9,8 +15,8 @@ import type { FetchRequest, FetchResponse, Floor, LogEnd } from '../peer-message
 import type { Now } from '../protocol.js'
 
 /**
- * Records in one response, and floors in one frame. The sender serves its clients in between, so a response takes it
- * only some milliseconds.
+ * The most records in one response, and the most floors in one frame. This keeps a response to a few milliseconds, so
+ * that its sender can serve clients in between.
  */
 const itemsMax = 500
 
@@ -21,9 +27,9 @@ export interface TransferContext {
 }
 
 /**
- * Answers a request with one frame for each origin, evicted records as holes with their floors. All frames end at about
- * the same time in the order, so the other node can commit them at once. It asks again for more, so it never receives
- * more than it can take. Outside of a view change, only committed records are sent, because they have positions.
+ * Answers a request for records with one frame for each origin. All frames end at about the same Lamport time, so the
+ * receiver can commit them immediately. The receiver asks again for the rest, and so never gets more than it can
+ * process. Outside of a view change only committed records are sent, because only those have positions.
  */
 export const serve = (
   log: TransferContext,
@@ -49,7 +55,10 @@ export const serve = (
   return frames.map((frame, i) => ({ ...frame, last: i === frames.length - 1 }))
 }
 
-/** What is evicted of these origins, also what has not taken effect here, since no view has begun with it yet. */
+/**
+ * Returns a lookup of what each of these origins has evicted. It includes the fetched floors that still wait for a view
+ * to take effect here.
+ */
 const goneOf = (
   origins: ReadonlySet<OriginLog>,
   { store }: TransferContext,
@@ -74,7 +83,7 @@ const frameOf = (
 ): FetchResponse => {
   const own = limits.floors.filter((floor) => floor.seq > after && floor.seq <= end)
   const records: ReplicatedRecord[] = []
-  // The floors of one message go together, however many channels it had.
+  // A frame never ends within the floors of one record, however many channels that record had.
   let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
   let { lost } = limits
   let bytes = 0
@@ -87,7 +96,8 @@ const frameOf = (
     try {
       records.push(entry.copy(limits.nowMs))
     } catch (error) {
-      // Every member would fail at the same record. So the other node gets a hole, and its subscribers get a gap.
+      // Every member would fail at the same record, and the transfer would never end. So the receiver gets a hole
+      // instead, and its subscribers get a gap.
       origin.slabs.onFailure(error)
       lost = Math.max(lost, entry.seq)
     }
@@ -97,15 +107,19 @@ const frameOf = (
   return { type: 'copies', origin: origin.id, after, to, time, records, floors, lost, last: false }
 }
 
-/** What other nodes evicted. It applies when a view begins and commits the records around it. */
+/**
+ * The evictions that another node has reported for an origin. They take effect when the records around them are
+ * committed.
+ */
 export interface HeldFloors {
   readonly origin: OriginLog
   readonly floors: readonly Floor[]
   readonly lost: number
 }
 
+/** The fetched records of one origin that are not in the log yet. */
 interface Staged {
-  /** The nodes that have sent these records. */
+  /** The nodes from which these staged records came. */
   readonly senders: Set<NodeId>
   to: number
   time: number
@@ -116,15 +130,15 @@ interface Staged {
 }
 
 /**
- * Records that are fetched and not yet in the log. They move into the log when the whole target is here (R6). Otherwise
- * a record could be there without the ones before it.
+ * Holds fetched records until the whole target of a view is here, and only then moves them into the log (rule R6).
+ * Otherwise a failed transfer could leave a message in the log without the messages that preceded it.
  */
 export class Staging {
-  /** Size of all these records. */
+  /** The total size of all staged records, in bytes. */
   bytes = 0
   readonly #staged = new Map<NodeId, Staged>()
 
-  /** Returns how far this log is held, with the fetched records. */
+  /** Returns how far an origin's log is held if its staged records count, too. `have` is the end of the log itself. */
   reach(id: NodeId, have: number): number {
     return Math.max(have, this.#staged.get(id)?.to ?? 0)
   }
@@ -133,7 +147,10 @@ export class Staging {
     return this.#staged.keys()
   }
 
-  /** Takes records that continue the ones held. Others are ignored and requested again. */
+  /**
+   * Stages the records of a response if they continue what is already held. Otherwise they are ignored, and requested
+   * again later.
+   */
   add(copies: FetchResponse, have: number, nowMs: number, sender?: NodeId): void {
     const empty = { senders: new Set<NodeId>(), to: have, time: 0, lost: 0, atMs: 0, copies: [], floors: [] }
     const staged: Staged = this.#staged.get(copies.origin) ?? empty
@@ -153,7 +170,10 @@ export class Staging {
     staged.atMs = nowMs
   }
 
-  /** Moves the staged records up to `target` into the log. Returns their floors, which apply at the commit. */
+  /**
+   * Moves the staged records up to `target` into the log. Returns their floors, which the caller applies once the
+   * records are committed.
+   */
   commit(orderedLog: OrderedLog, target: readonly LogEnd[], nowMs: number): HeldFloors[] {
     const held: HeldFloors[] = []
     for (const [id, seq] of target) {
@@ -162,7 +182,7 @@ export class Staging {
       if (!staged || origin.received >= seq) continue
       held.push(this.#move(origin, staged, Math.min(seq, staged.to), nowMs))
     }
-    // Drop records that are in the log by now.
+    // Discard the staged records of every origin whose log has reached them by now.
     for (const [id, staged] of this.#staged) if (staged.to <= orderedLog.received(id)) this.#close(id, staged)
     return held
   }
@@ -184,15 +204,19 @@ export class Staging {
     return { origin, floors, lost: staged.lost > from ? Math.min(staged.lost, to) : 0 }
   }
 
-  /** Returns the ends of the logs that were fetched with the positions of all their records. */
+  /**
+   * Returns the ends of the staged logs in which every record came with its position, which means that its sender had
+   * committed it.
+   */
   decided(): LogEnd[] {
     const isDecided = ({ copies }: Staged): boolean => copies.every(({ copy }) => copy.position !== undefined)
     return [...this.#staged].filter(([, staged]) => isDecided(staged)).map(([id, { to }]) => [id, to])
   }
 
   /**
-   * A change to a view with these members begins. Drops records without a position, because another view may give them
-   * one. Records of other senders go, too: their positions may include messages that no member has.
+   * Called when a change to a view with these members begins. Drops staged records without a position, because another
+   * view may order them differently. Also drops records whose sender is not a member, because their positions may refer
+   * to messages that no member has.
    */
   begin(members: readonly NodeId[]): void {
     for (const [id, staged] of this.#staged)
@@ -200,7 +224,7 @@ export class Staging {
       else this.dropUndecided(id, Number.POSITIVE_INFINITY)
   }
 
-  /** Drops the staged records of this log if one of them up to this number has no position. */
+  /** Drops all staged records of an origin if any of them up to sequence number `to` lacks a position. */
   dropUndecided(id: NodeId, to: number): void {
     const staged = this.#staged.get(id)
     if (staged?.copies.some(({ copy }) => copy.position === undefined && copy.seq <= to)) this.#close(id, staged)
@@ -211,7 +235,9 @@ export class Staging {
     if (staged) this.#close(id, staged)
   }
 
-  /** Drops everything that did not grow since this time. */
+  /**
+   * Drops the staged records of every origin for which nothing has arrived since `olderMs`. By default, it drops all.
+   */
   clear(olderMs = Number.POSITIVE_INFINITY): void {
     for (const [id, staged] of this.#staged) if (staged.atMs < olderMs) this.#close(id, staged)
   }
@@ -222,7 +248,7 @@ export class Staging {
   }
 }
 
-/** True if the records are in ascending order, within their bounds, and not later than the last one. */
+/** Validates a response: its records must ascend in number and time, and lie within the range that it announces. */
 export const isInOrder = ({ after, to, time, records, lost }: FetchResponse): boolean => {
   let seq = after
   let at = 0
@@ -234,13 +260,18 @@ export const isInOrder = ({ after, to, time, records, lost }: FetchResponse): bo
   return after < to && lost >= 0
 }
 
-/** Lets positions with the same origins share one list of them. */
+/**
+ * Returns the position with `ids` as its list of origins if the lists are equal, so that many records share one array.
+ */
 export const intern = (position: Position, ids: readonly NodeId[]): Position =>
   position.origins.length === ids.length && position.origins.every((id, i) => id === ids[i])
     ? { time: position.time, origins: ids, seqs: position.seqs }
     : position
 
-/** Returns all records of these logs that are held and not committed, in order. `ends`: up to where they count. */
+/**
+ * Returns the records of these logs that are held but not committed, in Lamport order. `ends` limits how far each log
+ * is read.
+ */
 export const uncommitted = (
   origins: readonly OriginLog[],
   ends?: ReadonlyMap<NodeId, { readonly to: number }>,

@@ -1,3 +1,9 @@
+// The protocol by which nodes agree on the members of the next view (rule R6). ARCHITECTURE.md has a diagram.
+//
+// It is the flush of virtual synchrony (Birman and Joseph, 1987), with ballots as in Paxos (Lamport, 1998). A proposer
+// sends `propose`; each member freezes and answers with its `state`; the proposer announces in `sync` what all must
+// hold; each member fetches what it lacks and answers `synced`; then the proposer sends `install`. `MeshLog` passes
+// these messages in and calls `tick`. When a view is installed, all of its members hold the same records.
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
@@ -14,23 +20,28 @@ import type { MemberContext } from './cluster-log.js'
 import { Proposal, TargetView } from './proposal.js'
 import { assessQuorum, type Quorum } from './quorum.js'
 
-/** A difference between the view and the reachable nodes must last this long before it counts. */
+/** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const settleMs = 100
-/** The same if a living member cannot be reached. There may soon be a way through another node. */
+/**
+ * The longer wait that applies if a member is alive but unreachable, because a route through another node may soon be
+ * found.
+ */
 const searchMs = 500
-/** The same for a member that reports another view. Its report may be older than the view. */
+/** The wait that applies if a member reports a different view. Its report may simply be older than the current view. */
 const dividedMs = 400
-/** Minimum time between two views. */
+/** The minimum time between installing a view and proposing the next. */
 const holdMs = 400
 const resendMs = 60
-/** The oldest node proposes. Each younger one waits this much longer, in case the older ones cannot. */
+/**
+ * Normally the oldest node proposes. Each younger node waits this much longer, and steps in if the older ones have not.
+ */
 const rankMs = 1500
-/** Minimum time before a view change that only forgets dead nodes. */
+/** The minimum age of a view before it is replaced only in order to forget dead origins. */
 const forgetMs = 10_000
 const excludeLeastMs = 1000
 const excludeMostMs = 30_000
 
-/** What a node remembers of the last view whose messages it has held, whether or not that view was installed. */
+/** What a node remembers of the last view whose target it has held, whether or not that view was then installed. */
 type Accepted = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
@@ -39,18 +50,25 @@ interface ViewChangeContext extends MemberContext {
 }
 
 /**
- * R6, agreed views: propose, state, sync, install. Members come and go only this way, whether they start, join, crash,
- * pause or return. After its STATE message, a node accepts nothing until a view is installed.
+ * This node's part in view changes, as a proposer and as a member. Membership changes in no other way, whether a node
+ * starts, joins, crashes, pauses or returns. After sending its `State`, a node accepts no message until a view is
+ * installed.
  */
 export class ViewChange {
   view: View
   promised: ViewId
   frozen = false
-  /** True if this node proposes no more views: it stops, or another node has its name. */
+  /** True if this node takes part in no further view, because it is stopping or another node has taken its name. */
   isOut = false
-  /** This node was paused for so long that the others may have evicted what it still receives in this view. */
+  /**
+   * True if this process was paused for longer than the retention time. The members may have evicted records that it
+   * has not received, so it needs a new view.
+   */
   pausedTooLong = false
-  /** Set while this node would propose a view, but has too few members, or too few with a vote: at most this many. */
+  /**
+   * Set while this node cannot propose a view, because it reaches too few members or too few with a vote. The value is
+   * their number at most.
+   */
   tooFew: number | undefined
   #accepted: Accepted
   readonly #mesh: ViewChangeContext
@@ -83,7 +101,7 @@ export class ViewChange {
     return this.#mesh.now.ms
   }
 
-  /** True during a change. `tick` is then needed more often. */
+  /** True while a view change is running or imminent. `tick` must then be called more often. */
   get busy(): boolean {
     return this.frozen || this.#differsSinceMs !== undefined
   }
@@ -95,7 +113,7 @@ export class ViewChange {
     else this.#watch()
   }
 
-  /** Checks the members at once, because a node came or went. */
+  /** Compares the view with the reachable nodes without waiting for the next tick, because a node has come or gone. */
   check(): void {
     if (!this.frozen && !this.#proposal && !this.isOut) this.#watch()
   }
@@ -105,7 +123,8 @@ export class ViewChange {
     const want = this.#targetView.now(this.view, () => new Map(reachOf(mesh)), this.#nowMs, mesh.isCaughtUp)
     const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
-    // A node that was cut off may lack messages, even if all members seem to be back. Only a new view proves otherwise.
+    // A node that was cut off or paused may lack messages, even if all members seem to be back. Only a new view makes
+    // sure that it has them.
     const wasAway = this.pausedTooLong || this.tooFew !== undefined
     if (!differs && !divided && !wasAway && !(want[0] === mesh.self && this.#mayForget())) {
       this.#differsSinceMs = undefined
@@ -114,24 +133,31 @@ export class ViewChange {
     }
     this.#differsSinceMs ??= this.#nowMs
     const settle = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : settleMs
-    // Older members go first, unless only this node knows that a view is needed.
+    // Older members propose first, unless only this node knows that a new view is needed.
     const rank = wasAway && !differs ? 0 : want.indexOf(mesh.self)
     const patience = (differs ? settle : dividedMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
   }
 
-  /** At most once in a retention time, because other members may still need the same logs. */
+  /**
+   * True if a view change is due only to forget nodes. For dead logs it is tried at most once per retention time,
+   * because other members may still need them.
+   */
   #mayForget(): boolean {
     const { options, tombstones, members } = this.#mesh
     const ids = this.view.members
-    // A removed node leaves the roster only with a view. Until then the cluster would count with its old size.
+    // A removed node leaves the roster only through a view change. Until then, the quorum would be counted with the old
+    // size of the cluster.
     if (this.roster.nodes.some(({ id }) => members.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     return this.#nowMs - this.#installedMs > restMs && tombstones.expired(members, ids, ids, this.#nowMs).length > 0
   }
 
-  /** This node is frozen by a proposal of another one, which may be gone. */
+  /**
+   * Called while this node is frozen without a proposal of its own. If the proposer seems to be gone, this node
+   * proposes a view itself.
+   */
   #rescue(): void {
     const mesh = this.#mesh
     const mine = this.promised.proposer === mesh.self
@@ -160,8 +186,8 @@ export class ViewChange {
   }
 
   /**
-   * Assesses a view of this node and these members. `states` are their answers to the proposal. Without them, the
-   * states come from gossip, which may be a heartbeat old.
+   * Checks whether this node and these members form a quorum. `states` are their answers to the proposal. Without
+   * those, the states come from gossip, which may be one heartbeat old.
    */
   quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
     const { self, options, members } = this.#mesh
@@ -202,7 +228,7 @@ export class ViewChange {
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer || !members.includes(this.#mesh.self) || !members.includes(from)) return
     if (this.#mesh.members.get(from)?.superseded) return
-    // The goodbye of a node tells the others that it takes part in no later view. `quorumWith` relies on that.
+    // A node that has said goodbye must reject every later proposal, because `quorumWith` relies on that promise.
     if (this.isOut || (!this.frozen && this.#rejects(from, members))) {
       this.#mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
@@ -214,7 +240,10 @@ export class ViewChange {
     if (!this.#sync) this.#mesh.send([from], this.#describe(id, members))
   }
 
-  /** True if the proposer is excluded, or leaves out a reachable member that is older or, unlike it, ready. */
+  /**
+   * True if this node refuses a proposal: its proposer is excluded, or it leaves out a reachable member that is older
+   * than the proposer, or ready while the proposer is only joining.
+   */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
     const peer = this.#mesh.members.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
@@ -246,7 +275,7 @@ export class ViewChange {
     if (proposal.silent.length > 0) return
     const { self, tombstones, isCaughtUp, options } = this.#mesh
     const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
-    // The answers can show what gossip could not: that a later view may exist, whose members are absent.
+    // The members' answers can show what gossip could not: that a later view may exist whose members are absent.
     if (awaited.length > 0) {
       this.tooFew = options.minMembers - 1
       this.#abandon(holdMs)
@@ -268,7 +297,9 @@ export class ViewChange {
     this.#progress()
   }
 
-  /** Looks whether the target is complete: more records have arrived, or should be requested again. */
+  /**
+   * Checks again whether this node holds the whole target, after records have arrived or a request may have been lost.
+   */
   fetched(): void {
     if (!this.#synced) this.#progress()
   }
@@ -293,7 +324,10 @@ export class ViewChange {
     this.onInstall(this.#mesh.self, id)
   }
 
-  /** Installs the view when the proposer says so, or when a member already speaks in it. */
+  /**
+   * Installs the view that this node has synchronized for, when the proposer says so or a member sends a batch in that
+   * view.
+   */
   onInstall(from: NodeId, id: ViewId): void {
     const sync = this.#sync
     if (!sync || !this.#synced || !sameView(id, sync.id) || !sync.members.includes(from)) return
@@ -337,9 +371,13 @@ export class ViewChange {
     this.#retryMs = this.#nowMs + leastMs * (1 + this.#mesh.random())
   }
 
-  /** Excludes living members for a while that are in this view and do not keep up (R9). */
+  /**
+   * Excludes members from views for a while that are alive but do not confirm records, because they would stall every
+   * publish (rule R9).
+   */
   stalled(ids: readonly NodeId[]): void {
-    // Without enough members for a smaller view, an exclusion would only be renewed for ever.
+    // If too few members are left for a smaller view, excluding one would not help, and the exclusion would be renewed
+    // indefinitely.
     if (this.frozen || this.tooFew !== undefined) return
     for (const id of ids) {
       const peer = this.#mesh.members.get(id)
@@ -350,7 +388,7 @@ export class ViewChange {
     }
   }
 
-  /** Describes what this node holds, during a change to a view with these members. */
+  /** Returns this node's answer to a proposal with these members: how far it holds and has committed each log. */
   #describe(id: ViewId, members: readonly NodeId[]): State {
     const { orderedLog, lamport, tombstones, isCaughtUp, now } = this.#mesh
     return {
@@ -359,7 +397,8 @@ export class ViewChange {
       view: this.view.id,
       have: orderedLog.reach(),
       committed: orderedLog.committed.slice(),
-      // The clock of a node that is not ready does not count yet.
+      // A joining node reports only the time of its records, because its clock is not synchronized with the cluster
+      // yet.
       time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
       ready: isCaughtUp,
       expired: tombstones.expired(this.#mesh.members, this.view.members, members, now.ms),

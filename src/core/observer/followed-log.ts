@@ -1,3 +1,4 @@
+// Applies what the source sends to the message store of an observer.
 import type { NodeId } from '../log/node-id.js'
 import type { Record } from '../log/record.js'
 import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
@@ -7,8 +8,8 @@ import type { Committed, FetchResponse, Following, LogEnd } from '../peer-messag
 import { withoutClaim } from './followers.js'
 
 /**
- * The log of an observer. It decides nothing: it holds committed records only, and its numbers go back only if it drops all.
- * Subscribers see the whole of a message from the source, or nothing of it.
+ * The records of an observer. It holds only committed records, and its position never goes back unless it drops all of
+ * them. Subscribers see each response of the source either completely or not at all.
  */
 export class FollowedLog {
   readonly #log: ClusterLog
@@ -22,19 +23,22 @@ export class FollowedLog {
     return this.#staging.bytes
   }
 
-  /** Returns how far each log is held, staged or forgotten. */
+  /**
+   * Returns, for each origin, the sequence number up to which this observer needs no records: they are held, staged or
+   * forgotten.
+   */
   reach(): LogEnd[] {
     const { orderedLog, tombstones } = this.#log
     const ids = new Set([...orderedLog.ids, ...tombstones.forgotten.map(([id]) => id), ...this.#staging.ids()])
     return [...ids].map((id) => [id, this.#staging.reach(id, tombstones.held(id))])
   }
 
-  /** Drops the staged records. They came from a source that this node has left. */
+  /** Drops the staged records, because they came from a source that this observer has left. */
   restart(): void {
     this.#staging.clear()
   }
 
-  /** Stages copies until the answer is complete. False if they are out of order. */
+  /** Stages fetched records until the source's answer is complete. Returns false if they are out of order. */
   stage(copies: FetchResponse, nowMs: number): boolean {
     if (!isInOrder(copies)) return false
     this.#staging.add(
@@ -46,8 +50,9 @@ export class FollowedLog {
   }
 
   /**
-   * True if this node has something that the source will not get in its view: all members have restarted, or the source
-   * is on the other side of a split. Cursors must then be judged as the source would judge them.
+   * True if this observer holds records that the source's view will never get, because all members have restarted or
+   * the source is on the other side of a network split. The observer must then start over, so that it judges cursors as
+   * the source would.
    */
   isForeignTo({ committed, forgotten, members }: Following): boolean {
     const ends = new Map([...forgotten, ...committed])
@@ -56,7 +61,10 @@ export class FollowedLog {
     return this.#log.orderedLog.origins.some(isBeyond)
   }
 
-  /** Everything that was missing is here, and becomes visible in one step. False if something is missing after all. */
+  /**
+   * Commits all staged records in one step, once the source has sent everything that was missing. Returns false if some
+   * record is missing after all.
+   */
   begin(following: Following, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
     const { committed, lost, forgotten, horizon, time, deadEnds } = following
@@ -81,7 +89,7 @@ export class FollowedLog {
     return true
   }
 
-  /** Commits the new records in order, and then applies their floors. */
+  /** Commits the fetched records in Lamport order, and then applies the evictions that came with them. */
   #commit(held: readonly HeldFloors[]): void {
     const { orderedLog, store } = this.#log
     for (const entry of uncommitted(orderedLog.origins)) {
@@ -94,7 +102,10 @@ export class FollowedLog {
     for (const { origin, floors, lost } of held) store.skip(origin, floors, lost)
   }
 
-  /** The cluster has forgotten this origin up to a record. If the source names it still, it has come back. */
+  /**
+   * Forgets an origin up to `seq`, as the cluster has done. If the source still lists the origin, its node has
+   * returned, and its later records stay.
+   */
   #forget(id: NodeId, seq: number, isNamed: boolean, nowMs: number): void {
     const { orderedLog, tombstones, store } = this.#log
     if ((orderedLog.get(id)?.forgotten ?? 0) >= seq && orderedLog.has(id)) return
@@ -103,7 +114,7 @@ export class FollowedLog {
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
   }
 
-  /** Commits what the source has committed. False if something before it is missing. */
+  /** Commits the records that the source has just committed. Returns false if this observer lacks earlier ones. */
   take({ before, runs }: Committed, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
     if (before.some(([id, seq]) => tombstones.held(id) < seq) || !runs.every(({ origin }) => orderedLog.has(origin)))
@@ -133,14 +144,20 @@ export class FollowedLog {
     return true
   }
 
-  /** This node is where the member was. Then the ids of the next records follow from its own position. */
+  /**
+   * True if this observer is at exactly the position that the member had before these records. Their ids can then be
+   * computed from the observer's own log.
+   */
   #isAt(position: readonly LogEnd[], time: number): boolean {
     const { ids, committed, lastTime } = this.#log.orderedLog
     if (position.length !== ids.length || lastTime > time) return false
     return position.every(([id, seq], i) => id === ids[i] && seq === committed[i])
   }
 
-  /** A record without content repeats a key: members have decided so. */
+  /**
+   * Stores a committed record. One without a payload is a duplicate, as the members have decided, and only advances the
+   * position.
+   */
   #keep(entry: Entry, { tail }: Record): void {
     const { store } = this.#log
     if (tail === '') store.adopt(entry)

@@ -1,3 +1,8 @@
+// The source's side of following: sends this node's commits to the observers that follow it, and takes their publishes.
+//
+// Both members and observers have a `Followers`, which the message store calls for each commit. An observer first gets
+// the committed records that it lacks, and then every later commit in order, so it never shows a message that could
+// still be lost with its node.
 import type { CommitListener } from '../channels/message-store.js'
 import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
@@ -21,14 +26,17 @@ import type {
 } from '../peer-messages.js'
 import type { Results } from '../results.js'
 
-/** Observers keep no claims, because the members have decided which messages are repeats. */
+/**
+ * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
+ * decided which messages are duplicates.
+ */
 export const withoutClaim = <R extends Record>(record: R): R => {
   if (!record.claim && !record.more) return record
   const { claim: _claim, number: _number, since: _since, more: _more, ...rest } = record
   return rest as R
 }
 
-/** What followers need of their source, which is a member or an observer. */
+/** What `Followers` needs of the node that is being followed, which may be a member or an observer. */
 interface FollowedNode extends TransferContext {
   readonly self: NodeId
   readonly results: Results
@@ -45,17 +53,20 @@ interface FollowedNode extends TransferContext {
 }
 
 /**
- * The observers that follow this node. All of them get the same messages, which are thus encoded once.
- * The node keeps nothing for a follower. One that was cut off asks again, with the numbers that it has.
+ * The observers that follow this node. All of them get the same frames, so each frame is encoded once. The node keeps
+ * no backlog for a follower: one that was cut off asks again from its own position.
  */
 export class Followers implements CommitListener {
   readonly #log: FollowedNode
-  /** What each follower has announced last: itself and its own followers. */
+  /** The states that each follower has last reported: its own, and those of the observers that follow it. */
   readonly #announced = new Map<NodeId, readonly ObserverState[]>()
-  /** An observer sends the parts of a publish one after the other, so each has at most one that is incomplete. */
+  /**
+   * The parts of a large publish that each follower has sent so far. A follower sends them consecutively, so it has at
+   * most one incomplete publish.
+   */
   readonly #incomplete = new Map<NodeId, Forward>()
   readonly #followers = new Set<NodeId>()
-  /** Committed since the last message, and where the log was before that. */
+  /** The records that were committed since the last frame. `#before` is the position of the log before them. */
   #runs: { origin: NodeId; first: number; records: Record[] }[] = []
   #before: readonly LogEnd[] = []
   #bytes = 0
@@ -65,14 +76,17 @@ export class Followers implements CommitListener {
     this.#log = log
   }
 
-  /** All observers that follow this node, directly or through others. In a ring, this node is left out. */
+  /**
+   * All observers that follow this node, directly or through others. If they form a circle, this node itself is left
+   * out.
+   */
   get known(): readonly ObserverState[] {
     const byId = new Map([...this.#announced.values()].flat().map((observer) => [observer.id, observer]))
     byId.delete(this.#log.self)
     return [...byId.values()]
   }
 
-  /** When `flush` has something to send. */
+  /** The time at which `flush` will next have a frame to send. */
   get nextMs(): number {
     if (this.#followers.size === 0) return Number.POSITIVE_INFINITY
     const { observerPauseMs, heartbeatMs } = this.#log.options
@@ -100,7 +114,7 @@ export class Followers implements CommitListener {
     results.emit({ type: 'send', to: [from], message })
   }
 
-  /** Joins the parts of a publish, and passes it on once the last part is here. */
+  /** Collects the parts of a forwarded publish, and hands it to the log once the last part has arrived. */
   #forward(from: NodeId, part: Forward): void {
     const first = this.#incomplete.get(from)
     const isNext = first?.observer === part.observer && first.number === part.number
@@ -121,8 +135,8 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * Sends what the observer lacks. If all of it fits into one answer, the observer follows from this moment on: no
-   * record can be committed in between.
+   * Sends an observer the records that it lacks. If they all fit into one response, the observer becomes a follower in
+   * the same step, so that no commit can fall between the two.
    */
   #follow(from: NodeId, { have, number }: Follow): void {
     const { orderedLog, results } = this.#log
@@ -136,7 +150,7 @@ export class Followers implements CommitListener {
     const wants = orderedLog.origins
       .map(({ id, committed }) => ({ origin: id, after: reached.get(id) ?? 0, to: committed }))
       .filter(({ after, to }) => after < to)
-    // Even during a view change, only committed records are sent.
+    // Observers get only committed records, even while a view change is running.
     const copies = serve(this.#log, wants, false, [])
     for (const { origin, to } of copies) reached.set(origin, to)
     const isComplete = wants.every(({ origin, to }) => (reached.get(origin) ?? 0) >= to)
@@ -144,7 +158,7 @@ export class Followers implements CommitListener {
       emit({ type: 'send', to: [from], message: isComplete ? { ...message, last: false } : message })
     if (!isComplete) return
     emit({ type: 'send', to: [from], message: this.#state(number) })
-    // Without followers, nothing was noted of what was committed.
+    // Commits are not collected while there are no followers, so anything that is left in the buffer is outdated.
     if (this.#followers.size === 0) this.#clear()
     this.#followers.add(from)
   }
@@ -172,7 +186,7 @@ export class Followers implements CommitListener {
     }
   }
 
-  /** A record is being committed. Called while it still has its content. */
+  /** Queues a record that is being committed for the followers. It is called while the record still has its payload. */
   commit(entry: Entry, nowMs: number): void {
     if (this.#followers.size === 0) return
     if (this.#bytes > 0 && this.#bytes + entry.size > this.#log.options.frameBytes) this.#send(nowMs)
@@ -185,14 +199,17 @@ export class Followers implements CommitListener {
     else this.#runs.push({ origin: origin.id, first: seq, records: [record] })
   }
 
-  /** The last record repeats a key. Observers get its number, without content. */
+  /**
+   * Called if the record that was just committed is a duplicate. Observers then get its sequence number without the
+   * payload.
+   */
   repeats(): void {
     const records = this.#runs.at(-1)?.records
     const last = records?.pop()
     if (last) records?.push({ ...last, head: '', tail: '' })
   }
 
-  /** How far each origin is committed; without `next`, if a record is given. */
+  /** Returns how far each origin is committed. If `next` is given, that record is not counted yet. */
   #position(next?: Entry): LogEnd[] {
     return this.#log.orderedLog.origins.map(({ id, committed }) => [
       id,
@@ -212,12 +229,15 @@ export class Followers implements CommitListener {
     this.pass(message)
   }
 
-  /** Sends the same message to all. */
+  /** Sends one frame to all followers. */
   pass(message: Committed): void {
     if (this.#followers.size > 0) this.#log.results.emit({ type: 'send', to: [...this.#followers], message })
   }
 
-  /** The log has changed in another way than by commits, or this node stops: all followers must ask again. */
+  /**
+   * Makes all followers synchronize again, because the log has changed by something other than a commit, or because
+   * this node is stopping.
+   */
   restart(): void {
     if (this.#runs.length > 0) this.#send(this.#log.now.ms)
     if (this.#followers.size === 0) return

@@ -1,3 +1,4 @@
+// Forwards the publishes of an observer's clients to its source, and passes the outcomes back.
 import { overloaded } from '../errors.js'
 import { parseCursor } from '../log/cursor.js'
 import type { NodeId } from '../log/node-id.js'
@@ -7,7 +8,7 @@ import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-mes
 import type { Outcome, Publish, Publisher } from '../protocol.js'
 import { ForwardedPublisher } from '../results.js'
 
-/** Splits a large publish, so that each part fits into a frame. */
+/** Splits a large publish into parts that each fit into one frame. */
 const partsOf = (forward: Forward, frameBytes: number): Forward[] => {
   const parts: Forward[] = []
   let messages: Forward['messages'][number][] = []
@@ -26,7 +27,7 @@ const partsOf = (forward: Forward, frameBytes: number): Forward[] => {
 }
 
 interface ForwardsContext extends ClusterLog {
-  /** The source, if there is one. */
+  /** The node that this observer follows. Its id is undefined while there is none. */
   readonly source: { readonly id: NodeId | undefined }
   send(message: ObserverMessage): void
 }
@@ -36,9 +37,9 @@ interface Pending {
   readonly publisher: Publisher
   readonly sinceMs: number
   readonly bytes: number
-  /** The node that may have accepted it. */
+  /** The node to which the publish was sent, and which may therefore have accepted it. */
   sentTo: NodeId | undefined
-  /** Known, but not yet committed here. */
+  /** The outcome from the member, while the client's response waits for this observer to commit the messages. */
   outcome?: Outcome
 }
 
@@ -58,12 +59,12 @@ const notSent: Outcome = {
 }
 
 /**
- * Publishes that this observer passes on to its source. One goes to a second node only if the first has refused it.
- * Otherwise both sides of a split could accept it, and no key prevents that.
+ * The publishes that this observer has forwarded and that have no result yet. A publish goes to a second node only if
+ * the first has refused it. Otherwise both sides of a network split could accept it, which no idempotency key prevents.
  */
 export class Forwards {
   readonly #observer: ForwardsContext
-  /** Size of their messages. */
+  /** The total size of the messages in all pending publishes. */
   bytes = 0
   readonly #pending = new Map<string, Pending>()
   #number = 0
@@ -76,23 +77,23 @@ export class Forwards {
     return this.#pending.size
   }
 
-  /** When the oldest one runs out of time. */
+  /** When the oldest pending publish reaches its time limit. */
   get nextMs(): number {
     for (const { sinceMs } of this.#pending.values()) return sinceMs + this.#observer.options.publishTimeoutMs
     return Number.POSITIVE_INFINITY
   }
 
-  /** Passes on a publish of a client. */
+  /** Forwards the publish of one of this observer's own clients. */
   append({ publisher, messages, ack, minCopies }: Publish): void {
     const { self, results } = this.#observer
     const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minCopies } as const
     this.#add({ ...plain, messages: messages.map(detachMessage), more: false }, publisher, results.nowMs)
   }
 
-  /** Passes on what an observer has sent that follows this one. */
+  /** Forwards a publish that came from another observer, which follows this one. */
   relay(from: NodeId, forward: Forward): void {
     const { observer, number, ageMs } = forward
-    // It has come back: observers follow each other in a ring.
+    // This publish has already passed here, so the observers follow each other in a circle. Drop it.
     if (observer === this.#observer.self || this.#pending.has(nameOf(forward))) return
     this.#add(forward, new ForwardedPublisher(from, { observer, number }), this.#observer.results.nowMs - ageMs)
   }
@@ -118,18 +119,20 @@ export class Forwards {
     for (const part of partsOf(forward, options.frameBytes)) this.#observer.send(part)
   }
 
-  /** There is a new source. It gets the publishes that no node has. */
+  /** Sends the publishes that no node has taken yet to the newly chosen source. */
   sendWaiting(): void {
     for (const pending of this.#pending.values()) if (!pending.sentTo) this.#send(pending)
   }
 
-  /** This node will not answer any more. */
+  /** Ends the publishes that were sent to this peer with an unknown outcome, because it will no longer answer. */
   lost(peer: NodeId): void {
     for (const [name, pending] of this.#pending)
       if (pending.sentTo === peer && !pending.outcome) this.#end(name, pending, inDoubt)
   }
 
-  /** A node has answered. It may be a former source. */
+  /**
+   * Takes the outcome of a forwarded publish from the node to which it was sent, even if that is no longer the source.
+   */
   decided(from: NodeId, forwarded: Forwarded): void {
     const pending = this.#pending.get(nameOf(forwarded))
     if (pending?.sentTo !== from) return
@@ -144,12 +147,15 @@ export class Forwards {
     this.#settle(nameOf(forwarded), pending)
   }
 
-  /** This node has committed more records. */
+  /** Answers the clients whose messages this observer has now committed. */
   committed(): void {
     for (const [name, pending] of this.#pending) this.#settle(name, pending)
   }
 
-  /** A client gets its answer once this node has committed the message, so that it can read it here. */
+  /**
+   * A client gets its response only once this observer has committed its messages, so that it can read its own writes
+   * here.
+   */
   #settle(name: string, pending: Pending): void {
     const { outcome, publisher, forward } = pending
     if (!outcome) return
@@ -172,7 +178,7 @@ export class Forwards {
     this.#observer.results.published(publisher, outcome, sinceMs)
   }
 
-  /** Ends those that have no answer in time. */
+  /** Ends the publishes that have reached their time limit without an outcome. */
   expire(nowMs: number): void {
     const fromMs = nowMs - this.#observer.options.publishTimeoutMs
     for (const [name, pending] of this.#pending)

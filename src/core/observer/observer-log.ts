@@ -1,3 +1,9 @@
+// The replicated log of an observer: a node that serves clients, but is not a member and has no part in views.
+//
+// An observer follows one source, which is a member or another observer. It applies the commits of that source, and
+// forwards publishes to it. `Engine` calls this class as it would call `MeshLog`. Members never wait for an observer.
+// An observer shows only committed messages, with the same ids as the members, and refuses clients when it lags by more
+// than `--observer-lag`.
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { ticksPerMs } from '../log/lamport-order.js'
@@ -22,40 +28,43 @@ import { byName, type DialRefusal, flattenInfo, type Now, ownStatus, type Publis
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 
-/** How long a node is not asked again after it was not ready. */
+/** How long a node is not chosen as the source again after this observer has left it. */
 const avoidMs = 200
-/** Members whose pulse is remembered. */
+/** The most members whose latest pulse an observer remembers. */
 const pulsesMax = 64
-/** How often an observer tells its source that it is there, and pings the others. It pings the source at each heartbeat. */
+/**
+ * How often an observer reports its state to its source, and pings the other candidates. The source itself is pinged
+ * more often.
+ */
 const pingOthersMs = 1000
 
-/** A node that may be followed. */
+/** A linked node that this observer could follow. */
 interface Candidate {
   avoidUntilMs: number
-  /** See `Pong`. It counts for the suspicion time. */
+  /** The rank in the candidate's last `Pong`. It expires after the suspect timeout plus one ping interval. */
   rank: number
   rankedMs: number
-  /** True if its last answer was better than the source's. */
+  /** True if the candidate's previous `Pong` had a higher rank than the current source. */
   wasBetter: boolean
 }
 
 /**
- * Chooses the node to follow, by rank. It is left for a better one, when its link closes, when it says that it is not
- * ready, or when no member is heard through it for the suspicion time. So observers that follow each other in a ring
- * notice that they are cut off.
+ * Chooses the node that this observer follows, by rank. The observer leaves its source for a better one, when the link
+ * closes, when the source becomes unready, or when no member's pulse arrives through it within the suspect timeout. The
+ * last rule lets observers that follow each other in a circle notice that they are cut off.
  */
 class Source {
   readonly #context: LogContext
   readonly candidates = new Map<NodeId, Candidate>()
-  /** The last counter of each member. */
+  /** The highest pulse counter that has arrived from each member. */
   readonly #pulses = new Map<NodeId, number>()
   id: NodeId | undefined
-  /** Counts requests. */
+  /** The number of the latest `Follow` request. Answers to earlier requests are ignored. */
   number = 0
-  /** Everything that was missing at the last request is here. */
+  /** True once the source has sent everything that this observer lacked at its last request. */
   isComplete = false
   pulse: Pulse | undefined
-  /** When a member was last heard through this source, or when it was chosen. */
+  /** When a member's pulse last arrived through this source, or else when the source was chosen. */
   #heardMs = Number.NEGATIVE_INFINITY
 
   constructor(context: LogContext) {
@@ -71,7 +80,10 @@ class Source {
     this.candidates.set(peer, { avoidUntilMs: Number.NEGATIVE_INFINITY, rank: 0, rankedMs: 0, wasBetter: false })
   }
 
-  /** Returns true if this node is better than the source for the second time in a row. Views change one node at a time. */
+  /**
+   * Records the rank of a candidate. Returns true if it beats the source for the second time in a row. Once is not
+   * enough, because the members of a new view report it at slightly different times.
+   */
   rank(peer: NodeId, rank: number, nowMs: number): boolean {
     const candidate = this.candidates.get(peer)
     const source = this.id && this.candidates.get(this.id)
@@ -89,7 +101,7 @@ class Source {
     this.isComplete = false
   }
 
-  /** Chooses one of the best nodes that may be followed now. */
+  /** Makes one of the highest-ranking available candidates the source, at random, and returns its id. */
   choose(nowMs: number): NodeId | undefined {
     const { options, random } = this.#context
     const rankOf = ({ rank, rankedMs }: Candidate): number =>
@@ -102,12 +114,12 @@ class Source {
     return this.id
   }
 
-  /** The source sends what is missing, which may take long. */
+  /** Restarts the source's timeout while it is sending missing records, which may take long and carries no pulses. */
   sends(nowMs: number): void {
     this.#heardMs = nowMs
   }
 
-  /** True if the member has not been heard up to here before. */
+  /** Records a member's pulse. Returns false if that pulse, or a later one, has arrived before. */
   hear(pulse: Pulse, nowMs: number): boolean {
     const { member, counter } = pulse
     if (counter <= (this.#pulses.get(member) ?? 0)) return false
@@ -121,34 +133,36 @@ class Source {
   }
 }
 
-/** A busy process may take no step for so long. */
+/** A busy process may go this long without a step, so a shorter interruption is not treated as a pause. */
 const pauseMs = 1000
 
 const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than --observer-lag behind the members' }
 
 /**
- * The log of a node that follows the members, through one of them or through another observer, and passes publishes on
- * to it. It takes no part in views: it applies decisions and makes none.
+ * Follows the members through one of them or through another observer, and forwards publishes the same way. It applies
+ * the members' decisions and makes none of its own.
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly announcerTerm = undefined
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []
-  /** Addresses that answer and refuse this node. */
+  /** The addresses that answer this node's connections but refuse it, with their reasons. */
   refusals: readonly DialRefusal[] = []
   readonly log: FollowedLog
   readonly source: Source
   readonly forwards: Forwards
-  /** All observers of the cluster, as the source named them last. */
+  /** All observers of the cluster, as the source last listed them. */
   #directory: readonly ObserverState[] = []
-  /** When this node last sent its observers. */
+  /** When this node last reported its state, and those of its followers, to its source. */
   #presentMs = Number.NEGATIVE_INFINITY
   #pingedMs = Number.NEGATIVE_INFINITY
-  /** When it last asked its source for what is missing. */
+  /** When this observer last asked its source for the records that it lacks. */
   #askedMs = 0
-  /** This node has all that a member had committed by this time. */
+  /**
+   * This observer is known to hold everything that a member had committed by this time. Its lag is measured from here.
+   */
   #completeMs = Number.NEGATIVE_INFINITY
-  /** What the source said of clocks, and when. */
+  /** The clocks that the source last reported. `#clocksMs` is when that report arrived. */
   #clocks: SourceClocks
   #clocksMs: number
 
@@ -162,7 +176,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.forwards = new Forwards(this)
   }
 
-  /** The clock of a new member may show less than those of the others. */
+  /**
+   * The start of the view, less a tolerance, because the clock of a member that joins later may be behind those of the
+   * others.
+   */
   get viewSinceMs(): number {
     return this.#clocks.viewSinceMs - this.options.clockToleranceMs
   }
@@ -189,7 +206,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     return Math.min(this.source.nextMs, this.forwards.nextMs, this.#nextPingMs)
   }
 
-  /** Each observer of a chain seems up to one interval further behind than it is. */
+  /**
+   * When the source is pinged next. The interval is a small part of `--observer-lag`, because each observer in a chain
+   * adds up to one interval to the measured lag.
+   */
   get #nextPingMs(): number {
     return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.observerLagMs / 10)
   }
@@ -216,8 +236,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Begins a step. The monotonic clock stands still while a machine is suspended. After a pause that is longer than
-   * messages are kept, the members may also have forgotten what this node still has.
+   * Starts a step, and first checks whether this process was paused. The wall clock counts too, because the monotonic
+   * clock stops while a machine is suspended. After a long pause, the observer counts as behind and synchronizes anew.
    */
   override begin(now: Now): void {
     const { retentionMs, observerLagMs } = this.options
@@ -234,7 +254,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.hinder(this.isCaughtUp && this.behindMs > this.options.observerLagMs ? behind : undefined)
   }
 
-  /** The source has answered what this node asked at `sentMs`. In a ring of observers, this time never moves on. */
+  /**
+   * Updates the lag: the source, which was `behindMs` behind, has answered a request that this node sent at `sentMs`.
+   * Among observers that follow each other in a circle, the lag only grows.
+   */
   #reached(sentMs: number, behindMs: number): void {
     this.#completeMs = Math.max(this.#completeMs, sentMs - behindMs)
     this.#checkLag()
@@ -280,11 +303,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         this.refusals = input.refusals
         break
       default:
-      // Of members among themselves, or of JetStream.
+      // The other inputs concern only members or JetStream.
     }
   }
 
-  /** Handles a message of the source. */
+  /** Handles a message from the node that this observer follows. */
   #hear(message: Message): void {
     const { isComplete, number } = this.source
     switch (message.type) {
@@ -308,7 +331,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         else this.#leaveSource()
         break
       default:
-      // Requests of a follower, or of members among themselves.
+      // The other messages are requests of this node's own followers, or are meant for members.
     }
   }
 
@@ -341,7 +364,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       this.results.emit({ type: 'send', to, message: { type: 'ping', sentMs: Math.floor(this.now.ms) } })
   }
 
-  /** Asks for what is missing. Until the answer is complete, nothing is taken that the source commits. */
+  /**
+   * Asks the source for the records that this observer lacks. Commits from the source are ignored until its answer is
+   * complete.
+   */
   #follow(): void {
     this.source.isComplete = false
     this.#askedMs = this.now.ms
@@ -363,12 +389,16 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.viewMembers = following.members
     this.isCaughtUp = true
     this.#reached(this.#askedMs, following.behindMs)
-    // Without news, observers in a ring would make each other ask again without end.
+    // Restart the followers only if a member's pulse is new. Otherwise observers in a circle would make each other
+    // synchronize endlessly.
     if (isNews) this.followers.restart()
     this.forwards.committed()
   }
 
-  /** Subscribers get their cursor first. With it, they hear of a gap as they would at the source. */
+  /**
+   * Drops all records, because the source belongs to another cluster. Subscribers get their cursor first, and with it
+   * they receive the same gap as they would at the source.
+   */
   #startOver(): void {
     this.hinder({ code: 'not_ready', reason: 'this observer follows other members now, and copies their messages' })
     this.isCaughtUp = false
@@ -412,7 +442,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.forwards.expire(Number.POSITIVE_INFINITY)
   }
 
-  /** Members never wait for an observer. */
+  /** An observer may always stop immediately, because no member waits for it. */
   get hasLeft(): boolean {
     return true
   }

@@ -1,25 +1,29 @@
+// Batches the messages that the core publishes itself for presence: leases and lists of members.
 import type { NewMessage } from '../log/record.js'
 import { sizeOf } from '../log/record-store.js'
 import type { Publish } from '../protocol.js'
 import { OwnPublisher } from '../results.js'
 
-/** Limits of one publish. JetStream stores it as one message. */
+/** The limits of one batch. JetStream stores a batch as one NATS message, whose size is limited. */
 const messagesMax = 500
 const bytesMax = 2 ** 18
 
 interface Batch {
   readonly messages: NewMessage[]
-  /** The leases or rooms that wait for its outcome. */
+  /** The leases or rooms whose messages are in this batch, and that wait for its outcome. */
   readonly writers: Writer[]
   bytes: number
 }
 
-/** Writes one message at a time. */
+/** A lease or a room. It has at most one message under way, and `isWriting` is true until that has an outcome. */
 export interface Writer {
   isWriting: boolean
 }
 
-/** Collects the leases and lists of one step, and publishes them in batches. A writer that fails simply writes again. */
+/**
+ * Collects the leases and lists of one step, and publishes them in batches. If a batch fails, its writers notice at
+ * their next check and write again.
+ */
 export class OwnPublishes {
   readonly #open = new Map<string, Batch>()
   #batches: Batch[] = []
