@@ -1,10 +1,14 @@
+// The request and error counters of a port, and the log of client errors.
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
 import type { Limit } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
 import type { ErrorResponse } from './errors.js'
 
-/** Reports that are remembered, by address and error. Errors of further addresses are only counted. */
+/**
+ * The most pairs of address and error whose last log entry is remembered. Errors beyond that are counted, but not
+ * logged.
+ */
 const reportsMax = 1024
 
 const count = <Name extends string>(counts: Map<Name, number>, name: Name): void => {
@@ -23,19 +27,22 @@ const lacksDescriptors = (): boolean => {
   }
 }
 
-/** Counts requests and errors, and logs client errors: each at most once for an address in `reportMs`. */
+/**
+ * Counts requests and errors for the metrics. It also logs client errors, but each kind at most once per address and
+ * `reportMs`.
+ */
 export class Counters {
   requests = 0
-  /** Requests that took the fast path. */
+  /** The number of requests whose head the fast path has recognized. */
   fastPath = 0
-  /** Requests with a JSON body that node:http has parsed. */
+  /** The number of requests with a JSON body that missed the fast path, so that node:http had to parse them. */
   slowPath = 0
   refused = 0
   cut = 0
-  /** Counts by error code and by reason. */
+  /** Error responses by their code. `cuts` has the connections that were closed without a response, by reason. */
   readonly refusals = new Map<string, number>()
   readonly cuts = new Map<string, number>()
-  /** Refusals by the limit that was reached. */
+  /** Error responses by the name of the limit that was reached. */
   readonly limits = new Map<Limit, number>()
   readonly #everyMs: number
   readonly #report: (report: Report) => void
@@ -47,9 +54,9 @@ export class Counters {
     this.#report = report
   }
 
-  /** Counts an error response. Errors of the node itself are not logged as client errors. */
+  /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
   refuse({ code, status, limit }: Pick<ErrorResponse, 'code' | 'status' | 'limit'>, address: string): void {
-    // A stream that is moved ends like a refused one, but nothing has gone wrong.
+    // A stream that is moved for load balancing ends with an error frame, but nothing has gone wrong.
     if (code === 'moved') return
     this.refused++
     count(this.refusals, code)
@@ -57,14 +64,14 @@ export class Counters {
     if (status < 500 || code === 'overloaded') this.#logOncePerAddress(address, limit ?? code)
   }
 
-  /** Counts a connection that was closed without a complete response. */
+  /** Counts and logs a connection that the node has closed without a complete response. */
   cutOff(why: string, address: string): void {
     this.cut++
     count(this.cuts, why)
     this.#logOncePerAddress(address, why)
   }
 
-  /** Logs a bug of the node. */
+  /** Logs an unexpected exception, which is a bug in the node. */
   internalError(error: unknown): void {
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
     this.#report({ event: 'http_internal_error', detail: { error: text } })
@@ -77,14 +84,17 @@ export class Counters {
     return { ...http, http_slow_path: this.slowPath, ...Object.fromEntries(limits) }
   }
 
-  /** Forgets the addresses that may be reported again. */
+  /** Forgets the errors whose last log entry is old enough that they may be logged again. */
   expire(nowMs: number): void {
     for (const [error, { atMs }] of this.#reported) {
       if (nowMs - atMs >= this.#everyMs) this.#reported.delete(error)
     }
   }
 
-  /** Reports once that the process can open no more files. Node.js then closes new connections and reports no error. */
+  /**
+   * Logs a warning, once, if the process has run out of file descriptors. Node.js would otherwise close new connections
+   * without any error.
+   */
   checkDescriptors(): void {
     const lacks = lacksDescriptors()
     if (lacks && !this.#lackedDescriptors)

@@ -1,3 +1,4 @@
+// Turns errors into HTTP responses: the status of each error code, and the JSON body that clients get.
 import type { InnerBus } from '../core/bus.js'
 import { BusError, type Circumstances, type Code, internalError, type Limit } from '../core/errors.js'
 import { bodyOf } from '../json/latin1.js'
@@ -41,25 +42,30 @@ const moreHeaders = (status: number, retryAfterSeconds = 1): readonly string[] =
   return status === 429 || status === 503 ? ['Retry-After', String(retryAfterSeconds)] : []
 }
 
-/** Throws BusError while the node joins or drains. */
+/** Throws BusError if the node takes no requests, because it is still joining its cluster or is stopping. */
 export const checkReady = ({ draining, serves }: Pick<InnerBus, 'draining' | 'serves'>): void => {
   if (draining) throw new BusError('draining', 'the node is stopping')
   if (!serves) throw new BusError('not_ready', 'the node is not ready yet')
 }
 
-/** An error as a client gets it. */
+/** An error in the form in which it is sent to a client. */
 export interface ErrorResponse {
   readonly code: string
   readonly status: number
-  /** The limit that was reached. */
+  /** The name of the limit that the request has run into, if that is the cause. */
   readonly limit?: Limit | undefined
   readonly headers: readonly string[]
   readonly body: string
 }
 
-/** An error whose response has headers of its own. `isBare`: it has no body, as Tryton's clients expect. */
+/**
+ * An error whose response has additional headers. If `isBare` is true, the response has no body, as Tryton's clients
+ * expect.
+ */
 export class ErrorWithHeaders extends BusError {
-  /** The client that is refused, if its token or key is genuine. */
+  /**
+   * The client that is being refused, for the access log. It is set only if the client's token or API key is genuine.
+   */
   identity: Identity | undefined
 
   constructor(
@@ -73,11 +79,11 @@ export class ErrorWithHeaders extends BusError {
 }
 
 interface More extends Circumstances {
-  /** True if the request may have succeeded. */
+  /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
 }
 
-/** Creates an error response. The body repeats a long `Retry-After`, because WebSocket frames have no headers. */
+/** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
 export const errorResponseOf = (code: Code, message: string, more: More = {}): ErrorResponse => {
   const { unknown = false, limit, retryAfterSeconds } = more
   const status = statuses[code]
@@ -90,8 +96,8 @@ export const errorResponseOf = (code: Code, message: string, more: More = {}): E
 }
 
 /**
- * Creates the response for a caught error. Anything but a BusError is a bug, whose details the client does not
- * get.
+ * Creates the response for a caught error. Any error other than a BusError is a bug, whose details are hidden from the
+ * client.
  */
 export const errorResponseFor = (error: unknown): ErrorResponse => {
   if (error instanceof ErrorWithHeaders) {

@@ -1,23 +1,24 @@
+// Parses the heads of common requests without node:http, which would triple the cost of a publish or a poll.
 import type { IncomingHttpHeaders } from 'node:http'
 import type { RequestHead } from './parser.js'
 import { isJson, type RequestContext, type Route } from './request.js'
 import type { Target } from './router.js'
 
-/** A head that has passed all checks which do not depend on its client. */
+/** A request head that has passed all the checks that do not depend on who sent it. */
 export interface KnownHead extends RequestHead {
   readonly target: Target<Route>
-  /** The head itself. */
+  /** The head exactly as it was received, so that the next request on the connection can be compared with it. */
   readonly text: string
-  /** The options by which it was checked; see `FastPath.forget`. */
+  /** The version of the options under which this head was checked. After a reload it must be checked again. */
   readonly generation: number
 }
 
-/** The end of a head. */
+/** The empty line that ends a request head. */
 const headEnd = '\r\n\r\n'
 const headEndBytes = Buffer.from(headEnd)
 const letterP = 0x50
 
-/** Common heads are shorter. node:http parses longer ones. */
+/** The longest head that the fast path handles. Common heads are shorter, and node:http parses longer ones. */
 export const textMax = 2048
 const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+) HTTP\/1\.1$/
 const headerLine = /^([A-Za-z\d-]+): ([!-~](?:[ -~]*[!-~])?)$/
@@ -26,9 +27,9 @@ const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1
 const lengths = /^(?:0|[1-9]\d{0,8})$/
 
 /**
- * Headers that may change where a request ends or what its connection does, and one that node:http turns into a list.
- * Except for the plain forms below, node:http handles them. Names with `_` fail `headerLine`, because some proxies take
- * `Transfer_Encoding` for `Transfer-Encoding`.
+ * Headers that may change where a request ends or what its connection does, and one that node:http turns into an array.
+ * Except for the plain forms below, a request with one of them is left to node:http. So are names with `_`, because
+ * some proxies take `Transfer_Encoding` for `Transfer-Encoding`.
  */
 const critical = /^(?:transfer-encoding|content-.*|(?:proxy-)?connection|upgrade|expect|te|trailer|set-cookie)$/
 
@@ -47,7 +48,10 @@ const isFitForUpgrade = (name: string, value: string): boolean => {
   return !critical.test(name)
 }
 
-/** Returns undefined if a header is critical, repeated or written in an unusual way. */
+/**
+ * Parses header lines. Returns undefined, which leaves the request to node:http, if a header is critical, repeated or
+ * written in an unusual way.
+ */
 const headersOf = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
   const headers: IncomingHttpHeaders = {}
   for (const line of lines) {
@@ -88,8 +92,8 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
 }
 
 /**
- * Recognises the most frequent requests without node:http. It takes only heads that are written exactly as most clients
- * write them, so no input has two meanings.
+ * Recognizes the most frequent requests. It accepts only heads that are written exactly as common clients write them,
+ * so no input can be read differently here and by a proxy (request smuggling).
  */
 export class FastPath {
   readonly #lengthMax: number
@@ -100,13 +104,19 @@ export class FastPath {
     this.#lengthMax = fastPath ? Math.min(textMax, headerBytes - 1) + headEnd.length : 0
   }
 
-  /** Returns the text of the head at `at`, with its empty line. Returns '' if it is incomplete or too long. */
+  /**
+   * Returns the request head that starts at index `at`, including its empty line, or '' if it is incomplete or too
+   * long.
+   */
   #textAt(bytes: Buffer, at: number, size: number): string {
     const end = bytes.subarray(at, Math.min(size, at + this.#lengthMax)).indexOf(headEndBytes)
     return end < 0 ? '' : bytes.toString('latin1', at, at + end + headEnd.length)
   }
 
-  /** Recognises the head of a POST. Clients repeat their heads, so the `last` one of the connection is compared first. */
+  /**
+   * Parses the head of a POST, or returns undefined if node:http must do that. Clients repeat their heads, so the
+   * connection's `last` head is compared first.
+   */
   headAt(bytes: Buffer, at: number, size: number, last: KnownHead | undefined): KnownHead | undefined {
     const isCurrent = last?.generation === this.#generation
     if (isCurrent && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text) return last
@@ -114,7 +124,10 @@ export class FastPath {
     return parseHead(this.#textAt(bytes, at, size), this.context, this.#generation)
   }
 
-  /** Recognises the head that opens a WebSocket. Its route is not checked yet. */
+  /**
+   * Parses the head of a WebSocket upgrade, or returns undefined if node:http must do that. Its route is not checked
+   * yet.
+   */
   upgradeAt(bytes: Buffer, at: number, size: number): RequestHead | undefined {
     const { urlBytes, headersMax } = this.context.options
     const text = this.#textAt(bytes, at, size)
@@ -126,7 +139,7 @@ export class FastPath {
     return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }
   }
 
-  /** Call it when the options change. */
+  /** Invalidates all cached heads. It must be called when the options change. */
   forget(): void {
     this.#generation++
   }

@@ -1,131 +1,189 @@
 /**
- * Limits of the client port. They bound the memory that one client, and all clients together, can use. Each limit
- * names the status of the error response beyond it.
+ * The limits and settings of the client port, with their defaults. The limits bound the memory and time that one
+ * client, and all clients together, can take.
  */
 export const httpDefaults = {
-  /** One message, and the body of every request but a publish. 413 */
+  /** The most bytes in one message, and in the body of any request other than a publish. More get status 413. */
   bodyBytes: 2 ** 20,
-  /** The body of a publish: many messages, each of at most `bodyBytes`. 413 */
+  /** The most bytes in the body of a publish, which may hold many messages. More get status 413. */
   batchBytes: 8 * 2 ** 20,
-  /** Bytes of all bodies and WebSocket messages that are being received. 503 */
+  /**
+   * The most bytes in all bodies and WebSocket messages that are still arriving. Beyond them, requests get status 503.
+   */
   inboundBytes: 128 * 2 ** 20,
-  /** Heap for large heads and parts of WebSocket messages. A node takes a quarter of `--max-memory` if that is more. 503 */
+  /**
+   * The heap for large request heads and fragments of WebSocket messages. A node uses a quarter of `--max-memory` if
+   * that is more. Beyond it, requests get status 503.
+   */
   requestMemoryBytes: 16 * 2 ** 20,
-  /** Bytes of unread responses on all connections. Beyond this, connections that do not read at once are closed. */
+  /**
+   * The most bytes of unread responses on all connections. Beyond them, the clients that leave most unread are
+   * disconnected.
+   */
   outboundTotalBytes: 256 * 2 ** 20,
-  /** Messages in one publish. A message counts once for each of its channels. 400 */
+  /** The most messages in one publish, where a message counts once for each of its channels. More get status 400. */
   messagesPerRequest: 1000,
-  /** Channels in one poll. 400 */
+  /** The most channels in one poll or subscription. More get status 400. */
   channelsPerRequest: 1000,
-  /** Patterns of one subscriber, and stars in a pattern. 400 */
+  /** The most patterns in one subscription, and below it the most stars in one pattern. More get status 400. */
   patternsPerRequest: 32,
   starsPerPattern: 8,
-  /** The id of a member of a room, and its info as JSON. 400 */
+  /** The most bytes in the id of a room member, and below it in the member's `info` as JSON. More get status 400. */
   memberBytes: 128,
   infoBytes: 512,
-  /** A member's poll waits half of this at most, and its event stream lasts twice as long. */
+  /**
+   * How long a room member stays present without a sign of life. A member's poll waits at most half as long, and its
+   * event stream ends after twice as long.
+   */
   presenceTimeoutMs: 60_000,
-  /** Subscriptions on one connection, and their channels together. 400 */
+  /**
+   * The most subscriptions on one connection, and below it the most channels in all of them. More get the error
+   * `bad_request`.
+   */
   subscriptionsPerConnection: 1000,
   channelsPerConnection: 10_000,
-  /** The largest `limit` of a poll. 400 */
+  /** The largest `limit` that a poll may ask for. A larger one gets status 400. */
   pollLimitMax: 1000,
-  /** A channel's or a database's name in UTF-8. 400 */
+  /** The most bytes of UTF-8 in the name of a channel or a database. More get status 400. */
   channelBytes: 256,
-  /** An idempotency key in UTF-8. 400 */
+  /** The most bytes of UTF-8 in an idempotency key. More get status 400. */
   keyBytes: 256,
-  /** Levels of objects and arrays in a body, the outermost included. 400 */
+  /** The deepest nesting of objects and arrays in a body, counting the outermost. A deeper body gets status 400. */
   jsonDepth: 64,
-  /** Members, elements and escapes in a body. Any message of 1 MiB has fewer. 413 */
+  /**
+   * The most properties, array elements and escapes in a body. No message of 1 MiB has this many. More get status 413.
+   */
   jsonValues: 600_000,
-  /** Request line and headers together. 431 */
+  /** The most bytes in the request line and the headers together. More get status 431. */
   headerBytes: 16 * 1024,
-  /** Header lines. 431 */
+  /** The most header lines in a request. More get status 431. */
   headersMax: 100,
-  /** The request's target. 431 */
+  /** The most bytes in a request's URL. More get status 431. */
   urlBytes: 8 * 1024,
-  /** Time for the headers, from the first byte or, without one, from connecting. 408 */
+  /**
+   * The time limit for a request's headers, from its first byte, or for a new connection from when it opened. After it,
+   * the client gets status 408.
+   */
   headerTimeoutMs: 10_000,
-  /** Time for a whole request or WebSocket message, from the first byte. 408 */
+  /**
+   * The time limit for a whole request or WebSocket message, from its first byte. After it, the client gets status 408.
+   */
   bodyTimeoutMs: 30_000,
-  /** How often time limits are checked. A limit may take effect this much later. */
+  /** How often the time limits of connections are checked. A limit may therefore take effect up to this much later. */
   checkMs: 5000,
-  /** Idle connections are closed after this time. It is longer than in common proxies, which must close first. */
+  /**
+   * An idle connection is closed after this time. It is longer than the defaults of common proxies, because the proxy
+   * must be the one that closes first.
+   */
   keepAliveMs: 65_000,
   /**
-   * Time to read a response, in addition to its length divided by `writeBytesPerSecond`. Then the connection is
-   * closed.
+   * The time that a client has to read a response, plus its length divided by `writeBytesPerSecond`. A slower client is
+   * disconnected.
    */
   writeTimeoutMs: 10_000,
   writeBytesPerSecond: 64 * 1024,
-  /** How long to read on after an error response. A client that is still sending would lose the response otherwise. */
+  /**
+   * How long the node keeps reading after it has closed its side of a connection. A client that is still sending would
+   * otherwise lose the last response.
+   */
   lingerMs: 2000,
-  /** Refused connections that are still read. Further ones are closed without a response. */
+  /**
+   * The most closed connections that linger at the same time. Any further one is closed as soon as its last bytes are
+   * sent.
+   */
   lingerMax: 256,
-  /** A refused body up to this size is read and dropped. With a larger one the connection is closed. */
+  /**
+   * The body of a refused request is read and discarded up to this size, to keep the connection usable. With a larger
+   * body, the connection is closed.
+   */
   dropBytes: 64 * 1024,
-  /** Client errors are logged once for each address in this time. */
+  /** Each kind of client error is logged at most once per address in this time. */
   reportMs: 60_000,
-  /** Open connections. 503 */
+  /** The most open connections. Further ones get status 503. */
   connectionsMax: 48_000,
-  /** Open connections from one address; those of trusted proxies count for the node only. 503 */
+  /** The most open connections from one address, except for trusted proxies. Further ones get status 503. */
   connectionsPerAddressMax: 12_000,
   /**
-   * Time per event-loop turn for deferred work: new connections, pipelined requests, closed connections, expired time
+   * The time in each event-loop turn for deferred work, such as new connections, pipelined requests and expired time
    * limits. See `WorkQueue`.
    */
   turnMs: 0.25,
-  /** Publishes on one WebSocket that wait for a response. 429 */
+  /**
+   * The most publishes on one WebSocket that may await their response. Further ones get the error `too_many_requests`.
+   */
   pipelineMax: 256,
-  /** Messages that one client may publish each second. 0: no limit. 429 */
+  /**
+   * The messages that one client may publish per second, or 0 for no limit. Beyond the rate, publishes get status 429.
+   */
   publishRate: 0,
-  /** Messages that one client may publish at once if there is a rate. 429 */
+  /** With a `publishRate`, the most messages that one client may publish in a burst. */
   publishBurst: 1000,
-  /** How long a connection is held up by a publish that is refused for its rate. */
+  /**
+   * How long a connection is paused after a publish was refused for its rate, which slows down clients that retry
+   * immediately.
+   */
   publishPauseMs: 50,
-  /** Clients tracked by the rate limit. Beyond this, the oldest entries are dropped. */
+  /** The most clients whose publish rate is tracked. Beyond that, the least recently active ones are forgotten. */
   publishClients: 65_536,
-  /** Addresses and networks of the proxies whose X-Forwarded-For counts. */
+  /** The addresses and networks of the proxies whose `X-Forwarded-For` is trusted. */
   trustedProxies: [] as readonly string[],
-  /** The number of proxies that every request passes, if their addresses are unknown. */
+  /**
+   * The number of proxies that every request passes through. It replaces `trustedProxies` if their addresses are
+   * unknown.
+   */
   proxyCount: 0,
-  /** Maximum time that a poll waits. */
+  /** The longest time that any poll waits for messages. */
   longPollTimeoutMs: 300_000,
-  /** How long a native poll without `timeout` waits. */
+  /** How long a poll of the native interface waits if it names no `timeout`. */
   pollTimeoutMs: 30_000,
-  /** Maximum messages in the response to a native poll without `limit`. */
+  /** The most messages in the response to a poll of the native interface that names no `limit`. */
   pollLimit: 100,
-  /** Percent of the streams and of `inboundBytes` that one database may use, of what other databases leave. */
+  /**
+   * The percentage of the limits on streams and `inboundBytes` that one database may use, of what the other databases
+   * leave free.
+   */
   databaseShare: 90,
-  /** The same for one subject within its database. */
+  /** The percentage of its database's share that one token subject may use, of what the other subjects leave free. */
   subjectShare: 90,
-  /** Open streams. 503 */
+  /** The most open event streams and WebSockets. Further ones get status 503. */
   streamsMax: 12_000,
-  /** Maximum time without data on a stream. */
+  /** The longest time without data on a stream. After it, the node sends a heartbeat. */
   heartbeatMs: 25_000,
-  /** How long a stream may have unsent bytes, in addition to their number divided by `writeBytesPerSecond`. */
+  /**
+   * How long a stream may have unsent bytes, plus their number divided by `writeBytesPerSecond`. A slower subscriber is
+   * disconnected.
+   */
   slowMs: 10_000,
-  /** Bytes of messages that a blocked stream may miss before it is closed. */
+  /** A stream whose socket is full is closed once it has missed this many bytes of messages. */
   slowBytes: 2 ** 20,
-  /** Bytes of messages that a stream reads at a time while it catches up. One message always fits. */
+  /**
+   * The bytes of messages that a stream reads at a time while it catches up. A larger message is still sent, on its
+   * own.
+   */
   pageBytes: 64 * 1024,
-  /** A frame that a WebSocket client sends, or all fragments of one together; closed with 1009 */
+  /**
+   * The most bytes in a message that a WebSocket client sends, counting all of its fragments. More close the socket
+   * with code 1009.
+   */
   frameBytes: 8 * 2 ** 20,
-  /** Fragments of one frame; closed with 1008 */
+  /** The most fragments of one WebSocket message. More close the socket with code 1008. */
   fragmentsMax: 4096,
-  /** When a stream ends, its client is told to reconnect after this time, or up to twice that. */
+  /**
+   * When an event stream ends, its client is told to reconnect after a random delay between this time and twice as
+   * much.
+   */
   retryMs: 1000,
-  /** How often all streams are checked. */
+  /** How often all streams are checked for heartbeats, slow clients and expired tokens. */
   streamCheckMs: 1000,
-  /** Tryton clients without a known id get the messages of this last period. */
+  /** A Tryton client that polls without a known message id gets the messages of this many recent milliseconds. */
   firstPollWindowMs: 5000,
-  /** Use the fast path. Only tests turn it off. */
+  /** Whether common requests are parsed without node:http. Only tests turn this off. */
   fastPath: true,
-  /** Use only documented functions of Node.js for client connections. */
+  /** If true, client connections use only documented functions of Node.js, which is slower. */
   standardSockets: false,
-  /** Origins whose pages may use this node (`https://example.org`), or `*` for all. */
+  /** The origins whose pages may use this node, such as `https://example.org`, or `*` for all. */
   corsOrigins: [] as readonly string[],
-  /** Host names for which a node answers without a token; `*` for any. 421 */
+  /** The host names under which a node answers requests without a token, or `*` for any. Other names get status 421. */
   allowedHosts: [] as readonly string[],
 }
 

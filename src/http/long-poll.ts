@@ -1,8 +1,9 @@
-// A long poll: one request that waits until one of its subscriptions has a result. Its other subscriptions are then read
-// without waiting, which gives each a fresh cursor. A front end provides only the format of the response.
+// A long poll: one request that waits until one of its subscriptions has a result.
 //
-// The subscriptions go to the core in slices, between which other clients are served. If the core defers a
-// subscription, it is sent again in the same way, and the client does not notice.
+// The poll routes of the front ends extend `LongPoll`, and provide only the format of the response. Once one
+// subscription has a result, the others are read without waiting, which gives each a fresh cursor. Subscriptions go to
+// the core in slices, between which other clients are served. If the core defers one, it is sent again, and the client
+// does not notice.
 import { performance } from 'node:perf_hooks'
 import type { ResultHandler } from '../core/bus.js'
 import { parseCursor } from '../core/log/cursor.js'
@@ -13,22 +14,22 @@ import { type ErrorResponse, errorResponseOf } from './errors.js'
 import type { HttpRequest } from './request.js'
 import type { PollFormat } from './response.js'
 
-/** What all subscriptions of a poll have in common. */
+/** The limits and the waiting time that apply to every subscription of a poll. */
 export type PollTerms = Pick<Poll, 'limit' | 'waitMs' | 'lenientMs' | 'bytes'>
 
-/** What a client asks for in one subscription. */
+/** What every subscription of a poll must have: the position from which it reads. */
 interface Asked {
   readonly from: From
 }
 
-/** One subscription of a poll, as a subscriber of the core. */
+/** One subscription of a poll. The core sees it as a subscriber of its own. */
 class Part<Wanted extends Asked> implements ResultHandler {
   #subscription: object | undefined
-  /** True if the core has let it wait since it was last sent, and has not deferred it. */
+  /** True if the core has registered this subscription as waiting since it was last sent, and has not deferred it. */
   hasWaited = false
   isSettled = false
   from: From
-  /** Undefined until its rights are checked. */
+  /** The channels that the client may read in this subscription. Undefined until its rights have been checked. */
   authorized: Authorized | undefined
   readonly payer: string | undefined
 
@@ -50,7 +51,10 @@ class Part<Wanted extends Asked> implements ResultHandler {
     this.hasWaited ||= subscription !== undefined
   }
 
-  /** False if it has its result, or will get it in a moment: the answers of a large fan-out are handed over in slices. */
+  /**
+   * False if this subscription has its result, or is about to get it. The answers of a large fan-out are handed over in
+   * slices, so there can be a delay.
+   */
   get isOpen(): boolean {
     return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)
   }
@@ -60,14 +64,14 @@ class Part<Wanted extends Asked> implements ResultHandler {
   }
 }
 
-/** Shared by all polls that have nothing to send. It stays empty. */
+/** One empty array for all polls that have no subscriptions left to send, which saves memory. It is never changed. */
 const noParts: never[] = []
 
 const backlogged = errorResponseOf('overloaded', 'too many responses are unread', { limit: 'outbound_total_bytes' })
 
 export abstract class LongPoll<Wanted extends Asked> {
   readonly #parts: readonly Part<Wanted>[]
-  /** The parts that must go to the core, the next one last. */
+  /** The subscriptions that still have to be sent to the core, with the next one at the end. */
   #due: Part<Wanted>[]
   #unsettled: number
   /** The deadline of the poll, in the time of `performance.now()`. `stopWaiting` sets it to 0. */
@@ -85,11 +89,16 @@ export abstract class LongPoll<Wanted extends Asked> {
     this.#untilMs = Math.ceil(performance.now() + terms.waitMs)
   }
 
-  /** Returns what the client gets for a subscription. Throws BusError to refuse only that one. */
+  /**
+   * Checks the client's rights for one subscription, and returns its channels. Throwing BusError refuses only that
+   * subscription.
+   */
   protected abstract authorize(wanted: Wanted): Authorized
-  /** Takes the result of a subscription. Returns true if the response has no room for further ones. */
+  /**
+   * Adds the result of one subscription to the response. Returns true if the response has no room for further results.
+   */
   protected abstract take(wanted: Wanted, result: Answer | ErrorResponse): boolean
-  /** Sends the response, if `take` has not. */
+  /** Sends the collected response. A subclass that responds in `take` need not override this. */
   protected respond(): void {}
 
   begin(): void {
@@ -103,14 +112,17 @@ export abstract class LongPoll<Wanted extends Asked> {
     request.connection.proceed()
   }
 
-  /** True for the poll of a Tryton client without a valid id. An empty response gives it no cursor to continue from. */
+  /**
+   * True for the poll of a Tryton client that has no valid message id. It must not be moved, because an empty response
+   * would give it no cursor to continue from.
+   */
   get hasNoPosition(): boolean {
     const from = this.#parts[0]?.wanted.from
     const hasCursor = typeof from === 'object' && 'cursor' in from
     return this.terms.lenientMs !== undefined && !(hasCursor && parseCursor(from.cursor, coreDefaults.cursorOriginsMax))
   }
 
-  /** Hands one slice of the due subscriptions to the core. */
+  /** Sends the due subscriptions to the core for one time slice, and schedules the rest for later. */
   #send(waitMs: number): void {
     const sliceEndMs = this.#due.length > 1 ? performance.now() + this.request.context.options.turnMs : 0
     for (let part = this.#due.pop(); part; part = this.#due.pop()) {
@@ -118,7 +130,8 @@ export abstract class LongPoll<Wanted extends Asked> {
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
     if (this.#due.length > 0) this.#schedule()
-    // Thousands of polls wait for long, and the garbage collector copies every object that they keep.
+    // Release the array, because thousands of polls wait for a long time, and the garbage collector copies every object
+    // that they keep.
     else this.#due = noParts
   }
 
@@ -131,7 +144,10 @@ export abstract class LongPoll<Wanted extends Asked> {
     }, this.request.client)
   }
 
-  /** The fields are listed one by one, because an object spread would take a large part of the time of a poll. */
+  /**
+   * Sends one subscription to the core. The fields are listed one by one, because an object spread would be a large
+   * part of a poll's cost.
+   */
   #poll(part: Part<Wanted>, waitMs: number): void {
     const { request, terms } = this
     try {
@@ -178,7 +194,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     }
   }
 
-  /** Answers now, as the timeout would. */
+  /** Answers the poll now, as if its timeout had passed. */
   stopWaiting(): void {
     if (this.#untilMs === 0) return
     this.#untilMs = 0
@@ -196,7 +212,10 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 }
 
-/** A poll for one subscription, whose rights are checked already. Polls that get the same answer share its bytes. */
+/**
+ * A poll with a single subscription whose rights are already checked. Polls that get the same answer share the bytes of
+ * their response.
+ */
 export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorized }> {
   constructor(
     request: HttpRequest,

@@ -1,31 +1,33 @@
+// Parses the requests that miss the fast path with node:http, while the connection and the response stay in our hands.
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server } from 'node:http'
 import { Duplex } from 'node:stream'
 import { BusError } from '../core/errors.js'
 import type { HttpOptions } from './limits.js'
 
-/** The request line and the headers. */
+/** The request line and the headers of an HTTP request. */
 export interface RequestHead {
   readonly method: string
-  /** The path and the query, as they were sent. */
+  /** The path and the query string, exactly as the client sent them. */
   readonly url: string
   readonly headers: IncomingHttpHeaders
   readonly isHttp10: boolean
-  /** True if the connection closes after the response. */
+  /** True if the connection must be closed after the response to this request. */
   readonly isLast: boolean
-  /** Bytes of the body. Infinity if it comes in chunks. */
+  /** The length of the body in bytes, or Infinity if it is chunked. */
   readonly length: number
-  /** Bytes of the head. For heads from node:http, this is the heap that they take. */
+  /** The size of the head in bytes. If node:http has parsed it, this is the heap memory that its strings take. */
   readonly size: number
 }
 
-/** Heap of each name and value in a head, beside its text. */
+/** The heap memory that each header name and value takes in addition to its characters. */
 const textBytes = 32
 
 export const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion }: IncomingMessage): RequestHead => {
   const { connection = '', upgrade = '', 'transfer-encoding': encoding, 'content-length': length = 0 } = headers
   const isHttp10 = httpVersion !== '1.1'
   const staysOpen = isHttp10 ? /\bkeep-alive\b/i.test(connection) && !encoding : !/\bclose\b/i.test(connection)
-  // The bytes after a refused WebSocket or tunnel may be meant for that, and must not be read as a request.
+  // After a refused WebSocket or tunnel, further bytes may be meant for that protocol, and must not be read as another
+  // request.
   const switches = method === 'CONNECT' || /^websocket$/i.test(upgrade)
   return {
     method,
@@ -33,7 +35,7 @@ export const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion
     headers,
     isHttp10,
     isLast: !staysOpen || switches,
-    // node:http has checked that there is only one length, and that it is a number.
+    // node:http has already checked that there is only one `Content-Length`, and that it is a number.
     length: encoding ? Number.POSITIVE_INFINITY : Number(length),
     size: rawHeaders.reduce((bytes, text) => bytes + text.length + textBytes, url.length),
   }
@@ -42,7 +44,7 @@ export const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion
 /** Advice for clients that name many channels in the URL. */
 const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{database}/bus/poll or over a WebSocket'
 
-/** Checks what node:http leaves open. */
+/** Returns an error for a request that node:http has accepted, but that exceeds our limits or is ambiguous. */
 export const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
   const { rawHeaders, headers, url = '', httpVersion } = request
   if (rawHeaders.length / 2 > headersMax) return new BusError('headers_too_large', `at most ${headersMax} header lines`)
@@ -50,10 +52,11 @@ export const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: Http
     const message = `the target is longer than ${urlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`
     return new BusError('headers_too_large', message)
   }
-  // With any other value, node:http could end the body at another place than `headOf` does.
+  // With any other `Transfer-Encoding`, node:http and this node could disagree about where the body ends.
   if (!/^chunked$/i.test(headers['transfer-encoding'] ?? 'chunked'))
     return new BusError('bad_request', 'Transfer-Encoding must be chunked')
-  // Otherwise a proxy could assign the request to another host (RFC 9112, section 3.2).
+  // A request needs exactly one `Host`, or a proxy could take it to be for another host than we do (RFC 9112, section
+  // 3.2).
   const hosts = rawHeaders.filter((text, i) => i % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
   if (hosts === 0 && httpVersion === '1.1') return new BusError('bad_request', 'the Host header is missing')
   return hosts > 1 ? new BusError('bad_request', 'there are two Host headers') : undefined
@@ -73,13 +76,22 @@ const refusalOf = ({ code }: NodeJS.ErrnoException, { headerBytes }: HttpOptions
 export const lineFeed = 0x0a
 export const carriageReturn = 0x0d
 
-/** Bytes that node:http gets at a time. A body may consist of thousands of tiny chunks. */
+/**
+ * The most bytes that node:http parses in one call. A body may consist of thousands of tiny chunks, which must not
+ * block other clients.
+ */
 const pieceMax = 4096
 
-/** Each empty line in a body in chunks costs a call of node:http. */
+/**
+ * The most empty lines in a chunked body. Each one costs a separate call of the parser, because it could be the end of
+ * the request.
+ */
 export const emptyLinesMax = 10_000
 
-/** Returns the length up to the first empty line. A head ends there, and so does a body in chunks. */
+/**
+ * Returns the length of the input up to and including its first empty line, which is where a head or a chunked body may
+ * end.
+ */
 const pieceLength = (bytes: Buffer): number => {
   for (let line = 0; line < bytes.length; line = bytes.indexOf(lineFeed, line) + 1 || bytes.length) {
     if (bytes[line] === lineFeed) return line + 1
@@ -89,18 +101,18 @@ const pieceLength = (bytes: Buffer): number => {
 }
 
 /**
- * Lets node:http parse one request: its head, and its body if that comes in chunks. node:http takes this stream for a
- * connection, and never sees the next request. Responses and time limits are ours.
+ * Lets node:http parse exactly one request: its head, and its body if that is chunked. node:http takes this stream for
+ * a connection, but never sees the next request, and neither sends the response nor applies time limits.
  */
 export class RequestParser extends Duplex {
-  /** Set when the head is complete. */
+  /** The parsed request head, once it is complete. */
   head: RequestHead | undefined
-  /** Set if the request is malformed. The connection cannot be read any further then. */
+  /** Set if the request is malformed. Nothing further can then be read from the connection. */
   fault: BusError | undefined
   request: IncomingMessage | undefined
   #emptyLines = 0
 
-  /** `server` comes from `createParserServer`. */
+  /** `server` must come from `createParserServer`. */
   constructor(server: Server) {
     super()
     server.emit('connection', this)
@@ -108,7 +120,10 @@ export class RequestParser extends Duplex {
 
   override _read(): void {}
 
-  /** Parses a piece of the input from `at` on, and returns where the rest begins. */
+  /**
+   * Parses the next piece of the input, starting at index `at`, and returns the index of the first byte that it has not
+   * consumed.
+   */
   feed(bytes: Buffer, at: number, size: number): number {
     const limit = Math.min(size, at + pieceMax)
     const end = at + pieceLength(bytes.subarray(at, limit))
@@ -119,14 +134,15 @@ export class RequestParser extends Duplex {
   }
 }
 
-/** Creates the server of node:http that all parsers of a port share. It never listens. */
+/** Creates the node:http server that all parsers of a port share. It never listens, and only parses. */
 export const createParserServer = (options: HttpOptions): Server => {
   const server = createServer({
     maxHeaderSize: options.headerBytes,
     requireHostHeader: false,
     insecureHTTPParser: false,
   })
-  // One line more than allowed makes an excess visible.
+  // Allow one header more than the limit, because node:http silently drops the excess, and `faultOf` must be able to
+  // see it.
   server.maxHeadersCount = options.headersMax + 1
   const parsed = (request: IncomingMessage): void => {
     const parser = request.socket as Duplex as RequestParser

@@ -1,3 +1,8 @@
+// One HTTP request, from its parsed head to its written response.
+//
+// `HttpSession` creates an `HttpRequest` for each head and feeds it the body. The request finds its route,
+// authenticates the client before it reads the body, and calls the route's handler when it is this client's turn. It is
+// answered at most once, and releases its memory whether it is answered, refused or abandoned.
 import { performance } from 'node:perf_hooks'
 import { BusError } from '../core/errors.js'
 import type { Answer } from '../core/protocol.js'
@@ -13,33 +18,39 @@ import type { RequestHead } from './parser.js'
 import { json, type PollFormat } from './response.js'
 import type { Routable, Router, Target } from './router.js'
 
-/** What all HTTP requests of a port share. */
+/** The services of a port that all of its HTTP requests share. */
 export interface RequestContext extends BusContext {
   readonly router: Router<Route>
 }
 
-/** One path of a front end. */
+/** One path that a front end serves, with its methods and its handler. */
 export interface Route extends Routable {
   readonly methods: readonly string[]
-  /** The right that the client needs, at a node that serves. Without it, the handler decides who gets a response. */
+  /**
+   * The right that a client needs for this route, which also requires a ready node. Without it, the handler itself
+   * decides who gets a response.
+   */
   readonly right?: Right
-  /** Set if a POST to the route has a JSON body: the limit for its size. */
+  /** Set if a POST to this route has a JSON body. It names the option that limits the size of that body. */
   readonly bodyLimit?: 'bodyBytes' | 'batchBytes'
-  /** Handles a request whose body has arrived, and throws BusError to refuse it. */
+  /** Handles a request whose whole body has arrived. It may throw BusError to refuse the request. */
   handle(request: HttpRequest, body: JsonReader): void
-  /** Returns a refusal as a whole response that ends the connection, or undefined where the usual one will do. */
+  /**
+   * Lets a route format its refusals itself. Returns a complete response after which the connection ends, or undefined
+   * for the usual JSON error.
+   */
   formatRefusal?(request: HttpRequest, refusal: ErrorResponse): Body | undefined
 }
 
 const jsonType = /^application\/(?:[\w.-]+\+)?json\s*(?:;|$)/i
 const otherCharset = /;\s*charset\s*=\s*(?!"?utf-?8"?\s*(?:;|$))/i
 
-/** JSON is always UTF-8 (RFC 8259). Another charset is refused. */
+/** True if a `Content-Type` names JSON. JSON is always UTF-8 (RFC 8259), so any other charset is refused. */
 export const isJson = (type: string): boolean => jsonType.test(type) && !otherCharset.test(type)
 
 /**
- * Accepts only uncompressed JSON up to this length. Browsers send a preflight request before JSON for another site.
- * With other types every page could publish here.
+ * Throws BusError unless the body is uncompressed JSON of at most `maxBytes`. Requiring the JSON type makes browsers
+ * send a CORS preflight first. With any other type, every web page could publish here.
  */
 const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void => {
   const { 'content-encoding': encoding = 'identity', 'content-type': type = '' } = headers
@@ -50,10 +61,13 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
     throw new BusError('too_large', `the body is larger than ${maxBytes} bytes`)
 }
 
-/** Most heads are smaller. The limit for connections covers one such head on each. */
+/**
+ * A request head up to this size is not charged to its client. Most are smaller, and the limit on connections allows
+ * for one on each.
+ */
 const freeHeadBytes = 2048
 
-/** Returns the heap of a head that counts as request memory. */
+/** Returns the size of a request head beyond 2 KiB, which is charged to the client's address. */
 export const excessOf = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)
 
 /** The methods in the response to `OPTIONS *` (RFC 9110, section 9.3.7). */
@@ -61,31 +75,36 @@ const allMethods = 'GET, HEAD, POST, OPTIONS'
 
 const noBody = Buffer.alloc(0)
 
-/** A stream, or a long poll, which also has the optional members. */
+/**
+ * What waits for messages on behalf of a request: a stream, or a long poll. Only a poll has the optional properties.
+ */
 interface Waiting {
   close(): void
   stopWaiting?(): void
   readonly hasNoPosition?: boolean
 }
 
-/** What reads the requests of a connection. */
+/** The part of `HttpSession` that a request needs. An in-process request has a stand-in for it. */
 interface Session {
   readonly connection: Connection
   hasPolled: boolean
-  /** The system has taken the response, and the whole request has arrived. */
+  /**
+   * Called when the operating system has taken the whole response and the whole request has arrived, so that the next
+   * request can be read.
+   */
   finished(nowMs: number): void
 }
 
 /**
  * One HTTP request: `begin` checks its head, `receive` takes its body, its route handles it, and `write` sends the
- * response. It is answered at most once. Results that come later, or after the connection has closed, are dropped.
+ * response. Results that arrive after a response, or after the connection has closed, are dropped.
  */
 export class HttpRequest extends BusRequest implements PendingWrite {
   declare readonly context: RequestContext
-  /** Bytes of the body that have not arrived. Infinity while that is unknown. */
+  /** The bytes of the body that have not arrived yet. Infinity while a chunked body is incomplete. */
   missingBytes: number
   answered = false
-  /** The response from the status line on, until it is written. */
+  /** The complete response, including its status line, while it waits to be written. */
   reply: Body | undefined
   /** What waits for messages on behalf of this request: a stream, or a long poll. */
   stream: Waiting | undefined
@@ -93,7 +112,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   #body: RequestBody | undefined
   #isAuthenticating = false
   #isPublishing = false
-  /** True if the connection closes after the response. */
+  /** True if the connection is closed after this request's response. */
   #isLast = false
   #isSent = false
 
@@ -110,7 +129,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return this.#target?.query ?? ''
   }
 
-  /** The core counts it as memory of a subscriber. */
+  /**
+   * The size of this request's head. The core charges it to the subscriber, because the head stays in memory while a
+   * poll waits.
+   */
   get headBytes(): number {
     return this.head.size
   }
@@ -119,19 +141,20 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return this.head.method === 'POST' ? this.#target?.route.bodyLimit : undefined
   }
 
-  /** The long poll, until it is answered. */
+  /** This request's long poll while it is waiting, and otherwise undefined. */
   get poll(): Required<Waiting> | undefined {
     return this.stream?.stopWaiting && !this.answered ? (this.stream as Required<Waiting>) : undefined
   }
 
   /**
-   * Handles the head. `known`: the fast path has found and checked its target. `before`: the client that was admitted
-   * with the same head on this connection.
+   * Routes and authenticates the request. `known` is its route if the fast path has already checked the head. `before`
+   * is the client that was admitted with an identical head on this connection, whose token need not be checked again.
    */
   begin(known?: Target<Route>, before = anonymous): void {
     try {
       const hasRoom = known !== undefined || this.connection.holdHeap(excessOf(this.head))
-      // Without room, the head must not stay until its body has arrived.
+      // If there is no memory for this head, close the connection after the refusal instead of keeping the head until
+      // its body has arrived.
       this.#isLast = !hasRoom
       const target = known ?? this.#route()
       if (!target) return
@@ -139,7 +162,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#target = target
       this.database = database
       if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
-      // Errors about the body come later, so they reveal nothing to anonymous clients.
+      // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.right) this.#admit(route.right, target, before)
       const bodyLimit = this.#bodyLimit
       if (!bodyLimit) this.#handleIfDue()
@@ -153,7 +176,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     }
   }
 
-  /** Returns the target of the request, or answers a preflight request. Throws BusError. */
+  /**
+   * Returns the route of this request, or answers a CORS preflight and returns undefined. Throws BusError if there is
+   * no such route.
+   */
   #route(): Target<Route> | undefined {
     const { router, cors, allowedHosts } = this.context
     const { method, url, headers, isHttp10 } = this.head
@@ -178,7 +204,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.identity = before
       return
     }
-    // Only a request without a body may carry a ticket in its query.
+    // A ticket in the query is accepted only for requests without a body, which are those that browsers cannot give a
+    // header.
     const pending = this.authenticate(right, { path: route.path, query: this.#bodyLimit ? undefined : query })
     if (!pending) return
     this.#isAuthenticating = true
@@ -189,13 +216,16 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     pending.then(admitted, (error) => this.fail(error))
   }
 
-  /** Throws or rejects with a BusError if the client of a stream no longer has the right of its route. */
+  /**
+   * Checks the client of an open stream again. Throws or rejects with a BusError if it has lost the right that the
+   * route needs.
+   */
   authenticateAgain(): Promise<void> | undefined {
     const right = this.#target?.route.right
     return right && this.authenticate(right, { known: this.identity })
   }
 
-  /** Takes a part of the body. */
+  /** Takes the next part of the request's body: the bytes from index `from` up to `end`. */
   receive(bytes: Buffer, from: number, end: number): void {
     const { options, inbound } = this.context
     const bodyLimit = this.#bodyLimit
@@ -204,7 +234,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#finishIfDue(performance.now())
       return
     }
-    // Nearly always the body arrives whole, and is read where it is.
+    // Nearly always the body arrives in one piece. It is then parsed in the read buffer, without a copy.
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
     if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
     try {
@@ -216,7 +246,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     }
   }
 
-  /** Handles the request if the client is known and the body has arrived. */
+  /** Calls the route's handler once the client is authenticated and the whole body has arrived. */
   #handleIfDue(): void {
     if (this.#isAuthenticating || (this.#bodyLimit && this.missingBytes > 0)) return
     const bytes = this.#body?.bytes ?? noBody
@@ -246,7 +276,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     super.publish(command)
   }
 
-  /** Sends the answer to a poll. */
+  /** Sends the core's answer to a poll as the response, in the given format. */
   deliver(answer: Answer, format: PollFormat): void {
     const { responses } = this.context
     if (this.#hasCommonHead()) this.#send(responses.shared(format, answer))
@@ -257,7 +287,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     this.#send(this.#hasCommonHead() ? this.context.responses.ok(body) : this.#responseOf(200, json, body))
   }
 
-  /** Sends a response. `headers` alternate between names and values, and `body` has one character for each byte. */
+  /** Sends a response. `headers` alternates between names and values, and `body` has one character per byte. */
   respond(status: number, headers: readonly string[], body: Body): void {
     if (!this.answered) this.#send(this.#responseOf(status, headers, body))
   }
@@ -279,7 +309,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     else this.context.writeBatch.add(this, performance.now())
   }
 
-  /** The rest of the request is malformed or will not arrive. The connection ends after the response. */
+  /** Refuses a request whose rest is malformed or will not arrive. The connection is closed after the response. */
   breakOff(refusal: ErrorResponse): void {
     this.missingBytes = Number.POSITIVE_INFINITY
     this.#isLast = true
@@ -287,32 +317,42 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     else this.refuse(refusal)
   }
 
-  /** The client has lost its rights. A publish that the core has taken still gets its outcome. */
+  /**
+   * Refuses the request because its client has lost its rights. A publish that the core has already taken still gets
+   * its real outcome.
+   */
   revoke(refusal: ErrorResponse): void {
     if (!this.#isPublishing) this.refuse(refusal)
   }
 
-  /** Drops the body and ends a waiting poll or stream. No response follows. */
+  /** Gives up on the request without a response: drops its body, and ends its waiting poll or stream. */
   abandon(): void {
     this.answered = true
     this.#dropBody()
     this.stream?.close()
   }
 
-  /** True if the node stops, other processes have fewer clients, or the client wants no further response. */
+  /**
+   * True if the connection must close after this response: the client has asked for that, the node is stopping, or the
+   * client is being moved elsewhere.
+   */
   get #mustClose(): boolean {
     const { bus, connections } = this.context
     return this.head.isLast || bus.draining || connections.isClosing || this.connection.isLeaving
   }
 
-  /** True if the headers are the same for all clients. */
+  /**
+   * True if this response needs no headers of its own, such as for CORS, so that it can share its bytes with other
+   * clients.
+   */
   #hasCommonHead(): boolean {
     return !this.context.cors.needsHeaders(this.headers) && !this.#mustClose
   }
 
   #responseOf(status: number, own: readonly string[], body: Body): Body {
     const { cors, responses, options } = this.context
-    // After a refusal, a client that waits for `100 Continue` may send its body or not.
+    // A refused client that sent `Expect: 100-continue` may or may not send its body. The next request cannot be found
+    // then, so the connection must close.
     const dropBytes = this.headers.expect === undefined ? options.dropBytes : 0
     this.#isLast ||= this.#mustClose || this.missingBytes > dropBytes
     const headers = own.includes('Access-Control-Allow-Origin') ? own : [...own, ...cors.headers(this.headers)]
@@ -328,7 +368,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   write(nowMs: number): void {
     const { connection, reply } = this
-    // This object may be old by now. The garbage collector would copy the response until it collects the object.
+    // Drop the reference now. This request may be in the old generation, which would keep the response alive until the
+    // next full garbage collection.
     this.reply = undefined
     if (reply === undefined || connection.ended) return
     connection.socket.write(plain(reply), 'latin1')
@@ -340,7 +381,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const { connection } = this
     this.#isSent = true
     if (!this.#isLast && !this.context.connections.isClosing) this.#finishIfDue(nowMs)
-    // Only a client that has asked for the end is known to send no further request.
+    // Keep reading for a while, so that further input does not reset the connection. Only a client that has asked to
+    // close it is known to send nothing more.
     else if (!this.head.isLast || this.missingBytes > 0 || connection.hasInput) connection.end()
     else connection.close()
   }

@@ -1,3 +1,4 @@
+// A stream of messages in the body of an HTTP response, as used by server-sent events.
 import { type Body, framed } from '../runtime/rope.js'
 import type { Protocol } from './connections/connection.js'
 import { type ErrorResponse, errorResponseOf } from './errors.js'
@@ -5,21 +6,27 @@ import type { HttpOptions } from './limits.js'
 import type { HttpRequest } from './request.js'
 import { type End, type Format, Stream, type Streams, type StreamTransport, type TransportCounts } from './stream.js'
 
-/** Everything that a `ResponseStream` writes. */
+/** The format of a streaming response: its headers, and the text of each event. */
 export interface ResponseFormat extends Format {
-  /** Names and values in turn. They must say how the body ends: `Connection: close`, or chunks. */
+  /**
+   * The response's headers, with names and values alternating. They must say how the body ends: by `Connection: close`,
+   * or in chunks.
+   */
   readonly headers: readonly string[]
-  /** Returns the first text, with the start position. */
+  /** Returns the first event of the stream, which gives the client its starting cursor. */
   started(cursor: string, options: HttpOptions): Body
   caughtUp(cursor: string): Body
-  /** Returns the last text, which tells why the stream ends. */
+  /** Returns the last event of the stream, which tells the client why it ends. */
   end(why: ErrorResponse, options: HttpOptions): Body
 }
 
 export const streamHead = ({ context, headers }: HttpRequest, format: ResponseFormat): string =>
   context.responses.streamHead([...format.headers, ...context.cors.headers(headers)])
 
-/** A stream as the response to a request. It begins when its start position is known, and ends with the connection. */
+/**
+ * A stream that is sent as the response to a request. The response begins once the starting cursor is known, and ends
+ * with the connection.
+ */
 export class ResponseStream implements StreamTransport, Protocol {
   readonly isBusy = false
   readonly isIdle = false
@@ -28,7 +35,7 @@ export class ResponseStream implements StreamTransport, Protocol {
   #hasBegun = false
   resumes = false
 
-  /** Throws BusError if there are too many streams. */
+  /** Throws BusError if the node or this client already has too many streams. */
   constructor(
     private readonly request: HttpRequest,
     streams: Streams,
@@ -38,11 +45,11 @@ export class ResponseStream implements StreamTransport, Protocol {
     this.stream = new Stream(streams, request, this)
     streams.add(this.stream)
     request.stream = this.stream
-    // Its client may have left already.
+    // The client may have closed its side already, in which case this ends the stream.
     request.connection.proceed()
   }
 
-  /** Sends the head. `started` does that itself. */
+  /** Sends the response's head, followed by `first`. A stream that calls `started` need not call this. */
   begin(first: Body): void {
     this.#hasBegun = true
     this.request.connection.protocol = this
@@ -58,7 +65,10 @@ export class ResponseStream implements StreamTransport, Protocol {
     this.stream.write(this.format.caughtUp(cursor))
   }
 
-  /** A response has no ping. So a member must connect again now and then, to show that it is still there. */
+  /**
+   * Ends the stream of a room member from time to time. A response has no ping, so only a reconnect proves that its
+   * client is still there.
+   */
   checkClient(): void {
     const { presenceTimeoutMs, heartbeatMs } = this.request.context.options
     if (this.stream.probedMs === undefined || performance.now() - this.#sinceMs + heartbeatMs < 2 * presenceTimeoutMs)
@@ -73,7 +83,7 @@ export class ResponseStream implements StreamTransport, Protocol {
     else this.request.refuse(why)
   }
 
-  /** Drops the input: a request behind the stream can never have its turn. */
+  /** Discards further input, because a request that is pipelined behind an endless response can never be answered. */
   read(_bytes: Buffer, _at: number, size: number): number {
     return size
   }

@@ -1,8 +1,9 @@
+// Builds HTTP responses as strings, and shares them among subscribers that get the same answer.
 import { STATUS_CODES } from 'node:http'
 import type { Answer } from '../core/protocol.js'
 import { type Body, framed } from '../runtime/rope.js'
 
-/** Caches the result of a function for the last object. */
+/** Memoizes a function for its most recent argument. */
 export class LastResult<Key extends object, Value> {
   #last: { readonly key: Key; readonly value: Value } | undefined
 
@@ -16,7 +17,7 @@ export class LastResult<Key extends object, Value> {
   }
 }
 
-/** Returns names and values in turn, which is the form of headers here. */
+/** Converts headers to the form that this module uses: one flat list in which names and values alternate. */
 export const headerList = (headers: { readonly [name: string]: string }): readonly string[] =>
   Object.entries(headers).flat()
 
@@ -37,28 +38,31 @@ interface ResponseParts {
   readonly status: number
   readonly headers: readonly string[]
   readonly body: Body
-  /** True if the connection closes after the response. */
+  /** True if the connection is closed after this response. */
   readonly isLast: boolean
-  /** True if the request asked for the head only. */
+  /** True for the response to a HEAD request, which has the headers of the body but not the body itself. */
   readonly isHead?: boolean
 }
 
-/** Returns the body of the response to a poll. */
+/** Formats the core's answer to a poll as the body of the response. */
 export type PollFormat = (answer: Answer) => Body
 
-/** The last result of polls in one format. */
+/** The most recent answer to polls in one format, with its formatted body. */
 interface SharedResponse {
   readonly answer: Answer
   readonly body: Body
-  /** The whole response without CORS headers, and how many subscribers have had it. */
+  /** The complete response without CORS headers, once it is needed. `subscribers` counts how many have been sent it. */
   text: Body | undefined
   subscribers: number
 }
 
-/** Builds whole responses. Many subscribers often get the same result, so the last one is cached. */
+/**
+ * Builds complete responses. One message often answers many polls in a row, so the latest response of each format is
+ * cached.
+ */
 export class Responses {
   readonly #keepAlive: string
-  /** The header `Date`, and its time in seconds. */
+  /** The cached `Date` header. `#second` is the second for which it is valid. */
   #date = ''
   #second = -1
   readonly #shared = new Map<PollFormat, SharedResponse>()
@@ -76,26 +80,30 @@ export class Responses {
     )
   }
 
-  /** Returns the head of a response that lasts as long as its connection. */
+  /** Returns the head of a streaming response, which lasts as long as its connection. */
   streamHead(headers: readonly string[]): string {
     return `HTTP/1.1 200 OK\r\n${headText(headers)}${this.#dateLine()}\r\n`
   }
 
-  /** Returns a successful response without CORS headers. */
+  /** Returns a complete response with status 200, for a client that needs no CORS headers. */
   ok(body: Body): Body {
     return framed(`${okLine}Content-Length: ${body.length}\r\n${this.#dateLine()}${this.#keepAlive}`, body)
   }
 
-  /** Returns the body of the response to a poll. */
+  /** Returns only the body of the response to a poll, for a client that needs headers of its own. */
   pollBody(format: PollFormat, answer: Answer): Body {
     return this.#sharedOf(format, answer).body
   }
 
-  /** Returns the successful response to a poll, without CORS headers. */
+  /**
+   * Returns the complete response to a poll, for clients that need no CORS headers. Polls with the same answer get the
+   * same string.
+   */
   shared(format: PollFormat, answer: Answer): Body {
     const shared = this.#sharedOf(format, answer)
     shared.text ??= this.ok(shared.body)
-    // Joins the parts of the string when the second subscriber needs it, so that V8 does not join them for each.
+    // Flatten the concatenated string once when a second subscriber needs it, so that V8 does not do that for every
+    // write.
     if (++shared.subscribers === 2 && typeof shared.text === 'string')
       shared.text = Buffer.from(shared.text, 'latin1').toString('latin1')
     return shared.text

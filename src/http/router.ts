@@ -1,23 +1,27 @@
+// Maps the URL of a request to a route and a database.
 import { checkDatabase, refuse } from '../json/fields.js'
 import type { HttpOptions } from './limits.js'
 
 export interface Routable {
-  /** A path such as `/livez`, or one that begins with `/{database}`. There are no other parameters. */
+  /** A fixed path such as `/livez`, or one that begins with `/{database}`. Paths have no other parameters. */
   readonly path: string
-  /** Other spellings of the path. The first group is the database. */
+  /** Matches other spellings of this route's path. Its first capture group is the database. */
   readonly alias?: RegExp
 }
 
-/** What the URL of a request names. */
+/** The route, the database and the query that the URL of a request names. */
 export interface Target<Route> {
   readonly route: Route
-  /** Empty for the routes of the node itself. */
+  /** The database in the path, or the empty string for a route of the node itself, such as `/livez`. */
   readonly database: string
-  /** The text after the question mark. */
+  /** The query string of the URL, without its question mark. */
   readonly query: string
 }
 
-/** Decodes a part of a URL. Characters outside of ASCII must be percent-encoded, because their encoding is unknown. */
+/**
+ * Decodes a percent-encoded part of a URL. Throws BusError for raw characters outside of ASCII, because their encoding
+ * is unknown.
+ */
 export const decoded = (part: string): string => {
   if (/[^!-~]/.test(part)) return refuse('the target is not percent-encoded UTF-8')
   try {
@@ -27,7 +31,10 @@ export const decoded = (part: string): string => {
   }
 }
 
-/** Splits `/path?query` or `http://host/path?query`. Every server must accept both. */
+/**
+ * Splits a request target into path and query. It accepts both `/path?query` and `http://host/path?query`, as RFC 9112
+ * requires.
+ */
 const split = (url: string): { readonly path: string; readonly query: string } => {
   const local = url.startsWith('/') ? url : url.replace(/^https?:\/\/[^/?#]*/i, '')
   const mark = local.indexOf('?')
@@ -41,7 +48,7 @@ const anyDatabase = '/{database}'
 /** Finds the route of a URL. */
 export class Router<Route extends Routable> {
   readonly #ofNode = new Map<string, Route>()
-  /** By the path after the database. */
+  /** The routes below `/{database}`, by the rest of their path. */
   readonly #ofDatabases = new Map<string, Route>()
 
   constructor(private readonly options: HttpOptions) {}
@@ -57,7 +64,10 @@ export class Router<Route extends Routable> {
     }
   }
 
-  /** Returns undefined for an unknown path. Throws BusError if the name of the database is invalid. */
+  /**
+   * Returns the route for a URL, or undefined if its path is unknown. Throws BusError if the name of its database is
+   * invalid.
+   */
   find(url: string): Target<Route> | undefined {
     const { path, query } = split(url)
     const own = this.#ofNode.get(path)
@@ -70,7 +80,10 @@ export class Router<Route extends Routable> {
     return { route, database: checkDatabase(decoded(database), this.options), query }
   }
 
-  /** Describes an unknown path. Names the right one if only its beginning is wrong, as in `/bus/publish`. */
+  /**
+   * Returns the error text for an unknown path. If only the beginning is wrong, as in `/bus/publish`, it suggests the
+   * right path.
+   */
   describeUnknown(url: string): string {
     const name = split(url).path.split('/').filter(Boolean).at(-1)
     const meant = [...this.#ofDatabases.keys()].find((path) => path.endsWith(`/${name}`))

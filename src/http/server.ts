@@ -1,3 +1,8 @@
+// One HTTP port of a node: it accepts connections, and owns the services that their requests share.
+//
+// `node/client-port.ts` creates the server and adds the routes of the front ends to its router. The server itself knows
+// no path. It counts each connection from the moment it is accepted, enforces the time limits, moves clients for load
+// balancing, and closes gracefully when the node stops.
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import type { InnerBus } from '../core/bus.js'
@@ -29,17 +34,19 @@ import { Streams } from './stream.js'
 
 export interface HttpServerOptions {
   readonly bus: InnerBus
-  /** All parts share this object, and `renew` changes it in place. */
+  /** The limits and settings of the port. All of its parts share this object, and a reload changes it in place. */
   readonly options: HttpOptions
   readonly authenticator?: Authenticator | undefined
   readonly tls?: Tls | undefined
-  /** Set for a port that pages of other origins may not use: the counters that it shares with the client port. */
+  /**
+   * Set for the admin port, which pages of other origins may not use. It shares these counters with the client port.
+   */
   readonly privateCounters?: Counters
 }
 
-/** Counting the polls visits all connections, so it is done at most this often. */
+/** The waiting polls are counted at most this often, because counting visits every connection. */
 const recountMs = 500
-/** How long the highest number of polls is remembered. See `subscribers`. */
+/** For how long the highest recent number of polls counts as this port's load. See `subscribers`. */
 const peakMs = 4500
 
 const tooMany = (limit: Limit): ErrorResponse => errorResponseOf('overloaded', 'too many connections', { limit })
@@ -51,22 +58,24 @@ const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
   keepAliveInitialDelay: keepAliveMs,
 })
 
-/** One port for HTTP: it accepts connections and serves the routes that are added to `context.router`. */
+/** Accepts connections on one port, and serves the routes that are added to `context.router`. */
 export class HttpServer {
   readonly context: RequestContext
   readonly connections: Connections
   readonly streams: Streams
-  /** True if its connections use undocumented functions of Node.js. */
+  /** True if this port's connections use undocumented functions of Node.js, which `--standard-sockets` turns off. */
   usesInternals = false
-  /** Counts the connections that `move` has ended. */
+  /** The number of connections that `move` has ended for load balancing. */
   moved = 0
   #pollCounts: { readonly ms: number; count: number }[] = []
   readonly #server: Server
-  /** Listen on the other addresses of the host, and pass their connections to `#server`. */
+  /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
   #otherServers: readonly Server[] = []
   readonly #sessions: SessionContext
   readonly #handshakes: Handshakes | undefined
-  /** Refused connections that will be told so after their TLS handshake. */
+  /**
+   * The number of refused connections that are still in their TLS handshake, after which they get the error response.
+   */
   #refusedHandshakes = 0
   readonly #socketOf: ((handle: AcceptedHandle) => Socket | undefined) | undefined
   #timer: NodeJS.Timeout | undefined
@@ -100,12 +109,13 @@ export class HttpServer {
       this.#handshakes = new Handshakes(tls, options.headerTimeoutMs, (address) => counters.cutOff('tls', address))
     else if (!options.standardSockets) this.#socketOf = (handle) => createBufferedSocket(handle, options.keepAliveMs)
     this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket, this.#handshakes))
-    // Without free descriptors a new connection fails. The others continue.
+    // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
+    // connections.
     this.#server.on('error', (error) => this.#server.listening && counters.internalError(error))
     authenticator?.watch?.(() => this.#confirmClients(authenticator))
   }
 
-  /** Listens on all addresses with the same port, and returns that port. */
+  /** Listens on all of these addresses with the same port, and resolves with that port's number. */
   async listen(addresses: readonly string[], wanted: ListenOptions): Promise<number> {
     const { workQueue, options } = this.context
     const server = this.#server
@@ -121,7 +131,9 @@ export class HttpServer {
     return this.#server.listening
   }
 
-  /** Accepts no connections until the next `listen`. Open ones close after their next response. */
+  /**
+   * Stops accepting connections until `listen` is called again. Each open connection closes after its next response.
+   */
   stopListening(): void {
     for (const connection of this.connections) connection.isLeaving = true
     for (const server of [this.#server, ...this.#otherServers]) server.close()
@@ -135,10 +147,13 @@ export class HttpServer {
     return this.#accept(socket, undefined, address)
   }
 
-  /** A connection counts from here on: one that never ends its TLS handshake takes as much memory as any other. */
+  /**
+   * Admits or refuses a new connection. It counts against the limits from here on, because one that never finishes its
+   * TLS handshake takes as much memory as any other.
+   */
   #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
-    // Without an address, the client has closed the connection already.
+    // A socket has no remote address if its client has already closed the connection.
     if (remoteAddress === undefined) return void socket.destroy()
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
     const address = plainAddress(remoteAddress)
@@ -180,7 +195,10 @@ export class HttpServer {
     publishRate.expire()
   }
 
-  /** Ends the streams and requests of clients that have lost their rights, after secrets, keys or revocations changed. */
+  /**
+   * Checks all connected clients after secrets, keys or revocations have changed, and ends the streams and requests of
+   * those that have lost their rights.
+   */
   #confirmClients(authenticator: Authenticator): void {
     const { workQueue, counters } = this.context
     const confirm = async (request: HttpRequest, end: (refusal: ErrorResponse) => void): Promise<void> => {
@@ -202,8 +220,9 @@ export class HttpServer {
   }
 
   /**
-   * Connections that hold a stream, or poll. A message ends many polls together, and their clients return within a moment,
-   * so the highest recent number of polls counts. Otherwise each message would look like a skew between the nodes.
+   * The number of connections that hold a stream or are polling. One message ends many polls together, and their
+   * clients return within a moment. So the highest recent number of polls counts, or each message would look like a
+   * skew between the nodes.
    */
   get subscribers(): number {
     const ms = performance.now()
@@ -221,7 +240,10 @@ export class HttpServer {
     return sessions.filter((each): each is HttpSession => each instanceof HttpSession && each.isPolling(nowMs))
   }
 
-  /** Ends the oldest connections whose clients will continue from their cursor, most likely at another node or worker. */
+  /**
+   * Ends up to `count` of the oldest connections whose clients will resume from their cursor, most likely at another
+   * node or worker.
+   */
   move(count: number): void {
     if (count === 0) return
     const movable = [...this.streams.all, ...this.#polling()].filter(({ canMove }) => canMove)
@@ -232,7 +254,7 @@ export class HttpServer {
     }
   }
 
-  /** Applies new options. New connections use the certificate, if there is one. */
+  /** Applies reloaded options. If a certificate is given, new connections use it. */
   renew(options: Partial<HttpOptions>, tls: Tls | undefined): void {
     const { context } = this
     Object.assign(context.options, options)
@@ -241,7 +263,10 @@ export class HttpServer {
     if (tls) this.#handshakes?.renew(tls)
   }
 
-  /** Accepts no more connections, and closes each one after its last response. After `graceMs` all are closed. */
+  /**
+   * Stops accepting connections, and closes each one after its last response. Any that remain after `graceMs` are
+   * destroyed.
+   */
   async close(graceMs: number): Promise<void> {
     const { connections } = this
     const timer = setTimeout(() => connections.destroy(), graceMs)

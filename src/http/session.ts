@@ -1,3 +1,8 @@
+// Reads the HTTP requests of one client connection, one after the other.
+//
+// `Connection` passes its input to an `HttpSession`, which turns each head into an `HttpRequest` and feeds it the body.
+// The next request is read only when the previous one has its response. So pipelined requests are answered in order,
+// and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
 import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Identity } from './access/authenticator.js'
@@ -8,17 +13,20 @@ import type { FastPath, KnownHead } from './fast-path.js'
 import { carriageReturn, faultOf, headOf, lineFeed, notHttp, type RequestHead, RequestParser } from './parser.js'
 import { HttpRequest, type RequestContext } from './request.js'
 
-/** What all sessions of a port share. */
+/** The services of a port that all of its sessions share. */
 export interface SessionContext {
   readonly requests: RequestContext
   readonly fastPath: FastPath
   readonly parserServer: Server
 }
 
-/** A client that polls sends its next request within this time. Later, the connection idles in the pool of a proxy. */
+/**
+ * A polling client sends its next request within this time. A connection that stays idle for longer is taken to be in a
+ * proxy's pool.
+ */
 const nextPollMs = 500
 
-/** Stands for a head that could not be read. */
+/** A placeholder for a request head that could not be parsed, so that the error can be sent like any other response. */
 const unreadableHead: RequestHead = {
   method: '',
   url: '',
@@ -32,24 +40,26 @@ const unreadableHead: RequestHead = {
 const timedOut = errorResponseOf('timeout', 'the request did not arrive in time')
 const incomplete = errorResponseOf('bad_request', notHttp)
 
-/**
- * Reads the HTTP requests of one connection. The next request is read when the previous one has its response, so
- * pipelined requests are answered in order and cost no memory while they wait. The fast path recognises frequent heads,
- * and node:http parses all others.
- */
+/** The state of one connection while it speaks HTTP: its open request, its parser, and its time limits. */
 export class HttpSession implements Protocol {
-  /** The open request. */
+  /** The request that is being received or handled, if there is one. */
   request: HttpRequest | undefined
-  /** Set while node:http reads a head, or a body in chunks. */
+  /** Set while node:http is parsing a request head, or a chunked body. */
   #parser: RequestParser | undefined
-  /** The last head that the fast path recognised. */
+  /**
+   * The last request head that the fast path has recognized on this connection. Clients usually repeat it byte for
+   * byte.
+   */
   #lastHead: KnownHead | undefined
-  /** The client that was admitted with that head. */
+  /** The client that was authenticated with `#lastHead`. If the head repeats, its token need not be verified again. */
   #lastIdentity: Identity | undefined
-  /** When the connection opened, an incomplete request began, or the last response was sent. Whole, to save memory. */
+  /**
+   * The start of the current time limit: when the connection opened, a request began, or the last response was sent. It
+   * is rounded, because V8 stores a fraction in a separate heap object.
+   */
   #sinceMs = Math.ceil(performance.now())
   #isNew = true
-  /** True if the last request was a poll. */
+  /** True if the latest request on this connection was a long poll. */
   hasPolled = false
   readonly #connectedMs = this.#sinceMs
 
@@ -66,7 +76,10 @@ export class HttpSession implements Protocol {
     return !this.request && !this.#parser && !this.connection.hasInput
   }
 
-  /** True if a poll waits, or the next one is about to come. On a busy channel, a client is mostly between two polls. */
+  /**
+   * True if a poll is waiting on this connection, or the next one is expected. On a busy channel, a client spends most
+   * of its time between two polls.
+   */
   isPolling(nowMs: number): boolean {
     return this.hasPolled && (this.request !== undefined || nowMs - this.#sinceMs < nextPollMs)
   }
@@ -75,12 +88,18 @@ export class HttpSession implements Protocol {
     return !this.connection.isLeaving && this.request?.poll?.hasNoPosition === false
   }
 
-  /** When the client came to this node. An HTTP proxy chooses a node for each poll, and shares its connections among clients. */
+  /**
+   * When the client came to this node, so that the oldest clients are moved first. Behind an HTTP proxy that is the
+   * start of the current poll, because the proxy shares its connections among clients.
+   */
   get openedMs(): number {
     return this.request && isForwarded(this.request.headers) ? this.#sinceMs : this.#connectedMs
   }
 
-  /** Answers the poll with a cursor and closes the connection, so that even a TCP balancer chooses a node again. */
+  /**
+   * Moves the client to another node: answers its poll with a cursor, and closes the connection so that even a TCP
+   * balancer chooses anew.
+   */
   move(): void {
     this.connection.isLeaving = true
     this.request?.poll?.stopWaiting()
@@ -127,7 +146,7 @@ export class HttpSession implements Protocol {
   }
 
   #beginToParse(bytes: Buffer, at: number, size: number): number {
-    // Some clients send a line end after a body (RFC 9112, section 2.2).
+    // Skip empty lines before a request, because some clients send a line break after a body (RFC 9112, section 2.2).
     let start = at
     while (start < size && (bytes[start] === carriageReturn || bytes[start] === lineFeed)) start++
     if (start > at) return start
@@ -136,7 +155,7 @@ export class HttpSession implements Protocol {
     this.#isNew = false
     this.#sinceMs = Math.ceil(performance.now())
     if (mustWait) {
-      // Hundreds of new connections may need node:http in the same moment.
+      // Hundreds of new connections may need the costly parser at the same moment, so this one waits for its turn.
       this.connection.pause()
       workQueue.begin(() => this.connection.resume())
       return at
@@ -166,7 +185,7 @@ export class HttpSession implements Protocol {
       if (!isChunked) this.#dropParser()
       const request = this.#open(head, false)
       request.begin()
-      // A body often arrives with its head. A request without one may be finished already.
+      // The body often arrives together with its head. A request without a body may already be finished, though.
       if (!isChunked && this.request === request) return this.#receive(request, bytes, end, size)
     }
     return end
@@ -193,7 +212,7 @@ export class HttpSession implements Protocol {
     this.#parser = undefined
   }
 
-  /** Refuses a request whose end is unknown, and reads nothing more. */
+  /** Refuses a request whose end cannot be found, and reads nothing more from this connection. */
   #breakOff(refusal: ErrorResponse): void {
     this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? unreadableHead)
     this.#dropParser()
@@ -208,7 +227,10 @@ export class HttpSession implements Protocol {
     this.connection.proceed()
   }
 
-  /** Most clients that close their sending side have left, so nothing waits for messages any longer. */
+  /**
+   * Handles a client that has closed its sending side. Nearly all such clients have gone, so a waiting poll or stream
+   * is ended.
+   */
   inputEnded(): void {
     const { request, connection } = this
     if (request ? request.missingBytes > 0 : this.#parser) this.#breakOff(incomplete)

@@ -176,7 +176,7 @@ export const mutants = {
   },
   /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
   commonHistory: {
-    edits: [['isRelated ||= mark !== 1', '']],
+    edits: [['isRelated ||= mark !== gapReported', '']],
     caughtBy: 'subscriberHops',
   },
   /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
@@ -194,7 +194,7 @@ export const mutants = {
   },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
   keepReported: {
-    edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== 1)"]],
+    edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
     caughtBy: ['swarm', 2],
   },
   /** A stream gets no new messages while it reads the ones that it has missed. */
@@ -288,7 +288,7 @@ export const mutants = {
   },
   /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
   gapAfterVisit: {
-    edits: [['isRelated ||= mark !== 1', 'isRelated = true']],
+    edits: [['isRelated ||= mark !== gapReported', 'isRelated = true']],
     caughtBy: ['majorityrestarts', 2439],
   },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
@@ -326,7 +326,7 @@ export const mutants = {
   },
   /** A gap stays due at an observer that still knows the former cluster. */
   gapStaysDue: {
-    edits: [['cursor.marks.includes(2)', 'false']],
+    edits: [['cursor.marks.includes(gapPending)', 'false']],
     caughtBy: 'cursorVisitsOldObserver',
   },
 
@@ -439,7 +439,7 @@ export const mutants = {
     edits: [['!isNews(origin) &&', '']],
     caughtBy: 'observerMissesRestart',
   },
-  /** An observer drops all that it has when its source is of another cluster. */
+  /** An observer drops all that it has when its source belongs to another cluster. */
   startOver: {
     edits: [['this.log.isForeignTo(following)', 'false']],
     caughtBy: 'restartBeforeFirstCursorMoves',

@@ -1,3 +1,4 @@
+// Runs the handshake on incoming and outgoing connections, and decides which of two connections to the same peer stays.
 import { randomBytes } from 'node:crypto'
 import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
@@ -12,7 +13,7 @@ import type { PeerOptions } from './limits.js'
 import type { Link, PeerInfo } from './link.js'
 import type { UnauthenticatedPeer } from './listener.js'
 
-/** Which side dialled, and the agreed protocol. */
+/** How a link came about: which side dialled, and on which protocol version the nodes agreed. */
 export type LinkOrigin = Pick<PeerInfo, 'dialled' | 'protocol'>
 
 export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 'secrets' | 'tls'> {
@@ -21,14 +22,17 @@ export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 
   readonly protocols: Protocols
   readonly links: ReadonlyMap<NodeId, Link>
   readonly signal: AbortSignal
-  /** Returns how long this peer is still blocked. */
+  /** Returns for how many more milliseconds this peer is blocked for having violated the protocol. */
   blockedMs(peer: NodeId): number
-  /** Called when both sides are authenticated and keep this link. Its connection began at `sinceMs`. */
+  /**
+   * Called when both sides are authenticated and have decided to keep this link. `sinceMs` is when its connection was
+   * opened.
+   */
   met(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void
   refused(from: string, reason: string, code: number | string): void
 }
 
-/** Normal outcomes that are not reported. */
+/** Reasons for a failed connection that occur in normal operation, and so are not logged. */
 const unreported = new Set<number | string>([
   closeCodes.itself,
   closeCodes.doubled,
@@ -42,7 +46,10 @@ const alreadyLinked = new PeerError(closeCodes.doubled, 'linked already')
 export class LinkAcceptor {
   readonly #dependencies: LinkAcceptorDependencies
   tls: Tls | undefined
-  /** Peers with a handshake in progress that this side dialled. Prevents two links if a peer has two addresses. */
+  /**
+   * The peers with which an outgoing handshake is in progress. This prevents two links to a peer that has two
+   * addresses.
+   */
   readonly #inProgress = new Set<NodeId>()
 
   constructor(dependencies: LinkAcceptorDependencies) {
@@ -50,7 +57,10 @@ export class LinkAcceptor {
     this.tls = dependencies.tls
   }
 
-  /** Runs the handshake. Returns a function that refuses the peer, for when it takes too long. */
+  /**
+   * Runs the handshake with an incoming peer. Returns a function that refuses the peer, for use if the handshake takes
+   * too long.
+   */
   accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: PeerError) => void {
     const { options, protocols, met, refused } = this.#dependencies
     const agreed = agree(protocols, announced)
@@ -94,7 +104,8 @@ export class LinkAcceptor {
         const refusal = this.#reasonToRefuse(hello.id) ?? (taken ? alreadyLinked : undefined)
         greeting = refusal === undefined
         if (greeting) this.#inProgress.add(hello.id)
-        // The peer would prefer an old link that answers. The new one is only one round trip away now.
+        // Close the outdated link now, or the peer would keep it and refuse the new one, which is only one round trip
+        // from complete.
         if (greeting && old?.isOutdated) old.cut(closeCodes.doubled)
         return refusal
       },
@@ -111,19 +122,19 @@ export class LinkAcceptor {
     return new Handshake({ role, self: own, secrets, protocol })
   }
 
-  /** Returns a reason to refuse this peer before any proof, or undefined. */
+  /** Returns why this peer is refused even before its proof, or undefined if the handshake may go on. */
   #reasonToRefuse(peer: NodeId): PeerError | undefined {
     const { self, links, options } = this.#dependencies
     if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
-    if (this.#dependencies.blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'kept away')
+    if (this.#dependencies.blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
     if (links.size >= options.linksMax && !links.has(peer)) return new PeerError(closeCodes.tryLater, 'too many links')
     return undefined
   }
 
   /**
-   * Decides as the accepting side. A node dials only without a working link, so an old link that it dialled is dead.
-   * An old link that this side dialled may work if both dialled at once. If it is the one to keep, it is tested with
-   * a ping.
+   * Decides on the accepting side whether a new link replaces an existing one. A peer dials only if it has no working
+   * link, so an existing link that it dialled is dead. One that this node dialled may still work, if both dialled
+   * simultaneously. If that link has priority, a ping tests it first.
    */
   #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#dependencies.links.get(peer)
@@ -131,7 +142,10 @@ export class LinkAcceptor {
     else old.probe((alive) => decide(alive ? alreadyLinked : undefined))
   }
 
-  /** Decides as the dialling side. If both sides dialled and accepted, the link that the lower id dialled stays. */
+  /**
+   * Decides on the dialling side whether to keep a new link. If both nodes have dialled and accepted, the link that the
+   * lower id dialled stays.
+   */
   #accepted(hello: Hello, socket: WebSocket, protocol: number, sinceMs: number): void {
     const { links, self, met } = this.#dependencies
     const old = links.get(hello.id)

@@ -1,3 +1,7 @@
+// One attempt to open a link to a peer address: the connection, the handshake, and a diagnosis if either fails.
+//
+// `LinkAcceptor` calls `dial` for each attempt that the dialer asks for. It always resolves within the time limit of
+// the handshake, and distinguishes the mistakes that operators make, such as a client port or missing TLS.
 import { once } from 'node:events'
 import { isIP, type LookupFunction, type Socket } from 'node:net'
 import { connect } from 'node:tls'
@@ -15,26 +19,32 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
   readonly options: PeerOptions
   readonly signal: AbortSignal
   readonly address: string
-  /** One of the IP addresses of the name in `address`. */
+  /** If `address` has a host name, the one of its IP addresses to connect to. */
   readonly ip: string | undefined
   handshake(protocol: number): Handshake
   met(hello: Hello): PeerError | undefined
   greeted(hello: Hello, socket: WebSocket, protocol: number): void
 }
 
-/** Why there is no link: the close code of the WebSocket, or an error code of the system. */
+/** Why an attempt has produced no link: the close code of the WebSocket, or an error code of the operating system. */
 export interface Failure {
   readonly code: number | string
-  /** An explanation, if this side found the error. */
+  /** An explanation for the operator, if this side has detected the error itself. */
   readonly reason?: string
 }
 
 const codeOf = (error: Error): string => ('code' in error ? String(error.code) : error.message)
 
-/** Names the node in the logs of proxies. Names may contain any text, so encode them for the header. */
+/**
+ * Returns the `User-Agent` that names this node in the logs of proxies. The name is percent-encoded, because it may
+ * contain any characters.
+ */
 export const userAgentOf = (name: string): string => `carillon (${encodeURIComponent(name)})`
 
-/** Returns a lookup for a known IP address. The certificate is still checked for the host name. */
+/**
+ * Returns a DNS lookup function that always yields this IP address. The certificate is still checked against the host
+ * name.
+ */
 const answering =
   (address: string): LookupFunction =>
   (_host, options, done) => {
@@ -43,7 +53,7 @@ const answering =
     else done(null, address, family)
   }
 
-/** One attempt to link an address: connect, run the handshake, and report one result. */
+/** One attempt to link to an address: it connects, runs the handshake, and reports exactly one result. */
 class Dial {
   readonly #dependencies: DialDependencies
   readonly #socket: WebSocket
@@ -51,7 +61,10 @@ class Dial {
   #announced: unknown
   #greeting: HandshakeSession | undefined
   #failure: Failure | undefined
-  /** With TLS 1.3, the peer checks our certificate after this point, and closes the connection if its CA is wrong. */
+  /**
+   * True once our side of the TLS handshake is done. With TLS 1.3 the peer checks our certificate only afterwards, so a
+   * reset from then on suggests that it has refused the certificate.
+   */
   #isSecure = false
   #isConnected = false
   #isExpired = false
@@ -59,7 +72,7 @@ class Dial {
   constructor(dependencies: DialDependencies) {
     this.#dependencies = dependencies
     const { address, self, tls, protocols } = dependencies
-    // A peer port takes any path. A client port answers 404 for this one, which reveals the mistake.
+    // A peer port accepts any path, but a client port answers 404 for this one, which reveals a wrong port in `--join`.
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
       ...(tls ? peerDial(tls) : {}),
       ...socketOptions(dependencies.options),
@@ -76,7 +89,8 @@ class Dial {
         })
         request.end()
       },
-      // Masks protect old proxies from web pages. Nodes use a mask of zeros, which costs less.
+      // WebSocket masks protect old proxies from web pages. Between nodes that is not needed, and a mask of zeros costs
+      // less.
       generateMask: (mask) => mask.fill(0),
     })
   }
@@ -106,7 +120,9 @@ class Dial {
     })
   }
 
-  /** The address accepted a connection without TLS and closed it without a response. */
+  /**
+   * True if the address accepted a plain connection and then closed it without a response, as a server with TLS would.
+   */
   get isCutOff(): boolean {
     return (
       this.#isConnected &&
@@ -117,7 +133,7 @@ class Dial {
     )
   }
 
-  /** Only the first failure counts. The others follow from it. */
+  /** Records why the attempt has failed. Only the first failure is kept, because later ones are its consequences. */
   #fail(failure: Failure): void {
     this.#failure ??= failure
   }
@@ -160,25 +176,27 @@ class Dial {
 }
 
 interface TlsServer {
-  /** When its certificate ends, in calendar milliseconds. Undefined if it did not show one. */
+  /** When the server's certificate expires, in milliseconds since 1970. Undefined if it has shown none. */
   readonly certificateEndMs?: number
 }
 
 /**
- * Returns undefined if no server at this address speaks TLS. A server with TLS closes an unencrypted connection without
- * a response, like a proxy without a server behind it.
+ * Probes whether the server at this address speaks TLS, and returns undefined if it does not. Without the probe, a
+ * server with TLS could not be told from a proxy without a backend, since both close a plain connection without a
+ * response.
  */
 const detectTls = async ({ address, ip, options, signal }: DialDependencies): Promise<TlsServer | undefined> => {
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
-  // Nothing is sent, so the certificate does not matter.
+  // The probe sends no data, so it need not verify the certificate.
   const socket = connect({ host, port, ...(ip && { lookup: answering(ip) }), rejectUnauthorized: false })
-  // Errors may follow the one that ends the attempt.
+  // Further errors may follow the one that ends the probe, and must not go unhandled.
   socket.on('error', () => {})
   try {
     await once(socket, 'secureConnect', { signal: AbortSignal.any([signal, AbortSignal.timeout(options.preauthMs)]) })
     return { certificateEndMs: Date.parse(socket.getPeerCertificate().valid_to) }
   } catch (error) {
-    // An alert is TLS, too: the server may ask for a certificate. Other errors mean that it sent something else.
+    // A TLS alert also proves that the server speaks TLS, for instance if it demands a certificate. Any other error
+    // means that it speaks something else.
     const { code = '' } = error as NodeJS.ErrnoException
     return code.includes('ALERT') ? {} : undefined
   } finally {
@@ -186,11 +204,11 @@ const detectTls = async ({ address, ip, options, signal }: DialDependencies): Pr
   }
 }
 
-/** A certificate also counts as expired if its CA has expired. */
+/** Explains the error `CERT_HAS_EXPIRED`, which is also reported if only the certificate's CA has expired. */
 const expired = (endMs = Number.POSITIVE_INFINITY): string =>
   endMs < Date.now() ? `its certificate expired on ${dayOf(endMs)}: renew it` : 'the CA of its certificate has expired'
 
-/** Returns why there is no link, or undefined if there is one. */
+/** Tries to open a link. Resolves with undefined on success, and otherwise with the reason for the failure. */
 export const dial = async (dependencies: DialDependencies): Promise<Failure | undefined> => {
   const attempt = new Dial(dependencies)
   const failure = await attempt.run()

@@ -1,3 +1,9 @@
+// Decides when this node dials each peer address, and tells the core what it has found there.
+//
+// `Links` gives the dialer the addresses of `--join` and those that gossip reveals. The dialer resolves host names,
+// retries with exponential back-off, and never gives up on an address of `--join`. It reports a refused connection as a
+// hint that a peer's process has ended, and reports refusals of the handshake so that a new node does not found a
+// second cluster.
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import type { NodeId } from '../../core/log/node-id.js'
@@ -13,33 +19,36 @@ export const resolveHost: Resolve = async (host) => {
   return [...new Set(found.map(({ address }) => address))]
 }
 
-/** True if the host of this address is a name, which may stand for several nodes. */
+/** True if the host of this address is a DNS name, which may stand for several nodes. */
 export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
 
-/** Result of one attempt to reach an address. */
+/** The result of one attempt to connect to an address. */
 export type Outcome =
-  /** The peer answers there. It is linked now or was before. */
+  /** A peer has answered at the address, and is linked. `own` is true if it gives this address as its own. */
   | { readonly type: 'found'; readonly peer: NodeId; readonly own: boolean }
   | { readonly type: 'self' }
-  /** The connection was refused: no process listens there. */
+  /** The TCP connection was refused, so no process listens at the address. */
   | { readonly type: 'nobody' }
-  /** Something answers but rejects this node. */
+  /** Something has answered at the address, but has rejected this node. */
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'failed' }
 
 interface Target {
   readonly address: string
   readonly seed: boolean
-  /** One of the IP addresses of the name in `address`. */
+  /** If `address` has a host name, the one of its IP addresses that this target dials. */
   readonly ip: string | undefined
-  /** The peer that was last found there or claims this address. */
+  /** The peer that was last found at this address, or that gives it as its own. */
   peer: NodeId | undefined
-  /** True if the peer gives this address as its own. Other addresses may lead to it, too. */
+  /**
+   * True if the peer gives this address as its own. Only then does a refused connection show that its process has
+   * ended.
+   */
   own: boolean
-  /** Attempts since the last link. */
+  /** The number of connection attempts since this address last had a link. */
   attempts: number
   dialling: boolean
-  /** True after the first attempt has ended. */
+  /** True once the first connection attempt has ended, with any result. */
   isTried: boolean
   refusal: string | undefined
   timer: NodeJS.Timeout | undefined
@@ -51,27 +60,27 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
   readonly options: PeerOptions
   readonly random: () => number
   linked(peer: NodeId): boolean
-  /** True if this node is a member, and the peer a linked observer. */
+  /** True if this node is a member and the peer is a linked observer, through which it cannot join the cluster. */
   cannotJoin(peer: NodeId): boolean
-  /** Returns how long this peer is still blocked. */
+  /** Returns for how many more milliseconds this peer is blocked for having violated the protocol. */
   blockedMs(peer: NodeId): number
   connect(address: string, ip?: string): Promise<Outcome>
   readonly resolve: Resolve
 }
 
 /**
- * Decides when to dial each address: at once if it is new, and twice quickly after a lost link.
- * Further attempts become rarer but never end. An address is not dialled while its peer is linked.
+ * Dials a new address immediately, and a lost link twice in quick succession. Further attempts become rarer, but never
+ * end. An address is not dialled while its peer has a link.
  */
 export class Dialer {
   readonly #dependencies: DialerDependencies
   readonly #targets = new Map<string, Target>()
   #closed = false
-  /** True if an address led to this node itself. */
+  /** True if one of the addresses has led to this node itself. */
   #hasFoundSelf = false
-  /** The refusals that were last reported. */
+  /** The refusals that were last reported to the core, as JSON, so that only changes are reported. */
   #reported = JSON.stringify([[], false])
-  /** Names in `--join` that were not looked up yet. */
+  /** The host names in `--join` whose first DNS lookup has not finished yet. */
   readonly #unresolved = new Set<string>()
   #resolveTimer: NodeJS.Timeout | undefined
 
@@ -83,14 +92,17 @@ export class Dialer {
     return [...this.#targets.values()].map(({ address, peer, attempts }) => ({ address, peer, attempts }))
   }
 
-  /** True if this node was told to dial this peer. */
+  /** True if an address of `--join` or `--observe` leads to this peer. */
   isSeed(peer: NodeId, address: string): boolean {
     return [...this.#targets.values()].some(
       (target) => target.seed && (target.peer === peer || target.address === address),
     )
   }
 
-  /** Names are looked up at regular intervals, because one name may stand for all nodes of a cluster. */
+  /**
+   * Adds the addresses of `--join` or `--observe`. Host names are looked up at regular intervals, because one name may
+   * stand for all nodes of a cluster.
+   */
   seeds(addresses: readonly string[]): void {
     const names = addresses.filter(isNamed)
     const lookUpAll = (): void => {
@@ -107,7 +119,10 @@ export class Dialer {
     this.#report()
   }
 
-  /** An address that is not a member's own may lead to others, too. Else groups could stay separate clusters. */
+  /**
+   * Dials virtual addresses again although they have led to a linked peer, because they may lead to other nodes too.
+   * Otherwise groups of nodes could remain separate clusters.
+   */
   #dialShared(): void {
     const { self, connect, linked } = this.#dependencies
     if (self.observes) return
@@ -115,7 +130,10 @@ export class Dialer {
       if (seed && !own && peer && linked(peer)) void connect(address, ip)
   }
 
-  /** Dials every IP address of a name. Addresses that the name lost are dropped, unless a node was found there. */
+  /**
+   * Resolves a host name, and dials each of its IP addresses. An IP address that the name no longer has is dropped,
+   * unless a node was found there.
+   */
   async #lookUp(address: string): Promise<void> {
     const ips = await this.#dependencies.resolve(parseAddress(address)?.host ?? '').catch((): string[] => [])
     this.#unresolved.delete(address)
@@ -125,7 +143,10 @@ export class Dialer {
     if (!this.#closed) this.#report()
   }
 
-  /** Records the address that a peer claims. If two peers claim it, the younger one is there; ids sort by age. */
+  /**
+   * Records the address that a peer gives as its own, and dials it. If two peers give the same address, the younger one
+   * is taken to be there.
+   */
   learn(peer: NodeId, address: string): void {
     const target = this.#targets.get(address) ?? this.#add(address, false)
     if (!target || (target.peer !== undefined && target.peer > peer)) return
@@ -133,7 +154,9 @@ export class Dialer {
     if (!target.dialling && !target.timer) this.#schedule(target, 0)
   }
 
-  /** Stops dialling a dead peer. Addresses from `--join` stay, because another node may start there. */
+  /**
+   * Stops dialling a peer that is gone. An address of `--join` is still dialled, because another node may start there.
+   */
   forget(peer: NodeId): void {
     for (const target of this.#targets.values()) {
       if (target.peer !== peer) continue
@@ -156,12 +179,15 @@ export class Dialer {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) this.#retry(target)
   }
 
-  /** Dials a second link to a peer whose link is silent or outdated. */
+  /** Dials a second link to a peer whose current link is silent or outdated. */
   again(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) void this.#dialBeside(target, peer)
   }
 
-  /** A new link replaces the old one by itself. If no process listens any more, the peer is dead. */
+  /**
+   * Makes one connection attempt beside an existing link. A new link replaces the old one by itself, and a refusal
+   * shows that the peer's process has ended.
+   */
   async #dialBeside({ address, ip, own }: Target, peer: NodeId): Promise<void> {
     const outcome = await this.#dependencies.connect(address, ip)
     if (outcome.type === 'nobody' && own && !this.#closed) this.#dependencies.step({ type: 'refused', peer })
@@ -199,14 +225,16 @@ export class Dialer {
   #report(): void {
     const targets = [...this.#targets.values()]
     const seeds = targets.filter(({ seed }) => seed)
-    // Observers beside members are harmless: one DNS name may stand for all nodes.
+    // Finding an observer is an error only if no address leads to a member, because one DNS name may stand for all
+    // nodes.
     const hasNoMember =
       !this.#hasFoundSelf && seeds.every(({ peer, isTried }) => (peer ? this.#dependencies.cannotJoin(peer) : isTried))
     const refusals = targets.flatMap(({ address, seed, peer, refusal }) => {
       const reason = seed && peer && hasNoMember ? observerOnly : refusal
       return reason ? [{ address, reason }] : []
     })
-    // Only addresses from `--join` decide whether a cluster exists. Others were learnt from its nodes.
+    // Only the addresses of `--join` decide whether a cluster already exists. All others were learned from such a
+    // cluster.
     const isUndecided = this.#unresolved.size > 0 || seeds.some(({ isTried }) => !isTried)
     const report = JSON.stringify([refusals, isUndecided])
     if (report === this.#reported) return
@@ -256,7 +284,8 @@ export class Dialer {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
     this.#hasFoundSelf ||= outcome.type === 'self'
-    // An address of `--join` stays: behind a virtual address, another node may answer the next time.
+    // An address of `--join` is kept even if it has led to this node: behind a virtual address, another node may answer
+    // next time.
     if (outcome.type === 'self' && !target.seed) {
       this.#remove(target)
       return
@@ -276,12 +305,12 @@ export class Dialer {
 
 const keyOf = (address: string, ip: string | undefined): string => (ip ? `${address} ${ip}` : address)
 
-/** Checks an address that another node claims, which may be any text. */
+/** True if an address can be dialled. Addresses from gossip are untrusted, and may be any string. */
 const canDial = (address: string): boolean => parseAddress(address) !== undefined && URL.canParse(`ws://${address}/`)
 
 /**
- * Returns the delay before the next attempt, by the number of attempts since the last link.
- * It is partly random, so that nodes do not dial at the same moment.
+ * Returns the delay before the next connection attempt, with exponential back-off. It has jitter, so that nodes do not
+ * all dial at the same moment.
  */
 export const delayMs = (attempts: number, options: PeerOptions, chance: number): number => {
   if (attempts === 0) return options.redialMs * chance

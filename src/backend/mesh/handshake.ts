@@ -1,3 +1,8 @@
+// The handshake by which two nodes prove to each other that they know the cluster's secret, without revealing it.
+//
+// `Handshake` computes and checks the frames, and `HandshakeSession` exchanges them on a WebSocket, for `dial` and for
+// `LinkAcceptor`. It is a mutual challenge-response with HMAC-SHA256. A socket becomes a link only after both proofs,
+// and until then a peer can make this node read only a few kilobytes.
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { RawData, WebSocket } from 'ws'
@@ -15,15 +20,15 @@ const proofBytes = 32
 
 export type Role = 'dial' | 'accept'
 
-/** What a node claims about itself. It is verified by the proof, which covers all fields. */
+/** The first frame of the handshake, in which a node describes itself. Its later proof covers all of these fields. */
 export interface Hello {
   readonly cluster: string
   readonly id: NodeId
   readonly name: string
-  /** host:port at which the node can be dialled. */
+  /** The `host:port` at which this node can be dialled. */
   readonly address: string
   readonly nonce: Uint8Array
-  /** True for an observer. */
+  /** True if the node is an observer, and not a member. */
   readonly observes: boolean
 }
 
@@ -38,12 +43,14 @@ const hello = struct<Hello>({
 
 const proof = struct<{ mac: Uint8Array }>({ mac: bytes(0, proofBytes) })
 
-/** Parses a hello. The protocol number comes first, because it decides how the rest is read. */
+/**
+ * Parses a peer's hello frame. The protocol number is checked first, because it decides how the other fields are read.
+ */
 const parseHello = (frame: Uint8Array, protocol: number): Hello => {
   const [word, spoken, ...fields] = array(unpack(frame), 2, 16)
   if (word !== magic) throw badFrame('no greeting')
   if (count.parse(spoken) !== protocol)
-    throw new PeerError(closeCodes.wrongVersion, `it greets by protocol ${spoken}, not ${protocol}`)
+    throw new PeerError(closeCodes.wrongVersion, `its hello has protocol ${spoken}, but ${protocol} was agreed`)
   return hello.parse(fields)
 }
 
@@ -56,20 +63,20 @@ const lengthOf = (part: Uint8Array): Uint8Array => {
 const otherRole = (role: Role): Role => (role === 'dial' ? 'accept' : 'dial')
 
 /**
- * One side of a handshake, without sockets.
- * The order is: hello of the dialling side, hello of the accepting side, then their proofs.
- * A proof is an HMAC over the role and both hellos. It is valid only for these nodes, cluster, protocol and nonces,
- * and cannot be reflected. Without secrets, proofs are empty.
+ * One side of a handshake, without any socket. The dialling side sends its hello, the accepting side answers with its
+ * own, and then they send their proofs in the same order. A proof is an HMAC over the sender's role and both hellos. So
+ * it is valid only for these nodes and nonces, and cannot be reflected to its sender. Without secrets, proofs are
+ * empty.
  */
 export class Handshake {
   readonly hello: Uint8Array
-  /** Agreed before the handshake; see protocol.ts. */
+  /** The protocol version, on which the two nodes have agreed in the headers of the WebSocket upgrade. */
   readonly protocol: number
   readonly role: Role
   readonly #cluster: string
   readonly #secrets: readonly Uint8Array[]
   #theirHello: Uint8Array = new Uint8Array()
-  /** The own secret that the other side has proved. */
+  /** The one of this node's secrets that the peer has proven. This node's own proof then uses the same one. */
   #provenSecret: Uint8Array | undefined
 
   constructor(options: { role: Role; self: Hello; secrets: readonly Uint8Array[]; protocol: number }) {
@@ -88,13 +95,15 @@ export class Handshake {
     return theirs
   }
 
-  /** Returns a proof with the secret that the other side proved, or with the first own secret. */
+  /** Returns this node's proof. It uses the secret that the peer has proven, or else this node's first secret. */
   proof(): Uint8Array {
     const secret = this.#provenSecret ?? this.#secrets[0]
     return packValue(proof.pack({ mac: secret ? this.#mac(secret, this.role) : new Uint8Array() }))
   }
 
-  /** Checks the proof of the other side against all own secrets. Secrets can thus be replaced node by node. */
+  /**
+   * Checks the peer's proof against each of this node's secrets, so that a secret can be replaced one node at a time.
+   */
   verify(frame: Uint8Array): PeerError | undefined {
     const theirs = attempt(() => proof.parse(unpack(frame)))
     if (theirs instanceof PeerError) return theirs
@@ -113,19 +122,22 @@ export class Handshake {
   }
 }
 
-/** Compares in constant time. */
+/** Compares two proofs in constant time, so that the timing reveals nothing about the right one. */
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => a.length === b.length && timingSafeEqual(a, b)
 
-const tooManyBytes = (): PeerError => badFrame('too much before the proof')
+const tooManyBytes = (): PeerError => badFrame('too many bytes before the proof')
 
 export interface HandshakeSessionEvents {
-  /** The peer has named itself, without proof. A returned refusal ends the handshake. */
+  /** Called when the peer has sent its hello, which is not verified yet. Returning an error ends the handshake. */
   met(hello: Hello): PeerError | undefined
-  /** The accepting side has verified the peer and may decide later. The dialling side does not decide. */
+  /**
+   * Called on the accepting side once the peer is verified. The listener calls `decide`, perhaps later, to accept or
+   * refuse the link.
+   */
   admit?(hello: Hello, decide: (refusal: PeerError | undefined) => void): void
-  /** Both sides are verified. The socket is now a link, and its next frame is a message. */
+  /** Called when both sides are verified. The socket is a link from now on, and its next frame is a peer message. */
   greeted(hello: Hello): void
-  /** This side refused the peer and closed the socket. */
+  /** Called when this side has refused the peer and closed the socket. */
   refused(refusal: PeerError): void
 }
 
@@ -138,9 +150,8 @@ interface HandshakeSessionOptions {
 }
 
 /**
- * Runs a handshake on a new WebSocket.
- * Until it ends, received bytes are counted at the socket, because the WebSocket accepts frames as large as those of
- * peers.
+ * Runs a handshake on a new WebSocket. Until it ends, the received bytes are counted on the raw socket, because the
+ * WebSocket itself would accept frames as large as those of authenticated peers.
  */
 export class HandshakeSession {
   readonly #dependencies: HandshakeSessionOptions
@@ -155,12 +166,13 @@ export class HandshakeSession {
   constructor(dependencies: HandshakeSessionOptions) {
     this.#dependencies = dependencies
     dependencies.socket.on('message', this.#onFrame)
-    // Add this listener after the WebSocket's own. Bytes after the last frame of the handshake belong to the link.
+    // This listener must run after the WebSocket's own, so that bytes behind the last handshake frame count for the
+    // link and not against this limit.
     dependencies.raw.on('data', this.#onData)
     if (dependencies.handshake.role === 'dial') dependencies.socket.send(dependencies.handshake.hello)
   }
 
-  /** Closes the socket with this reason, unless the handshake has ended. */
+  /** Closes the socket with this error, unless the handshake has already ended. */
   refuse(refusal: PeerError): void {
     if (this.#isOver) return
     this.#isOver = true
@@ -173,7 +185,7 @@ export class HandshakeSession {
     this.#receivedBytes += length
     if (this.#isVerified || this.#receivedBytes <= this.#dependencies.options.preauthBytes) return
     this.refuse(tooManyBytes())
-    // The WebSocket would still buffer data. The close timeout destroys the socket.
+    // Stop reading, or the WebSocket would go on buffering data until its close timeout destroys the socket.
     this.#dependencies.socket.pause()
   }
 
@@ -194,7 +206,8 @@ export class HandshakeSession {
     const hello = handshake.meet(frame)
     if (hello instanceof PeerError) return hello
     this.#hello = hello
-    // The dialling side always learns which node it reached, because it may be itself.
+    // Answer with our hello even if we then refuse, because the dialling side must learn which node it has reached. It
+    // may be this node itself.
     if (handshake.role === 'accept') socket.send(handshake.hello)
     const refusal = on.met(hello)
     if (!refusal && handshake.role === 'dial') socket.send(handshake.proof())

@@ -1,55 +1,67 @@
 /**
- * Limits of the peer port with their defaults. The number at the end is the close code or HTTP status.
- * The first group applies to unauthenticated peers, the rest to all.
+ * The limits of the peer port, with their defaults. The first three apply to unauthenticated peers, and the rest to
+ * all.
  */
 export const peerDefaults = {
-  /** Maximum bytes before a peer has proven the secret; the same limit applies to its headers. 4400, 431 */
+  /**
+   * The most bytes that a peer may send before it has proven the secret, and likewise in its headers. Beyond them, it
+   * gets close code 4400 or status 431.
+   */
   preauthBytes: 4096,
-  /** Time limit for the whole handshake. 4408 */
+  /** The time limit for the whole handshake, after which the peer gets close code 4408. */
   preauthMs: 5000,
-  /** Maximum unauthenticated peers. Then the oldest of the address with the most connections is closed. 503, 1013 */
+  /**
+   * The most unauthenticated connections. Beyond them, the oldest one of the busiest address gets status 503 or close
+   * code 1013.
+   */
   unauthenticatedMax: 64,
-  /** Maximum bytes of one frame. 1009 */
+  /** The most bytes in one frame. A larger frame closes the link with code 1009. */
   frameBytes: 4 * 2 ** 20,
-  /** Maximum WebSocket fragments of one frame. 1008 */
+  /** The most WebSocket fragments of one frame. More close the link with code 1008. */
   fragmentsMax: 64,
-  /** Maximum unsent bytes of one link. Beyond it, the link is closed. 1013 */
+  /** The most unsent bytes on one link. More close the link with code 1013. */
   queueBytes: 64 * 2 ** 20,
-  /** Maximum links. 1013 */
+  /** The most links of one node. Further peers get close code 1013. */
   linksMax: 512,
-  /** Maximum addresses to dial, including those of `--join`. */
+  /** The most addresses that a node dials, including those of `--join`. */
   addressesMax: 1024,
   /**
-   * Longest delay before a lost link is dialled again. A restart takes longer, so a refused connection means that the
-   * peer is dead.
+   * The longest delay before a lost link is dialled again. A restart takes longer than this, so a refused connection
+   * shows that the peer's process has ended.
    */
   redialMs: 10,
-  /** Delay before the second attempt. */
+  /** The delay before the second attempt to restore a lost link. */
   redialAgainMs: 80,
-  /** Delay before the third attempt. It doubles with each further one, up to the maximum. */
+  /** The delay before the third attempt to restore a link. It doubles with each further attempt, up to `dialMaxMs`. */
   dialMinMs: 150,
   dialMaxMs: 3000,
-  /** Interval between DNS lookups of the names in `--join`. */
+  /** The interval between DNS lookups of the host names in `--join`. */
   resolveMs: 5000,
-  /** Time limit for an old link to answer a ping when the same peer dials again. */
+  /**
+   * How long an existing link may take to answer a ping when its peer dials again. If it does not answer, the new link
+   * replaces it.
+   */
   probeMs: 500,
   /** A link is replaced if nothing, not even a pong, arrives for this long. */
   silentMs: 8000,
-  /** Time limit for a member to prove itself on a new link, after a reload has removed a secret or a CA. 1013 */
+  /**
+   * How long a member has to authenticate on a new link after a reload has removed a secret or CA. Its old link then
+   * closes with code 1013.
+   */
   proveAgainMs: 3000,
-  /** How long a peer that broke the protocol is blocked. */
+  /** How long a peer that has violated the protocol is refused. */
   blockedMs: 10_000,
-  /** Time limit for closing a link. After it, the socket is destroyed. */
+  /** How long a closing link may take before its socket is destroyed. */
   closeMs: 1000,
-  /** The same refusal of one address is logged at most once per interval. */
+  /** The same refusal of the same address is logged at most once in this interval. */
   reportMs: 60_000,
 }
 
 export type PeerOptions = Readonly<typeof peerDefaults>
 
 /**
- * Options for both ends of a link. Compression is off, because a small frame could expand a thousandfold.
- * The types of ws do not include `closeTimeout` yet.
+ * Returns the WebSocket options for both ends of a link. Compression is off, because a small frame could expand a
+ * thousandfold.
  */
 export const socketOptions = (options: PeerOptions) => ({
   perMessageDeflate: false,

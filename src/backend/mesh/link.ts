@@ -1,3 +1,4 @@
+// One authenticated WebSocket to a peer: it sends and decodes frames, and notices when the connection has gone silent.
 import type { RawData, WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Message } from '../../core/peer-messages.js'
@@ -5,13 +6,13 @@ import { decode } from '../wire/codec.js'
 import { badFrame, closeCodes, PeerError } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
 
-/** The authenticated peer of a link. */
+/** What the handshake has established about the peer of a link. */
 export interface PeerInfo {
   readonly id: NodeId
   readonly name: string
   readonly address: string
   readonly dialled: boolean
-  /** It follows other nodes, and is not a member. */
+  /** True if the peer is an observer, and not a member. */
   readonly observes: boolean
   readonly protocol: number
 }
@@ -25,38 +26,40 @@ interface LinkDependencies {
 
 export interface LinkEvents {
   message(link: Link, message: Message): void
-  /** The peer sent an invalid message. The link is still open. */
+  /** Called when the peer has sent an invalid message. The link is still open at that point. */
   broken(link: Link, refusal: PeerError): void
-  /** The send queue is full and the link is closing. */
+  /** Called when the link's send queue has overflowed, and the link is being closed. */
   full(link: Link): void
   closed(link: Link, code: number): void
 }
 
-/** Returns the size of a frame's header. Frames of the dialling side also contain a mask. */
+/**
+ * Returns the size of a WebSocket frame's header for a payload of this size. Frames from the dialling side also carry a
+ * mask.
+ */
 const headerBytes = (bytes: number, isMasked: boolean): number =>
   (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + (isMasked ? 4 : 0)
 
-/** Checks during `silentMs`: one every 250 ms by default. */
+/** How many checks of a link fall into `silentMs`, which makes one check every 250 ms by default. */
 export const checksUntilSilent = 32
-/** After this many checks without a received frame, the link is pinged. */
+/** A link is pinged after this many checks without a received frame. */
 const pingAfter = 2
-/** After this many checks, it counts as silent: one second by default. */
+/** A link counts as quiet after this many checks without a received frame, which is one second by default. */
 const quietAfter = 4
 /**
- * Until this check, each one tries a second link; by default, this lasts until the peer is suspect. After it, every
- * fourth does.
+ * For this many silent checks, every check tries to open a second link. By default that lasts until the peer is
+ * suspect. Afterwards only every fourth check does.
  */
 const eagerChecks = 16
 
-/** Returns the bytes of a binary frame. Refuses text frames. */
+/** Returns the bytes of a binary WebSocket frame, or an error for a text frame. */
 export const frameOf = (data: RawData, isBinary: boolean): Uint8Array | PeerError =>
   isBinary && data instanceof Uint8Array ? data : badFrame('a frame of text')
 
 /**
- * An authenticated WebSocket to one peer.
- * If the send queue is full, the link is closed; the cluster excludes the slow peer, which catches up later.
- * Heartbeats decide whether the peer is alive. This class only detects a broken connection, because TCP retries ever
- * more rarely.
+ * An authenticated WebSocket to one peer. If its send queue overflows, the link is closed, and the cluster excludes the
+ * slow peer until it has caught up. Whether the peer is alive is decided by heartbeats. This class only detects a
+ * broken connection, which TCP with its growing retry delays would notice too late.
  */
 export class Link {
   readonly partner: PeerInfo
@@ -65,7 +68,10 @@ export class Link {
   readonly #on: LinkEvents
   #ignoresMessages = false
   #silentChecks = 0
-  /** When the link must end, by `performance.now()`, because a reload may have removed its secret or CA. */
+  /**
+   * When this link must be closed, by `performance.now()`. It is finite if a reload may have removed the secret or CA
+   * that admitted the peer.
+   */
   endMs = Number.POSITIVE_INFINITY
 
   constructor({ socket, partner, options, on }: LinkDependencies) {
@@ -89,23 +95,23 @@ export class Link {
     return this.#silentChecks >= quietAfter
   }
 
-  /** True if the peer must prove itself again on a new link. */
+  /** True if a reload has removed a secret or CA, so that the peer must authenticate again on a new link. */
   get isOutdated(): boolean {
     return this.endMs !== Number.POSITIVE_INFINITY
   }
 
-  /** True if it is time to try a second link to this peer. */
+  /** True if a second link to this peer should be tried now, because this one is silent or outdated. */
   get wantsAnother(): boolean {
     if (this.isOutdated) return this.open
     return this.isQuiet && this.open && (this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0)
   }
 
-  /** Unsent bytes. */
+  /** The bytes that wait in this link's send queue. */
   get queued(): number {
     return this.#socket.bufferedAmount
   }
 
-  /** Sends a frame. Returns its size on the wire, or 0 if it was not sent. */
+  /** Sends a frame, and returns its size on the wire. Returns 0 if the link is closed or its queue is full. */
   send(bytes: Uint8Array): number {
     if (!this.open) return 0
     if (this.queued + bytes.length <= this.#options.queueBytes) {
@@ -117,18 +123,20 @@ export class Link {
     return 0
   }
 
-  /** Closes the link. Messages that the peer sent before it notices are still handled. */
+  /** Closes the link. Messages that the peer has sent before it notices are still handled. */
   close(code: number, reason: string): void {
     this.#socket.close(code, reason)
   }
 
-  /** Closes the link and ignores further messages. */
+  /** Closes the link, and ignores any messages that still arrive on it. */
   cut(code: number): void {
     this.#ignoresMessages = true
     this.close(code, '')
   }
 
-  /** Sends a ping and reports once whether the peer answers in time. Destroys the link if it does not. */
+  /**
+   * Pings the peer, and calls `answer` once with whether it has replied in time. The link is destroyed if it has not.
+   */
   probe(answer: (alive: boolean) => void): void {
     const socket = this.#socket
     if (!this.open) {
@@ -151,8 +159,8 @@ export class Link {
   }
 
   /**
-   * Checks the link. Called at equal intervals.
-   * It counts calls instead of reading a clock. After a pause of the process, links therefore do not all look silent.
+   * Pings or ends a silent link. It is called at fixed intervals, and counts those calls instead of reading a clock, so
+   * that a pause of this process does not make all links look silent.
    */
   check(): void {
     this.#silentChecks++

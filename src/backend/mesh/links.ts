@@ -1,3 +1,8 @@
+// Keeps exactly one authenticated WebSocket, a link, to each peer of this node.
+//
+// `Mesh` calls `Links` to send messages and to start or stop dialling. `Links` owns the peer port, the dialer and the
+// handshake, and reports each new link, lost link and received message to the core. A link may lose messages when it is
+// replaced, so the core retransmits whatever matters.
 import { setMaxListeners } from 'node:events'
 import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
@@ -18,27 +23,27 @@ import { PeerListener } from './listener.js'
 export interface LinksOptions extends BackendOptions {
   readonly cluster: string
   readonly options: PeerOptions
-  /** Tests pass other protocols. */
+  /** The protocol versions that this node speaks. Only tests set this, to simulate other releases. */
   readonly protocols?: Protocols
   readonly random: () => number
-  /** Tests pass their own resolver. */
+  /** Replaces the DNS lookup. Only tests set this. */
   readonly resolve?: Resolve
 }
 
 /**
  * All links of a node to its peers.
- * 1. A peer has at most one link. If both sides dialled at once, the link dialled by the lower id stays, unless it is
- * dead.
- * 2. A node dials a peer only if it has no link to it, or a silent one. A peer that dials again thus gives up its old
- * link. TCP alone would notice the end of a short interruption seconds late.
- * 3. The accepting side decides by sending its proof. The dialling side therefore never has a link that the other
- * lacks.
- * 4. Links from before the removal of a secret or a CA are outdated. They end, and new ones replace them.
+ * 1. A peer has at most one link. If both sides dialled simultaneously, the link that the lower id dialled stays,
+ *    unless it is dead.
+ * 2. A node dials a peer only if it has no link to it, or a silent one. So a peer that dials again has given up its old
+ *    link. TCP alone would notice the end of a short interruption seconds later.
+ * 3. The accepting side makes the final decision, by sending its proof. So the dialling side never has a link that the
+ *    other side lacks.
+ * 4. When a secret or CA is removed, the existing links become outdated, and are replaced by new ones with a new proof.
  */
 export class Links {
   readonly #dependencies: LinksOptions
   readonly #links = new Map<NodeId, Link>()
-  /** All open links, including replaced ones until they are closed. */
+  /** All open links, including those that were replaced but have not closed yet. */
   readonly #open = new Set<Link>()
   readonly #blockedUntil = new Map<NodeId, number>()
   readonly #listener: PeerListener
@@ -47,7 +52,7 @@ export class Links {
   readonly #refusals: RefusalLog
   readonly #abort = new AbortController()
   readonly #events: LinkEvents
-  /** Frames and bytes sent to peers. A frame to two peers counts twice. */
+  /** The frames and bytes sent to peers. A frame that goes to two peers counts twice. */
   readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 }
   #trust: Trust
   #trustRemovedMs = Number.NEGATIVE_INFINITY
@@ -58,7 +63,7 @@ export class Links {
     this.#dependencies = dependencies
     const { options, step, report, tls, protocols = ours, resolve = resolveHost } = dependencies
     this.#trust = trustOf(dependencies.secrets, tls)
-    // Each attempt to connect listens to it.
+    // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
     const refused = (from: string, reason: string, code: number | string): void =>
@@ -99,11 +104,14 @@ export class Links {
     return this.#listener.listen(addresses, port)
   }
 
-  /** Applies a reload. If it has removed a secret or a CA, all peers must prove themselves on new links. */
+  /**
+   * Applies reloaded secrets and certificates. If a secret or CA was removed, all peers must authenticate again on new
+   * links.
+   */
   renew(tls: Tls | undefined): void {
     if (tls) {
       this.#listener.renew(tls)
-      // A worker keeps `isLocal`, which is in no file.
+      // Merge instead of replacing, because a worker's `isLocal` flag comes from no file and must survive a reload.
       this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
     }
     const before = this.#trust
@@ -115,18 +123,21 @@ export class Links {
     this.#replaceLinks()
   }
 
-  /** When an outdated link ends. Only members get time: a member without links would soon form a view of its own. */
+  /**
+   * Returns when an outdated link must end. Only a link between members gets time to be replaced, because a member
+   * without links would soon form a view of its own.
+   */
   #endMsFor(isObserver: boolean): number {
     const { self, options } = this.#dependencies
     return this.#trustRemovedMs + (isObserver || self.observes ? 0 : options.proveAgainMs)
   }
 
-  /** Adds addresses that are dialled forever. */
+  /** Adds the addresses of `--join` or `--observe`, which are dialled for as long as the node runs. */
   seeds(addresses: readonly string[]): void {
     this.#dialer.seeds(addresses)
   }
 
-  /** Keeps a link to this peer until `forget`. */
+  /** Dials this peer, and redials whenever its link is lost, until `forget` is called. */
   dial(peer: NodeId, address: string): void {
     if (peer !== this.#dependencies.self.id && address !== this.#dependencies.self.address)
       this.#dialer.learn(peer, address)
@@ -137,20 +148,21 @@ export class Links {
     this.#dialer.forget(peer)
   }
 
-  /** Sends a message to those of the peers that are linked. It is encoded once. */
+  /** Sends a message to those of the given peers that have a link. The message is encoded only once. */
   send(to: readonly NodeId[], message: Message): void {
     const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
     if (links.length === 0) return
     const bytes = encode(message)
     if (bytes.length <= this.#dependencies.options.frameBytes) for (const link of links) this.#count(link.send(bytes))
     else {
-      // Sending it would close the link, and again after each reconnection.
+      // The peer would close the link on such a frame, and again after every reconnection, so the message is logged and
+      // dropped.
       const detail = { type: message.type, bytes: bytes.length }
       this.#dependencies.report({ event: 'peer_frame_too_large', detail })
     }
   }
 
-  /** Closes the link of a peer that broke the protocol, and blocks the peer for a while. */
+  /** Closes the link of a peer that has violated the protocol, and refuses that peer for a while. */
   hangup(peer: NodeId, code: number, reason: string): void {
     const now = performance.now()
     for (const [id, until] of this.#blockedUntil) if (until <= now) this.#blockedUntil.delete(id)
@@ -225,7 +237,10 @@ export class Links {
     if (isAmongMembers || this.#isToFollow(link)) this.#dependencies.step({ type: 'linked', peer: id })
   }
 
-  /** An observer follows only nodes that it was told to dial. Members don't follow. */
+  /**
+   * True if this node is an observer and may follow the peer of this link. It follows only the nodes that `--observe`
+   * leads to.
+   */
   #isToFollow({ partner: { id, address, dialled } }: Link): boolean {
     return this.#dependencies.self.observes === true && (dialled || this.#dialer.isSeed(id, address))
   }
@@ -253,7 +268,7 @@ export class Links {
     this.#replaceLinks()
   }
 
-  /** Ends outdated links whose time is over, and dials beside silent and outdated ones. */
+  /** Closes outdated links whose time is over, and dials a second link beside each silent or outdated one. */
   #replaceLinks(): void {
     const nowMs = performance.now()
     for (const link of this.#open) if (link.endMs <= nowMs) link.cut(closeCodes.tryLater)
@@ -264,10 +279,12 @@ export class Links {
 
 const entriesMax = 1024
 
-/** Logs each refusal once per address, reason and interval, so that unknown clients cannot fill the log. */
+/**
+ * Logs refused connections, but each address and reason only once per interval, so that strangers cannot flood the log.
+ */
 export class RefusalLog {
   readonly #reported = new Map<string, number>()
-  /** All refusals, whether logged or not. */
+  /** The number of all refusals, including those that were not logged. */
   count = 0
 
   constructor(
@@ -281,7 +298,8 @@ export class RefusalLog {
     const key = `${address} ${reason}`
     const last = this.#reported.get(key)
     if (last !== undefined && now - last < this.everyMs) return
-    // Bounds the memory. With more addresses, refusals are logged more often.
+    // Keep the memory bounded. With refusals from more addresses than this, some are logged more than once per
+    // interval.
     if (this.#reported.size >= entriesMax) this.#reported.clear()
     this.#reported.set(key, now)
     this.report({ event: 'peer_rejected', detail: { address, reason, code } })
@@ -291,17 +309,20 @@ export class RefusalLog {
 /** What a node accepts from a peer as proof that it belongs to the cluster. */
 export interface Trust {
   readonly secrets: readonly Uint8Array[]
-  /** The certificates of `--peer-ca`, as PEM. */
+  /** The certificates of `--peer-ca`, each as PEM. */
   readonly authorities: readonly string[]
 }
 
-/** Copies the secrets, because a reload changes their array in place. */
+/** Takes a snapshot of what this node trusts. It copies the secrets, because a reload changes their array in place. */
 const trustOf = (secrets: readonly Uint8Array[], tls: Tls | undefined): Trust => ({
   secrets: [...secrets],
   authorities: tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? [],
 })
 
-/** True if a peer that was accepted before may be refused now. A node without secrets accepts peers without a proof. */
+/**
+ * True if a peer that was accepted under the old trust could be refused under the new one. That includes adding the
+ * first secret, since a node without secrets demands no proof.
+ */
 const isNarrower = (before: Trust, after: Trust): boolean =>
   (before.secrets.length === 0 && after.secrets.length > 0) ||
   before.secrets.some((old) => !after.secrets.some((secret) => Buffer.compare(old, secret) === 0)) ||

@@ -1,3 +1,8 @@
+// The peer port, on which a node accepts WebSocket connections from other nodes.
+//
+// `Links` owns the listener, and runs the handshake on each connection that it accepts. From the first byte on, the
+// listener bounds the number of unauthenticated connections and their time, so that strangers can neither exhaust the
+// node nor keep real peers out.
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http'
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https'
@@ -11,21 +16,30 @@ import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
 import { announce, type Protocols, protocolHeader } from '../wire/protocol.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
-/** A WebSocket whose peer has not proven the secret yet. */
+/** An incoming WebSocket whose peer has not proven the cluster's secret yet. */
 export interface UnauthenticatedPeer {
   readonly socket: WebSocket
   readonly raw: Socket
   readonly from: string
-  /** The protocols that the peer supports, as it wrote them. */
+  /** The header in which the peer has announced its protocol versions. It is not validated yet. */
   readonly announced: unknown
-  /** When its TCP connection was accepted, by `performance.now()`. The CAs of that time have checked it. */
+  /**
+   * When the TCP connection was accepted, by `performance.now()`. The peer's certificate was checked against the CAs of
+   * that time.
+   */
   readonly sinceMs: number
-  /** Call it once the peer is authenticated. */
+  /**
+   * Must be called once the peer is authenticated, so that the connection no longer counts against the limits for
+   * strangers.
+   */
   release(): void
 }
 
 export interface PeerListenerEvents {
-  /** Starts the handshake. Returns a function that ends it, for when it takes too long. */
+  /**
+   * Starts the handshake with a new peer. Returns a function with which the listener aborts the handshake if it takes
+   * too long.
+   */
   accepted(peer: UnauthenticatedPeer): (refusal: PeerError) => void
   refused(from: string, reason: string, code: number): void
 }
@@ -42,28 +56,28 @@ interface BeforeTls extends Pick<Handshaking, 'raw' | 'from' | 'sinceMs'> {
   readonly ends: string
 }
 
-/** The error of Node for bytes that are not HTTP. */
+/** The error that node:http reports for bytes that are not HTTP. */
 interface ParseError extends NodeJS.ErrnoException {
   readonly rawPacket?: Buffer
 }
 
-/** The first byte of a TLS connection. */
+/** The first byte that a client sends on a TLS connection: the record type of a handshake. */
 const tlsHandshake = 22
 
 const peersOnly = 'This port is for other nodes. Clients use the client port, by default 7400.\n'
 const tlsUnexpected = 'it speaks TLS and this node does not: use --tls-cert and --tls-key on all nodes or on none'
 const tlsMissing = 'it speaks no TLS and this node does: use --tls-cert and --tls-key on all nodes or on none'
 
-/** Says why a TLS handshake failed. */
+/** Explains to an operator why the TLS handshake of an incoming peer has failed. */
 const tlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationError }: TLSSocket): string => {
-  // Node.js sets an error code here, not an error.
+  // Despite its declared type, Node.js sets `authorizationError` to an error code and not to an Error.
   const refused = authorizationError ? String(authorizationError) : undefined
   if (refused === 'CERT_HAS_EXPIRED') return 'its certificate has expired: renew it'
   if (refused) return `its certificate is refused (${refused}): check its --tls-cert and the --peer-ca of this node`
   return code === 'ERR_SSL_HTTP_REQUEST' ? tlsMissing : `no TLS: ${code ?? message}`
 }
 
-/** Returns the first connection of the address that has the most. */
+/** Returns the oldest connection from the address that has the most connections. */
 const oldestOfBusiest = <Waiting extends { readonly from: string }>(all: Iterable<Waiting>): Waiting | undefined => {
   const byAddress = new Map<string, Waiting[]>()
   for (const waiting of all) byAddress.set(waiting.from, [...(byAddress.get(waiting.from) ?? []), waiting])
@@ -74,18 +88,18 @@ const plain = (status: number): string =>
   `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n`
 
 /**
- * The peer port. It accepts WebSockets, and limits the number and time of unauthenticated peers from the first byte. It
- * refuses web pages, because a browser on a trusted network would send requests for anyone.
+ * Accepts WebSockets from other nodes, and limits the number and duration of unauthenticated connections. It refuses
+ * requests from web pages, because a browser inside a trusted network would connect on behalf of any site.
  */
 export class PeerListener {
   readonly #options: PeerOptions
   readonly #on: PeerListenerEvents
   readonly #server: Server
-  /** Servers for the other addresses of the host. They pass their connections to `#server`. */
+  /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
   #others: readonly NetServer[] = []
   readonly #sockets: WebSocketServer
   readonly #unauthenticated = new Map<Socket, Handshaking>()
-  /** Connections whose TLS handshake has not ended, by `endsOf`. */
+  /** The connections whose TLS handshake has not finished, by their local and remote addresses. */
   readonly #beforeTls = new Map<string, BeforeTls>()
 
   constructor(
@@ -122,7 +136,7 @@ export class PeerListener {
     return this.#unauthenticated.size
   }
 
-  /** Listens on the first address, and with the same port on the others. */
+  /** Listens on all of these addresses with the same port. If `port` is 0, the first address chooses it. */
   async listen(addresses: readonly string[], port: number): Promise<{ port: number }> {
     const [first = '', ...others] = addresses
     await once(this.#server.listen({ ...ownPort, port, host: first }), 'listening')
@@ -131,14 +145,14 @@ export class PeerListener {
     return bound
   }
 
-  /** Accepts no more peers and closes unauthenticated ones. Resolves when all connections are closed. */
+  /** Stops accepting peers, and closes the unauthenticated ones. Resolves when all connections have closed. */
   async close(): Promise<void> {
     for (const { raw } of [...this.#beforeTls.values(), ...this.#unauthenticated.values()]) raw.destroy()
     const servers = [this.#server, ...this.#others].filter(({ listening }) => listening)
     await Promise.all(servers.map((server) => new Promise<void>((resolve) => server.close(() => resolve()))))
   }
 
-  /** These connections have the same limit as unauthenticated peers. */
+  /** Tracks a connection during its TLS handshake. Such connections have the same limit as unauthenticated peers. */
   #awaitTls(raw: Socket): void {
     const oldest = this.#beforeTls.size >= this.#options.unauthenticatedMax && oldestOfBusiest(this.#beforeTls.values())
     if (oldest) {
@@ -168,8 +182,8 @@ export class PeerListener {
   }
 
   /**
-   * Closes the oldest unauthenticated peer of the address with the most. Nodes need only milliseconds to authenticate,
-   * so silent connections cannot keep them out.
+   * Closes the oldest unauthenticated connection of the address that has the most. Real nodes authenticate within
+   * milliseconds, so idle connections cannot keep them out.
    */
   #makeRoom(): void {
     const oldest = oldestOfBusiest(this.#unauthenticated.values())
@@ -183,7 +197,10 @@ export class PeerListener {
     this.#unauthenticated.delete(raw)
   }
 
-  /** Answers before closing, because a new node founds a cluster if it gets no response anywhere. */
+  /**
+   * Sends an error status before it closes the connection, because a new node that gets no response anywhere founds a
+   * cluster of its own.
+   */
   #refuse(raw: Socket, reason: string, code: number, status = code): void {
     this.#on.refused(raw.remoteAddress ?? '', reason, code)
     raw.on('error', () => {})
@@ -198,7 +215,7 @@ export class PeerListener {
       this.#refuse(raw, 'a web page', 403)
       return
     }
-    // An error is always followed by 'close', which is handled.
+    // Ignore socket errors here: each is followed by the event `close`, which is handled.
     raw.on('error', () => {})
     this.#sockets.handleUpgrade(request, raw, head, (socket) => {
       socket.on('error', () => this.#on.refused(from, 'broken frames', closeCodes.badFrame))
@@ -208,7 +225,10 @@ export class PeerListener {
     })
   }
 
-  /** Answers bytes that are not HTTP, and headers that are too large. Node.js leaves this to `clientError`. */
+  /**
+   * Answers bytes that are not HTTP, and headers that are too large. With a listener for `clientError`, node:http sends
+   * no response itself.
+   */
   #answerError(raw: Socket, { code, rawPacket }: ParseError): void {
     if (!raw.writable) {
       raw.destroy()

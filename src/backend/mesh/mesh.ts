@@ -1,3 +1,4 @@
+// The backend of a cluster that replicates between its own nodes. It turns the core's effects into calls of `Links`.
 import { Engine } from '../../core/engine.js'
 import { MeshLog } from '../../core/mesh/mesh-log.js'
 import { ObserverLog } from '../../core/observer/observer-log.js'
@@ -15,11 +16,11 @@ import { Links } from './links.js'
 
 export interface MeshOptions {
   readonly cluster: string
-  /** Peer addresses of other nodes. */
+  /** The peer addresses of `--join`, through which this node finds its cluster. */
   readonly join: readonly string[]
-  /** Peer addresses of nodes to follow. With any, this node is an observer. */
+  /** The peer addresses of `--observe`. If there are any, this node is an observer. */
   readonly observe: readonly string[]
-  /** Undefined for a node without a peer port. */
+  /** The address of the peer port, or undefined for a node that opens none. */
   readonly listen: Address | undefined
   readonly limits: PeerOptions
 }
@@ -29,7 +30,7 @@ export class Mesh implements Backend {
   readonly #dependencies: BackendOptions
   readonly #options: MeshOptions
   readonly #links: Links
-  /** Names that did not resolve at their last lookup. */
+  /** The host names of `--join` or `--observe` whose last DNS lookup failed. */
   readonly #unknownNames = new Set<string>()
 
   constructor(options: MeshOptions, dependencies: BackendOptions) {
@@ -62,7 +63,10 @@ export class Mesh implements Backend {
     return this.#options.observe.length > 0
   }
 
-  /** Leaves out this node's own address. An own name stays, because other nodes may have the same one. */
+  /**
+   * The addresses to dial, without this node's own IP address. Its own host name stays, because that name may also
+   * stand for other nodes.
+   */
   get #joinAddresses(): readonly string[] {
     const { join, observe } = this.#options
     return [...join, ...observe].filter((other) => other !== this.#dependencies.self.address || isNamed(other))

@@ -1,3 +1,8 @@
+// Encodes and decodes the messages of `core/peer-messages.ts` as MessagePack frames.
+//
+// A frame is an array: a numeric tag for the message's type, followed by its fields in the order of the tables below.
+// `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
+// throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
 import { refusalCodes, refusalLimits } from '../../core/errors.js'
 import {
@@ -49,7 +54,7 @@ import { scan } from './scan.js'
 // A message is a MessagePack list: a tag, then the fields in the order of the tables below. Only this folder checks the
 // form of messages. The core checks what depends on the state of the cluster.
 
-/** Limits of the lists in a message. */
+/** The maximum lengths of the lists in a message, which bound the memory that a peer can make this node allocate. */
 const nodesMax = 4096
 const floorsMax = 65_536
 const runsMax = 65_536
@@ -143,7 +148,7 @@ const memberState = struct<MemberState>({
 
 const want = struct<FetchRequest['wants'][number]>({ origin: nodeId, after: count, to: count })
 
-/** Reads the records last, because they depend on the fields before them. */
+/** The codec of a batch. It parses the records last, because their sequence numbers follow from the field `first`. */
 const batch: Field<Body<Batch>> = {
   pack: ({ view, row, first, records }) => [viewId.pack(view), row, first, packRecords(records)],
   parse: (raw) => {
@@ -177,7 +182,7 @@ const copies: Field<Body<FetchResponse>> = {
   },
 }
 
-/** Refuses a relayed message inside another, so that messages take one hop at most. */
+/** The codec of the message inside a relay. It refuses a nested relay, so that a message travels one hop at most. */
 const direct: Field<Direct> = {
   pack: (message) => pack(message),
   parse: (raw) => {
@@ -293,7 +298,10 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
 
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as Message['type']]))
 
-/** The table pairs each type with its own fields, which makes this cast safe. */
+/**
+ * Returns the codec for the fields of a message type. The cast is safe, because the table pairs each type with its own
+ * fields.
+ */
 const bodyOf = (type: Message['type']): Field<object> => shapes[type][1] as Field<object>
 
 const pack = (message: Message): unknown[] => [
@@ -311,7 +319,10 @@ const parse = (raw: unknown): Message => {
 const packr = new Packr({ useRecords: false })
 const unpackr = new Unpackr({ useRecords: false })
 
-/** Decodes only numbers, text, bytes, flags, nil and lists of them. Throws `PeerError` for anything else. */
+/**
+ * Decodes MessagePack that consists only of numbers, strings, bytes, booleans, nil and arrays. Throws `PeerError` for
+ * anything else.
+ */
 export const unpack = (bytes: Uint8Array): unknown => {
   const wrong = scan(bytes)
   if (wrong) throw badFrame(wrong)
@@ -322,7 +333,10 @@ export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
 export const encode = (message: Message): Uint8Array => packValue(pack(message))
 
-/** Calls `read` and returns the `PeerError` that it throws. */
+/**
+ * Calls `read`, and returns a `PeerError` that it throws instead of passing it on. Other errors are bugs, and are
+ * rethrown.
+ */
 export const attempt = <T>(read: () => T): T | PeerError => {
   try {
     return read()
@@ -332,5 +346,5 @@ export const attempt = <T>(read: () => T): T | PeerError => {
   }
 }
 
-/** Decodes a message. Returns a refusal for invalid bytes and never throws. */
+/** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
 export const decode = (bytes: Uint8Array): Message | PeerError => attempt(() => parse(unpack(bytes)))

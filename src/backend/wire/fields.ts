@@ -1,14 +1,16 @@
+// Combinators from which the codec of peer messages is built. Each field both encodes a value and validates it when it
+// is parsed.
 import { clockMostMs } from '../../core/log/lamport-order.js'
 import { type NodeId, parseNodeId } from '../../core/log/node-id.js'
 import { badFrame, type PeerError } from './peer-error.js'
 
-/** Encodes and checks one type of value. `parse` throws `PeerError` for invalid values. */
+/** Encodes and parses one type of value in a peer message. `parse` throws `PeerError` for an invalid value. */
 export interface Field<T> {
   pack(value: T): unknown
   parse(raw: unknown): T
 }
 
-const notValid = (what: string): PeerError => badFrame(`not ${what}`)
+const notValid = (what: string): PeerError => badFrame(`expected ${what}`)
 
 const asIs = <T>(what: string, holds: (raw: unknown) => raw is T): Field<T> => ({
   pack: (value) => value,
@@ -18,7 +20,7 @@ const asIs = <T>(what: string, holds: (raw: unknown) => raw is T): Field<T> => (
   },
 })
 
-/** One of a few values. It is sent as its index. */
+/** Returns a field for one of a fixed list of values, which is sent as its index. */
 export const oneOf = <const T extends readonly (string | undefined)[]>(...values: T): Field<T[number]> => ({
   pack: (value) => values.indexOf(value),
   parse: (raw) => {
@@ -28,12 +30,12 @@ export const oneOf = <const T extends readonly (string | undefined)[]>(...values
   },
 })
 
-export const flag = asIs('a flag', (raw) => typeof raw === 'boolean')
+export const flag = asIs('a boolean', (raw) => typeof raw === 'boolean')
 
-/** A sequence number, time or ballot: a whole number from 0 to 2^53 - 1. */
-export const count = asIs('a count', (raw): raw is number => Number.isSafeInteger(raw) && Number(raw) >= 0)
+/** A field for a sequence number, Lamport time or ballot: an integer from 0 to 2^53 - 1. */
+export const count = asIs('a non-negative integer', (raw): raw is number => Number.isSafeInteger(raw) && Number(raw) >= 0)
 
-/** A duration, rounded to whole milliseconds to save bytes. */
+/** A field for a duration, which is rounded to integer milliseconds to save bytes. */
 export const wholeMs: Field<number> = { pack: (value) => Math.max(0, Math.round(value)), parse: count.parse }
 
 export const nodeId: Field<NodeId> = {
@@ -48,22 +50,23 @@ export const nodeId: Field<NodeId> = {
 const byteOrderMark = 0xfeff
 
 export const text = (maxBytes: number, minBytes = 0): Field<string> => ({
-  // msgpackr 2.1.3 drops a byte order mark at the start of longer strings. So such a text is sent as bytes.
+  // msgpackr 2.1.3 drops a byte order mark at the start of a longer string, so such a string is sent as bytes.
   pack: (value) => (value.charCodeAt(0) === byteOrderMark ? Buffer.from(value) : value),
   parse: (raw) => {
+    const invalid = (): PeerError => notValid(`a string of ${minBytes} to ${maxBytes} bytes`)
     const value = raw instanceof Uint8Array ? Buffer.from(raw.buffer, raw.byteOffset, raw.length).toString() : raw
-    if (typeof value !== 'string' || value.length > maxBytes) throw notValid('such a text')
+    if (typeof value !== 'string' || value.length > maxBytes) throw invalid()
     const bytes = Buffer.byteLength(value)
-    if (bytes < minBytes || bytes > maxBytes) throw notValid('such a text')
+    if (bytes < minBytes || bytes > maxBytes) throw invalid()
     return value
   },
 })
 
 export const bytes = (min: number, max: number): Field<Uint8Array> =>
-  asIs('so many bytes', (raw): raw is Uint8Array => raw instanceof Uint8Array && raw.length >= min && raw.length <= max)
+  asIs(`${min} to ${max} bytes`, (raw): raw is Uint8Array => raw instanceof Uint8Array && raw.length >= min && raw.length <= max)
 
 export const array = (raw: unknown, min: number, max: number): readonly unknown[] => {
-  if (!Array.isArray(raw) || raw.length < min || raw.length > max) throw notValid('such a list')
+  if (!Array.isArray(raw) || raw.length < min || raw.length > max) throw notValid(`a list of ${min} to ${max} items`)
   return raw
 }
 
@@ -72,7 +75,7 @@ export const list = <T>(item: Field<T>, max: number): Field<readonly T[]> => ({
   parse: (raw) => array(raw, 0, max).map((each) => item.parse(each)),
 })
 
-/** A missing value is sent as nil. */
+/** Makes a field optional. A missing value is sent as MessagePack's nil. */
 export const optional = <T>(field: Field<T>): Field<T | undefined> => ({
   pack: (value) => (value === undefined ? null : field.pack(value)),
   parse: (raw) => (raw === null ? undefined : field.parse(raw)),
@@ -88,7 +91,7 @@ const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
 
 export type Fields<T> = { readonly [Name in keyof T]: Field<T[Name]> }
 
-/** Encodes an object as the list of its fields, in the order of the table. */
+/** Returns a field that encodes an object as an array of its properties, in the order in which `fields` lists them. */
 export const struct = <T extends object>(fields: Fields<T>): Field<T> => {
   const names = Object.keys(fields) as (keyof T)[]
   return {
@@ -105,7 +108,10 @@ export const struct = <T extends object>(fields: Fields<T>): Field<T> => {
   }
 }
 
-/** Adds a condition to a field. */
+/**
+ * Returns a field that also rejects parsed values for which `holds` is false. `what` describes the expected value in
+ * the error.
+ */
 export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boolean): Field<T> => ({
   pack: (value) => field.pack(value),
   parse: (raw) => {
@@ -117,11 +123,11 @@ export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boo
 
 export const ascends = (ids: readonly NodeId[]): boolean => ids.every((id, i) => i === 0 || String(ids[i - 1]) < id)
 
-/** Milliseconds of a clock. */
+/** A field for the reading of a clock, in milliseconds since 1970. */
 export const clock = where(wholeMs, 'a time', (ms) => ms <= clockMostMs)
 
-/** Maximum logs that one message names. */
+/** The most origins that one peer message may name. */
 export const originsMax = 65_536
 
-/** The last number of each log. */
+/** A field for a list of origins, each with the last sequence number of its log. */
 export const logEnds = list(pair(nodeId, count), originsMax)

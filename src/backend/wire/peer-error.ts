@@ -1,10 +1,15 @@
-/** Codes for closing a peer link. The peer gets no further details. */
+// The errors of links between nodes: their WebSocket close codes, and their explanations for operators.
+
+/** The codes with which a node closes a link. The peer gets no further details, because it may not be authenticated. */
 export const closeCodes = {
-  /** The node dialled itself. */
+  /** The connection has led back to the node that dialled it. */
   itself: 1000,
   /** This node is stopping. */
   goingAway: 1001,
-  /** The queue is full, there are too many links, the peer is blocked for a while, or it must prove itself again. */
+  /**
+   * A temporary refusal: the send queue is full, there are too many links, or the peer is blocked or must authenticate
+   * again.
+   */
   tryLater: 1013,
   /** The peer sent an invalid frame or broke the protocol. */
   badFrame: 4400,
@@ -12,17 +17,17 @@ export const closeCodes = {
   wrongCluster: 4402,
   wrongVersion: 4403,
   tooSlow: 4408,
-  /** The two nodes keep another link. */
+  /** The two nodes already have another link, and keep that one. */
   doubled: 4409,
 } as const
 
-/** Explains the error to the operators of both nodes. */
+/** The explanation of a failed proof, which both nodes write to their logs. */
 export const secretsDiffer = 'the secrets differ: all nodes need the same one (--secret-file)'
 
-/** Explains the code that the other node sent. */
+/** Explanations for the close codes and errors that a dialling node may get from its peer. */
 const meanings = new Map<number | string, string>([
   [closeCodes.wrongSecret, secretsDiffer],
-  [closeCodes.wrongCluster, 'it is of another cluster (--cluster)'],
+  [closeCodes.wrongCluster, 'it belongs to another cluster (--cluster)'],
   [closeCodes.wrongVersion, 'it speaks another version'],
   [closeCodes.tryLater, 'it takes no more connections at present'],
   [closeCodes.tooSlow, 'it does not answer in time'],
@@ -31,10 +36,13 @@ const meanings = new Map<number | string, string>([
   ['TLS_MISSING', 'it speaks TLS and this node does not: start this node with --tls-cert and --tls-key'],
 ])
 
-/** Network errors without any response. A connection that ends without a byte may come from a proxy. */
+/**
+ * Matches the network errors that involve no response at all. A connection that ends without a byte counts, because it
+ * may come from a proxy without a backend.
+ */
 const silence = /^(E(CONN|HOST|NET|PIPE|TIMEDOUT|NOTFOUND|AI_|ADDR)|socket hang up$)/
 
-/** True if this error proves that something answers at the address. */
+/** True if this close code or error proves that some server answers at the address. */
 export const isAnswer = (code: number | string): boolean =>
   typeof code === 'number' ? code !== closeCodes.goingAway && code !== 1006 : !silence.test(code)
 
@@ -45,7 +53,7 @@ export const meaningOf = (code: number | string): string => {
   const known = meanings.get(code)
   if (known) return known
   if (typeof code === 'number' || !isAnswer(code)) return `no link (${code})`
-  // A node with TLS answers 400 to a connection without.
+  // Status 400 is left out here, because a node with TLS gives that answer to a plain connection.
   if (/^Unexpected server response: (?!400)/.test(code))
     return `a web server answers there; --join needs the peer port of a node, usually 7500 (${code})`
   if (/^(EPROTO|HPE_|Unexpected server|ERR_SSL_(WRONG|PACKET|HTTP))/.test(code)) return `${otherTls} (${code})`
@@ -54,7 +62,10 @@ export const meaningOf = (code: number | string): string => {
   return `no node answers there: check --join, and whether that node hangs (${code})`
 }
 
-/** An error of a peer with the code to close its link. Parsers throw it; `attempt` turns it into a return value. */
+/**
+ * A peer's violation of the protocol, with the code for closing its link. Parsers throw it, and `attempt` turns it into
+ * a return value.
+ */
 export class PeerError extends Error {
   override readonly name = 'Refusal'
   constructor(

@@ -1,3 +1,4 @@
+// How two nodes agree on a version of the peer protocol, which lets a cluster be upgraded one node at a time.
 import { badFrame, closeCodes, PeerError } from './peer-error.js'
 
 /** A range of protocol versions, including both ends. */
@@ -7,12 +8,15 @@ export interface Protocols {
 }
 
 /**
- * The protocols that this node supports. The first change of a frame after a release raises `max`. `min` includes the
- * previous release, so that nodes can be upgraded one by one.
+ * The protocol versions that this node supports. The first change to a frame after a release raises `max`. `min` must
+ * include the version of the previous release.
  */
 export const protocols: Protocols = { min: 1, max: 1 }
 
-/** Header of the WebSocket upgrade and its response. It must precede all frames, because it decides their form. */
+/**
+ * The header in which both sides of the WebSocket upgrade announce their protocol versions. It comes before any frame,
+ * because it decides their format.
+ */
 export const protocolHeader = 'Carillon-Protocol'
 
 export const announce = ({ min, max }: Protocols): string => `${min}-${max}`
@@ -24,7 +28,7 @@ const rangeOf = (header: unknown): Protocols | undefined => {
 
 const inWords = ({ min, max }: Protocols): string => (min === max ? `protocol ${min}` : `protocols ${min} to ${max}`)
 
-/** Returns the highest protocol that both sides support, or a refusal. */
+/** Returns the highest protocol version that both sides support, or an error that names both ranges. */
 export const agree = (own: Protocols, header: unknown): number | PeerError => {
   const theirs = rangeOf(header)
   if (!theirs) return badFrame('no range of protocols')

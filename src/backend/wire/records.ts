@@ -1,3 +1,8 @@
+// Encodes the records in peer messages, in columns instead of one object for each record.
+//
+// `codec.ts` uses these functions for batches, copies and forwarded publishes. All payloads of a frame travel as one
+// block of bytes, which the receiver copies straight into its store. A field that equals that of the previous record is
+// left out, so a typical record costs four small numbers. Parsing validates every length and index.
 import { copyContent } from '../../core/log/arena.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import {
@@ -27,7 +32,10 @@ import {
 import { badFrame } from './peer-error.js'
 
 const recordsMax = 65_536
-/** The database of leases has one byte more than that of their clients. */
+/**
+ * The longest name of a database or channel. It is one byte more than clients may use, because the hidden database of
+ * leases adds a prefix.
+ */
 const nameBytes = 257
 const channelsMax = 1000
 const originsMax = 4096
@@ -36,7 +44,7 @@ const attributesBytes = 4096
 export const name = text(nameBytes, 1)
 const channelNames = list(text(channelsMax * nameBytes, 1), recordsMax)
 const content = bytes(0, Number.POSITIVE_INFINITY)
-const below = (limit: number): Field<number> => where(count, 'a small number', (value) => value < limit)
+const below = (limit: number): Field<number> => where(count, `an integer below ${limit}`, (value) => value < limit)
 
 const claim = struct<Required<Claim>>({
   subject: text(nameBytes),
@@ -47,7 +55,7 @@ const claim = struct<Required<Claim>>({
   holdMs: optional(count),
 }) as Field<Claim>
 
-/** The fields that most records do not have, or that follow from the record before. */
+/** The fields of a record that are sent only if it has them, and if they do not follow from the previous record. */
 type Details = { readonly headLength?: number } & Partial<
   Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'run' | 'more' | 'ttlMs' | 'attributes'>
 >
@@ -64,7 +72,10 @@ const details = struct({
   run: optional(count),
 }) as Field<Details>
 
-/** Returns nil for a record that continues the one before: in the same database, and with its producer's next number. */
+/**
+ * Encodes the rare fields of a record. Returns null if it simply continues the previous record: same database, and its
+ * producer's next sequence number.
+ */
 const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined): unknown => {
   const { database, claim, number, head } = record
   const isNext = claim === before?.claim && (claim === undefined || number === (before?.number ?? Number.NaN) + 1)
@@ -75,8 +86,9 @@ const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined)
 }
 
 /**
- * Encodes consecutive records of one origin as one piece: all their contents, their distinct channels, and a row of four
- * values for each: the time since the record before, the length of the content, the index of the channel, and details.
+ * Encodes consecutive records of one origin as three columns: all payloads in one block, the distinct channel names,
+ * and four values for each record. Those are the Lamport time since the previous record, the length of the payload, the
+ * index of the channel, and the rare fields.
  */
 export const packRecords = (records: readonly BorrowedRecord[]): unknown[] => {
   if (records.length === 0) return []
@@ -101,9 +113,9 @@ const rowLength = 4
 const addDetails = (record: Unfinished<BorrowedRecord>, raw: unknown, before: BorrowedRecord | undefined): void => {
   const { database, claim, number, headLength = 0, ...rest } = details.parse(raw)
   const own = claim ?? (number === undefined ? undefined : before?.claim)
-  if ((number !== undefined) !== (own !== undefined && own.digest === undefined)) throw badFrame('a stray number')
+  if ((number !== undefined) !== (own !== undefined && own.digest === undefined)) throw badFrame('a sequence number without a producer, or a producer without one')
   if ((rest.since ?? 0) + (rest.run ?? 0) > (number ?? 0) || headLength > record.tail.length)
-    throw badFrame('details that do not fit')
+    throw badFrame('record details that contradict each other')
   if (database !== undefined) record.database = database
   if (own) record.claim = own
   if (number !== undefined) record.number = number
@@ -115,7 +127,10 @@ const addDetails = (record: Unfinished<BorrowedRecord>, raw: unknown, before: Bo
   Object.assign(record, rest)
 }
 
-/** Parses records with consecutive sequence numbers that begin with `first`. Their contents stay in the frame. */
+/**
+ * Parses records whose sequence numbers count up from `first`. Their payloads are views into the frame, and are valid
+ * only as long as it is.
+ */
 export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => {
   if (array(raw, 0, 3).length === 0) return []
   const [joined, names, values] = array(raw, 3, 3)
@@ -130,7 +145,7 @@ export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => 
     const time = count.parse((before?.time ?? 0) + count.parse(rows[i]))
     const tail = new Piece(texts, at, count.parse(rows[i + 1]))
     const channel = channels[count.parse(rows[i + 2])]
-    if (rows[i] === 0 || at + tail.length > length || channel === undefined) throw badFrame('a row that does not fit')
+    if (rows[i] === 0 || at + tail.length > length || channel === undefined) throw badFrame('a record with an invalid time, length or channel')
     const seq = count.parse(first + records.length)
     const record: Unfinished<BorrowedRecord> = { database: before?.database ?? '', channel, head: '', tail, seq, time }
     if (rows[i + 3] !== null) addDetails(record, rows[i + 3], before)
@@ -147,11 +162,17 @@ export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => 
   return records
 }
 
-/** The same with copies of the contents, so that a record that is kept does not keep its frame in memory. */
+/**
+ * Parses records like `parseBorrowed`, but copies their payloads, so that a record that is kept does not keep its whole
+ * frame in memory.
+ */
 export const parseRecords = (raw: unknown, first: number): Record[] =>
   parseBorrowed(raw, first).map((record) => Object.assign(record, { tail: record.tail.toString() }))
 
-/** Messages that have no place in a log yet. They are encoded like records, with their index as number and time. */
+/**
+ * Returns a field for messages that are not in any log yet. They are encoded as records, with their index as sequence
+ * number and time.
+ */
 export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
   pack: (all) => packRecords(all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 }))),
   parse: (raw) => {
@@ -183,7 +204,10 @@ const parsePosition = (raw: unknown, before: Position | undefined): Position => 
   return position
 }
 
-/** Encodes copies as records, and for each one the distance to the previous number, its age and its position. */
+/**
+ * Encodes the records of a state transfer. Each also has its distance from the previous sequence number, its age and
+ * its position.
+ */
 export const packCopies = (copies: readonly ReplicatedRecord[], after: number): unknown[] => [
   packRecords(copies),
   copies.map(({ seq, ageMs, position }, i) => {
@@ -203,6 +227,6 @@ export const parseCopies = (raw: unknown, after: number, to: number): Replicated
     copy.ageMs = wholeMs.parse(age)
     if (position !== null) copy.position = parsePosition(position, before?.position)
   })
-  if ((copies.at(-1)?.seq ?? to) > to) throw badFrame('more than was said')
+  if ((copies.at(-1)?.seq ?? to) > to) throw badFrame('records beyond the announced end')
   return copies
 }

@@ -1,11 +1,16 @@
+// Validates the structure of a MessagePack frame before the decoder sees it, so that no frame can exhaust a node's
+// memory.
 import { isUtf8 } from 'node:buffer'
 
-/** Maximum nesting. The deepest message uses six levels: frame, relayed message, states, state, log ends, log end. */
+/**
+ * The deepest nesting of arrays in a frame. The deepest valid message has six levels: frame, relayed message, states,
+ * state, log ends, log end.
+ */
 const depthMax = 8
-/** Maximum values in a frame. Each may take one byte on the wire but eight in memory. */
+/** The most values in one frame. A value may take one byte on the wire, but takes at least eight in memory. */
 const itemsMax = 2 ** 19
 
-/** MessagePack markers of this protocol. Maps, extensions and 64-bit integers are refused. */
+/** The MessagePack type markers that the peer protocol uses. Maps, extensions and 64-bit integers are refused. */
 const marker = {
   fixarray: 0x90,
   fixstr: 0xa0,
@@ -88,7 +93,9 @@ class Scan {
     }
   }
 
-  /** Reads a big-endian number of `width` bytes. Returns infinity at the end of the data, which all callers refuse. */
+  /**
+   * Reads a big-endian length of `width` bytes. At the end of the data it returns Infinity, which every caller rejects.
+   */
   #length(width: number): number {
     let length = 0
     for (let i = 0; i < width; i++) length = length * 256 + (this.#bytes[this.#at++] ?? Number.POSITIVE_INFINITY)
@@ -123,5 +130,5 @@ class Scan {
   }
 }
 
-/** Returns what is wrong with the structure of these bytes, or undefined. */
+/** Returns what is wrong with the MessagePack structure of these bytes, or undefined if it is valid. */
 export const scan = (bytes: Uint8Array): string | undefined => new Scan(bytes).run()

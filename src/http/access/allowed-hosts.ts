@@ -1,13 +1,16 @@
+// Protects a node without access control from DNS rebinding, by checking the `Host` header of requests.
 import { isIP } from 'node:net'
 import { BusError } from '../../core/errors.js'
 import type { HttpOptions } from '../limits.js'
 
-/** Top-level names that nobody can register. Kubernetes and Docker use the last two. */
+/** Top-level domains that nobody can register publicly. Kubernetes and Docker use `.local` and `.internal`. */
 const privateNames = /\.(?:localhost|local|internal)$/
 
 const nameOf = (host: string): string => host.replace(/:\d*$/, '').toLowerCase()
 
-/** True for IP addresses and for names that cannot belong to a site of somebody else. */
+/**
+ * True for a `Host` that an attacker cannot own: an IP address, a name without a dot, or a name in a private domain.
+ */
 const isSafeHost = (host: string): boolean => {
   const name = nameOf(host)
   return isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 || !name.includes('.') || privateNames.test(name)
@@ -16,21 +19,24 @@ const isSafeHost = (host: string): boolean => {
 const hostOf = (url: string): string => (URL.canParse(url) ? nameOf(new URL(url).host) : '')
 
 /**
- * The host names for which a node answers without a token. A site can let its name point to a node, and a browser then
- * takes the node for a part of that site (DNS rebinding). The Host header of its requests names the site.
+ * Decides under which host names a node answers requests without a token. In DNS rebinding, a foreign site points its
+ * own name at the node, so that browsers treat the node as part of that site. The `Host` header of such requests still
+ * names the foreign site.
  */
 export class AllowedHosts {
   constructor(
     private readonly options: Pick<HttpOptions, 'allowedHosts' | 'corsOrigins'>,
 
-    /** True for the addresses of the nodes, as clients know them. */
+    /** Returns true for the host and port under which clients know some node of this cluster. */
     private readonly isNodeAt: (host: string) => boolean,
 
-    /** The bus then needs a token, which pages of other sites do not have. */
+    /**
+     * True if the bus needs a token. Pages of other sites have none, so the host of such requests need not be checked.
+     */
     private readonly hasAccessControl: boolean,
   ) {}
 
-  /** For the state of the node. */
+  /** True if requests with this `Host` may read the node's status and metrics. */
   isSafe(host = ''): boolean {
     const { allowedHosts } = this.options
     return (
@@ -41,14 +47,17 @@ export class AllowedHosts {
     )
   }
 
-  /** For the bus, which pages of `--cors-origin` may use anyway. */
+  /**
+   * True if requests with this `Host` may publish and subscribe. That includes the hosts of `--cors-origin`, whose
+   * pages may do so anyway.
+   */
   isAllowed(host = ''): boolean {
     const { corsOrigins } = this.options
     if (this.hasAccessControl) return true
     return this.isSafe(host) || corsOrigins.some((origin) => origin === '*' || hostOf(origin) === nameOf(host))
   }
 
-  /** Throws BusError `wrong_host` for a request to the bus under another name. */
+  /** Throws BusError `wrong_host` if a request to publish or subscribe has a `Host` that is not allowed. */
   check(host: string | undefined): void {
     if (!this.isAllowed(host)) throw wrongHost(host)
   }

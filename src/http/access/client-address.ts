@@ -1,18 +1,19 @@
+// Finds the address of the real client behind trusted proxies, for limits and for the log.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isIPv6 } from 'node:net'
 import { bareAddress, Networks } from '../../runtime/address.js'
 import type { HttpOptions } from '../limits.js'
 
-/** Where a request comes from. */
+/** What is known about where a request comes from. */
 export interface Origin {
   readonly headers: IncomingHttpHeaders
-  /** The address of the socket. */
+  /** The remote address of the socket. Behind a proxy, it is the proxy's address. */
   readonly address: string
 }
 
-/** The proxies whose X-Forwarded-For counts. Options name their addresses or their number. */
+/** The proxies whose `X-Forwarded-For` is trusted. The options give either their addresses or their number. */
 export class TrustedProxies {
-  /** The option that `#networks` was created from. It may change. */
+  /** The value of the option from which `#networks` was built, so that a reload is noticed. */
   #named: readonly string[] = []
   #networks = new Networks([])
 
@@ -26,8 +27,9 @@ export class TrustedProxies {
   }
 
   /**
-   * Returns the address of the client, for rate limits, logs and trytond alike. Each proxy adds the address of its client
-   * to the end of X-Forwarded-For. Entries before those of trusted proxies may be made up.
+   * Returns the address of the client, for rate limits, the log and trytond. Each proxy appends its own client's
+   * address to `X-Forwarded-For`, so the list is read from its end. Entries before those of trusted proxies may be
+   * forged.
    */
   clientOf({ headers, address }: Origin): string {
     const own = bareAddress(address)
@@ -35,7 +37,8 @@ export class TrustedProxies {
     if (forwarded === undefined || !this.has(own)) return own
     const hops = String(forwarded).split(',').map(bareAddress)
     const { proxyCount } = this.options
-    // With fewer entries than proxies, the client came in behind the first proxy.
+    // If the list has fewer entries than there are proxies, the client has bypassed the outermost proxy, and the first
+    // entry is its address.
     if (proxyCount > 0) return (hops.at(-proxyCount) ?? hops[0]) || own
     let client = own
     for (let hop = hops.pop(); hop; hop = hops.pop()) {
@@ -46,7 +49,10 @@ export class TrustedProxies {
   }
 }
 
-/** Returns the first 64 bits of an IPv6 address: one customer has all addresses that begin so, and can change among them. */
+/**
+ * Returns the key under which an address is counted in limits. For IPv6 that is its first 64 bits, because one customer
+ * owns that whole prefix and can switch among its addresses.
+ */
 export const customerOf = (address: string): string => {
   if (!address.includes(':') || !isIPv6(address)) return address
   const [head = '', tail] = address.split('::')
@@ -58,6 +64,6 @@ export const customerOf = (address: string): string => {
 
 const forwarding = ['x-forwarded-for', 'forwarded', 'via', 'x-real-ip'] as const
 
-/** True if the request says that it has passed a proxy. */
+/** True if the request has a header that proxies add, such as `X-Forwarded-For` or `Via`. */
 export const isForwarded = (headers: IncomingHttpHeaders): boolean =>
   forwarding.some((name) => headers[name] !== undefined)

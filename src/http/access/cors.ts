@@ -1,3 +1,7 @@
+// Cross-origin resource sharing (CORS): decides which web pages may read a node's responses.
+//
+// `HttpRequest` asks `Cors` for the headers of every response and preflight, and the WebSocket route asks it whether a
+// page may connect. Only the origins of `--cors-origin` and the nodes' own pages are allowed, and never with cookies.
 import type { IncomingHttpHeaders } from 'node:http'
 import type { InnerBus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
@@ -5,8 +9,8 @@ import { BusError } from '../../core/errors.js'
 const anyPort = /:\*$/
 
 /**
- * Origins whose pages may use this node. `*` stands for every origin, and `http://localhost:*` for every port of that
- * host. Browsers send `null` for pages without an origin, such as local files; only `*` allows them.
+ * A set of allowed origins. `*` stands for every origin, and `http://localhost:*` for every port of that host. Browsers
+ * send `null` for pages without an origin, such as local files, and only `*` allows those.
  */
 export class Origins {
   readonly isEmpty: boolean
@@ -24,19 +28,21 @@ export class Origins {
   }
 }
 
-/** The form of an entry, as browsers send origins: without a path or a default port, in lower case. */
+/**
+ * True if a value of `--cors-origin` is written as browsers send origins: in lower case, and without a path or a
+ * default port.
+ */
 export const isOrigin = (value: string): boolean => {
   if (value === '*') return true
   const origin = value.replace(anyPort, '')
   if (/^https?:/i.test(origin)) return URL.canParse(origin) && new URL(origin).origin === origin
-  // Apps have schemes of their own.
+  // Mobile and desktop apps have origins with schemes of their own, such as `capacitor://localhost`.
   return /^[a-z][a-z0-9+.-]*:\/\/[^/?#\s]+$/.test(origin)
 }
 
 /**
- * Returns host and port in the form in which they are compared (RFC 9110, section 4.2.3): in lower case, without a
- * final dot and without a default port. A proxy that ends TLS may name either default port. Returns undefined if the
- * text is no host.
+ * Normalizes a host and port for comparison (RFC 9110, section 4.2.3): lower case, no final dot, and no default port.
+ * Both 80 and 443 count as default, because a proxy may terminate TLS. Returns undefined for an invalid host.
  */
 const placeOf = (host: string): string | undefined => {
   if (!URL.canParse(`http://${host}`)) return undefined
@@ -44,19 +50,20 @@ const placeOf = (host: string): string | undefined => {
   return `${hostname.replace(/\.$/, '')}:${port === '443' ? '' : port}`
 }
 
-/** Returns the hosts that the client requested, as its proxy reports them. */
+/** Returns the hosts that the client originally asked for, according to the headers of its proxy. */
 const forwardedHosts = (headers: IncomingHttpHeaders): readonly string[] => {
   const names = String(headers['x-forwarded-host'] ?? '').split(',')
   const standard = [...String(headers.forwarded ?? '').matchAll(/(?:^|[;,\s])host="?([^";,\s]+)/gi)]
   const { host = '', 'x-forwarded-port': port } = headers
-  // Many proxies pass the name on without its port.
+  // Many proxies pass `Host` on without its port, and give the port in `X-Forwarded-Port`.
   const ported = port === undefined ? [] : [`${host.replace(/:\d*$/, '')}:${port}`]
   return [...names.map((name) => name.trim()), ...standard.map(([, name = '']) => name), ...ported]
 }
 
 /**
- * True if a page of this origin comes from the requested host. `isBehindProxy`: a trusted proxy sent the request, so
- * its X-Forwarded-Host, X-Forwarded-Port and Forwarded count, too.
+ * True if a page with this origin was loaded from the host that the request asks for. If `isBehindProxy` is true, a
+ * trusted proxy has sent the request, and the host may also come from `X-Forwarded-Host`, `X-Forwarded-Port` or
+ * `Forwarded`.
  */
 export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBehindProxy: boolean): boolean => {
   if (!/^https?:\/\//i.test(origin)) return false
@@ -65,7 +72,10 @@ export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBeh
   return place !== undefined && hosts.some((host) => host !== '' && placeOf(host) === place)
 }
 
-/** Headers that tracing libraries add to each request. Their values always differ. */
+/**
+ * Headers that tracing libraries add to a page's requests. Allowing them from the start spares those pages further
+ * preflights.
+ */
 // biome-ignore format: a list of words reads better than a column
 const tracingHeaders = [
   'b3', 'baggage', 'elastic-apm-traceparent', 'newrelic', 'sentry-trace', 'traceparent', 'tracestate',
@@ -82,8 +92,8 @@ const known = new Set(common.map((name) => name.toLowerCase()))
 const cachedSeconds = '600'
 
 /**
- * Returns the headers that a page may send: the common ones, and any other that it requests. Libraries add headers to
- * every request, and the node ignores unknown ones.
+ * Returns the headers that a page may send: the common ones, and any other that its preflight asks for. That is safe,
+ * because the node ignores unknown headers.
  */
 const allowedHeaders = (wanted = ''): string => {
   const names = wanted.split(',').map((name) => name.trim())
@@ -91,25 +101,29 @@ const allowedHeaders = (wanted = ''): string => {
   return [...common, ...others].join(', ')
 }
 
-/** Refused origins that are logged. */
+/** The most refused origins that are logged, so that strangers cannot flood the log. */
 const reportedMax = 100
 
-/** Maximum age of the list of nodes. */
+/** How long the cached list of the nodes' own origins is used before it is read from the cluster's status again. */
 const freshMs = 1000
 
-/** Returns the origins of pages at this URL. A page on this machine may be opened by address or as localhost. */
+/**
+ * Returns the origins of pages that a node with this URL serves. A page on this machine may be opened by its address or
+ * as `localhost`.
+ */
 const originsOf = (url: string): readonly string[] => {
   if (!URL.canParse(url)) return []
   const { origin, protocol, hostname, port } = new URL(url)
-  // A default port belongs to a proxy, whose site may hold other pages. Its own pages have the same origin anyway.
+  // A URL with a default port belongs to a proxy, whose site may hold unrelated pages. The node's pages there are
+  // same-origin anyway.
   if (port === '') return []
   return hostname.startsWith('127.') ? [origin, `${protocol}//localhost:${port}`] : [origin]
 }
 
 /**
- * Decides which pages may read responses. Errors have the headers, too: without them, a page could not distinguish an
- * error from a network failure. Credentials are never allowed, because clients identify themselves by a header. Pages
- * of the nodes themselves are allowed, because the status page continues at another node when its own node dies.
+ * Produces the CORS headers of responses. Errors get them too, or a page could not tell an error from a network
+ * failure. Credentials are never allowed, because clients identify themselves with a header. The nodes' own pages are
+ * allowed, so that the status page can continue at another node when its node dies.
  */
 export class Cors {
   #origins: Origins
@@ -120,7 +134,10 @@ export class Cors {
   constructor(
     origins: readonly string[],
     private readonly bus: Pick<InnerBus, 'status' | 'report'>,
-    /** False for a port that no page of another origin may use. */
+    /**
+     * Whether the pages of other nodes may use this port. It is false for the admin port, which no other origin may
+     * use.
+     */
     private readonly allowsNodes = true,
   ) {
     this.#origins = new Origins(origins)
@@ -131,12 +148,15 @@ export class Cors {
     this.#reported.clear()
   }
 
-  /** True for the origins of `--cors-origin`, and for pages of the nodes. */
+  /** True for the origins of `--cors-origin`, and for the pages that the cluster's own nodes serve. */
   allows(origin: string): boolean {
     return this.#origins.has(origin) || this.#isNode(origin)
   }
 
-  /** True if responses to a request with these headers need CORS headers. */
+  /**
+   * True if the response to a request with these headers needs CORS headers, and so cannot be shared with other
+   * clients.
+   */
   needsHeaders({ origin }: IncomingHttpHeaders): boolean {
     return !this.#origins.isEmpty || (origin !== undefined && this.#isNode(origin))
   }
@@ -147,11 +167,11 @@ export class Cors {
     if (origin !== undefined && this.allows(origin))
       return ['Vary', 'Origin', 'Access-Control-Allow-Origin', origin, 'Access-Control-Expose-Headers', exposed]
     if (origin !== undefined) this.#report(origin, asking)
-    // Caches must know that the response depends on the origin even when this origin is refused.
+    // Send `Vary` even to a refused origin, because a cache must know that the response depends on the origin.
     return this.#origins.isEmpty ? none : ['Vary', 'Origin']
   }
 
-  /** Returns the headers of the response to a preflight request. */
+  /** Returns the headers of the response to a CORS preflight. `allow` lists the methods of the route. */
   preflight(allow: string, asking: IncomingHttpHeaders): readonly string[] {
     if (!this.needsHeaders(asking)) return ['Allow', allow]
     return [
@@ -166,12 +186,15 @@ export class Cors {
     ]
   }
 
-  /** True if a node has this host and port. */
+  /** True if some node of the cluster serves clients at this host and port. */
   isNodeAt(host = ''): boolean {
     return this.#isNode(`http://${host}`) || this.#isNode(`https://${host}`)
   }
 
-  /** Logs each refused origin once. The browser tells only its user, and says nothing of the option. */
+  /**
+   * Logs each refused origin once, with the option that would allow it. The browser reports a CORS error only to its
+   * user.
+   */
   #report(origin: string, asking: IncomingHttpHeaders): void {
     if (this.#reported.size >= reportedMax || this.#reported.has(origin) || isSameOrigin(origin, asking, true)) return
     this.#reported.add(origin)
@@ -180,7 +203,10 @@ export class Cors {
     this.bus.report({ event: 'origin_refused', detail: { origin, advice } })
   }
 
-  /** Nodes that are down count, too, because their page may still be open. */
+  /**
+   * True if this is the origin of a node's own pages. Nodes that are down count too, because their status page may
+   * still be open.
+   */
   #isNode(origin: string): boolean {
     if (!this.allowsNodes) return false
     const nowMs = performance.now()
@@ -196,7 +222,7 @@ export class Cors {
       const { members, observers = [] } = this.bus.status()
       return new Set([...members, ...observers].flatMap(({ url }) => originsOf(url)))
     } catch (error) {
-      // A starting node has no status yet.
+      // A node that is still starting has no status yet, and so knows no other nodes.
       if (error instanceof BusError) return new Set()
       throw error
     }

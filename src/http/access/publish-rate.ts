@@ -1,3 +1,4 @@
+// Enforces `--publish-rate` for each user or address.
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../../core/errors.js'
 import type { ErrorResponse } from '../errors.js'
@@ -5,7 +6,7 @@ import type { HttpOptions } from '../limits.js'
 import type { Identity } from './authenticator.js'
 import type { TrustedProxies } from './client-address.js'
 
-/** The number of messages that a client may publish at once, and the time for which it holds. */
+/** The token bucket of one client: how many messages it could publish at the time `atMs`. */
 interface Bucket {
   available: number
   atMs: number
@@ -13,12 +14,12 @@ interface Bucket {
 
 type RateOptions = Pick<HttpOptions, 'publishRate' | 'publishBurst' | 'publishClients' | 'publishPauseMs'>
 
-/** Tolerance for rounding errors. */
+/** A shortfall below this many messages is ignored, because it is only a rounding error. */
 const tolerance = 1e-6
 
 /**
- * Limits the rate of each client with a token bucket. A batch larger than the burst needs a full bucket, and the
- * client then waits for the rest.
+ * Limits the publish rate of each client with a token bucket. A batch that is larger than the burst is accepted when
+ * the bucket is full, and the client then has to wait off the excess.
  */
 export class PublishRate {
   readonly #buckets: LRUCache<string, Bucket>
@@ -28,16 +29,19 @@ export class PublishRate {
     private readonly proxies: TrustedProxies,
     private readonly now: () => number = () => performance.now(),
   ) {
-    // Unlike `max`, this allocates nothing in advance.
+    // Use `maxSize` instead of `max`, because with `max` the cache would allocate all of its entries in advance.
     this.#buckets = new LRUCache({ maxSize: options.publishClients, sizeCalculation: () => 1 })
   }
 
-  /** Number of clients with a bucket. */
+  /** The number of clients whose rate is currently tracked. */
   get clients(): number {
     return this.#buckets.size
   }
 
-  /** Throws BusError `too_many_requests` if the client has to wait. The bucket then stays as it is. */
+  /**
+   * Takes this many messages from the client's bucket. Throws BusError `too_many_requests`, and takes nothing, if the
+   * client must wait.
+   */
   charge(messages: number, { identity, client }: { readonly identity: Identity; readonly client: string }): void {
     if (identity.isServer) return
     const bucket = this.#bucketOf(client)
@@ -47,14 +51,14 @@ export class PublishRate {
   }
 
   /**
-   * Returns how long a refusal holds up a connection from this address. Returns 0 for proxies, whose connections are
-   * shared by many clients.
+   * Returns how long a connection from this address is paused after a refusal. A proxy's connections are never paused,
+   * because many clients share them.
    */
   pauseMs({ limit }: Pick<ErrorResponse, 'limit'>, address: string): number {
     return limit === 'publish_rate' && !this.proxies.has(address) ? this.options.publishPauseMs : 0
   }
 
-  /** Drops full buckets. */
+  /** Forgets the clients whose buckets are full again, since a new bucket would be the same. */
   expire(): void {
     const nowMs = this.now()
     for (const [name, bucket] of [...this.#buckets]) {

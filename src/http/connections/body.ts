@@ -1,3 +1,4 @@
+// Buffers request bodies that arrive in several parts, within a limit that all clients share.
 import { Quota } from '../../core/channels/usage.js'
 import { BusError, shareHint } from '../../core/errors.js'
 import type { Identity } from '../access/authenticator.js'
@@ -10,7 +11,10 @@ interface Sender {
   readonly clientAddress: string
 }
 
-/** Counts the bytes of all bodies and WebSocket messages in transfer, so that many small ones cannot fill the memory. */
+/**
+ * Counts the bytes of all request bodies and WebSocket messages that are still arriving, so that many incomplete ones
+ * cannot fill the memory.
+ */
 export class Inbound {
   readonly #quota: Quota
 
@@ -19,8 +23,9 @@ export class Inbound {
   }
 
   /**
-   * Returns a function that sets how many bytes this sender holds. That function throws BusError if they do not fit.
-   * A client without a subject counts by its address, because it could name any database.
+   * Returns a function with which the caller reports how many bytes this sender currently holds. That function throws
+   * BusError if they do not fit. A client without a token subject is counted by its address, because it could name any
+   * database.
    */
   accountOf({ database, identity: { subject }, clientAddress }: Sender): (bytes: number) => void {
     const tenant = subject === undefined ? `\0${customerOf(clientAddress)}` : database
@@ -35,7 +40,7 @@ export class Inbound {
 
   #hasRoom(tenant: string, subject: string | undefined, bytes: number): boolean {
     if (bytes <= this.#quota.roomFor(tenant, subject)) return true
-    // The largest request must fit, even if it is larger than a share.
+    // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
     const { byDatabase } = this.#quota
     const { batchBytes, headerBytes } = this.options
     return byDatabase.used + bytes <= byDatabase.max && byDatabase.usedBy(tenant) + bytes <= batchBytes + headerBytes
@@ -45,14 +50,14 @@ export class Inbound {
 const nothing = Buffer.alloc(0)
 
 /**
- * A request body that is being received. It is one buffer, not a list of chunks: each chunk costs a hundred bytes, and
- * a client could send one byte in each.
+ * A request body that is still arriving. It is kept in one growing buffer, because each entry in a list of chunks costs
+ * a hundred bytes, and a client could send one byte at a time.
  */
 export class RequestBody {
   #bytes = nothing
   #size = 0
 
-  /** `hold` comes from `Inbound.accountOf`. */
+  /** `hold` charges the buffer's size to the sender, and comes from `Inbound.accountOf`. */
   constructor(
     private readonly maxBytes: number,
     private readonly hold: (bytes: number) => void,
@@ -62,7 +67,10 @@ export class RequestBody {
     return this.#bytes.subarray(0, this.#size)
   }
 
-  /** Copies the chunk. Throws BusError if a limit is reached. */
+  /**
+   * Appends a copy of the chunk. Throws BusError if the body becomes too large, or the sender's share of memory is used
+   * up.
+   */
   add(chunk: Buffer): void {
     const size = this.#size + chunk.length
     if (size > this.maxBytes) throw new BusError('too_large', `the body is larger than ${this.maxBytes} bytes`)

@@ -1,3 +1,8 @@
+// A client's TCP connection, and the limits that all connections of a port share.
+//
+// `HttpServer` opens a `Connection` for each socket. The connection passes its input to its current handler (HTTP, an
+// event stream or a WebSocket) one request or frame at a time, and applies back-pressure in both directions. So a
+// client can make the node keep little more than one read, and cannot hold the event loop while others wait.
 import type { Socket } from 'node:net'
 import { SharedLimit } from '../../core/channels/usage.js'
 import type { Limit } from '../../core/errors.js'
@@ -8,54 +13,63 @@ import { customerOf, type TrustedProxies } from '../access/client-address.js'
 import type { Counters } from '../counters.js'
 import type { HttpOptions } from '../limits.js'
 
-/** What a connection speaks: HTTP at first, and perhaps an event stream or WebSocket later. */
+/** The handler of a connection's input: an HTTP session at first, and perhaps an event stream or a WebSocket later. */
 export interface Protocol {
-  /** True while it takes no input. It calls `Connection.proceed` when that ends. */
+  /** True while the handler takes no input. It must call `Connection.proceed` when it does again. */
   readonly isBusy: boolean
-  /** True if a stopping node may close the connection at once. */
+  /** True if nothing is in progress, so that a stopping node may close the connection immediately. */
   readonly isIdle: boolean
-  /** When `expire` is due, in the time of `performance.now()`. */
+  /** When the handler's current time limit passes and `expire` is called, by `performance.now()`. */
   readonly deadlineMs?: number | undefined
   /**
-   * Handles at most one request or frame from `at` on, and returns where the rest begins. The buffer is valid during
-   * the call only.
+   * Handles at most one request or frame, starting at index `at`, and returns the index of the remaining input. The
+   * buffer is valid only during this call.
    */
   read(bytes: Buffer, at: number, size: number): number
   /**
-   * The client has closed its sending side. Input is left only if the protocol is busy. Each `Connection.proceed`
-   * repeats the call.
+   * Called when the client has closed its sending side. Unread input remains only if the handler is busy. Each
+   * `Connection.proceed` repeats this call.
    */
   inputEnded(): void
-  /** The socket was full and has sent everything. */
+  /** Called when a socket whose send buffer was full has sent everything. */
   drained?(): void
   expire?(): void
-  /** Nothing more is read or written. */
+  /** Called when the connection has ended. Nothing more is read or written after it. */
   closed(): void
 }
 
-/** Returns the time that a client gets to read these bytes at the lowest accepted speed. */
+/** Returns how many milliseconds a client needs to read this many bytes at the lowest speed that the node accepts. */
 export const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): number =>
   (bytes / writeBytesPerSecond) * 1000
 
-/** A socket is read on until this much input waits, so that the node notices when its client leaves. */
+/**
+ * A busy connection keeps reading until this many bytes of input are waiting, so that the node still notices when its
+ * client leaves.
+ */
 const heldMax = 4096
 
-/** Time for a proxy to pass on the last bytes of a response. */
+/** How long a connection stays open after the last event of a stream, so that a proxy can pass that event on. */
 const passOnMs = 500
 
 /**
- * One client connection. It passes its input to its protocol, one request or frame at a time.
- * 1. Input waits while the protocol is busy or the client does not read. The socket is paused then, so a client can
- *    make the node keep little more than one read.
- * 2. When the time of an event-loop turn is over, the rest of the input waits for other connections.
+ * One client connection, which passes its input to its handler one request or frame at a time.
+ * 1. Input waits while the handler is busy or the client is not reading its responses. The socket is then paused.
+ * 2. When the time slice of an event-loop turn is used up, the remaining input waits until other connections have had
+ *    their turn.
  */
 export class Connection {
   protocol: Protocol
-  /** True when the last bytes are written, or the socket has closed. Further input is dropped. */
+  /** True once the last bytes are written or the socket has closed. Further input is discarded. */
   ended = false
-  /** True if it closes after the next response; see `HttpServer.move`. */
+  /**
+   * True if the connection closes after its next response, so that its client reconnects elsewhere. See
+   * `HttpServer.move`.
+   */
   isLeaving = false
-  /** Who has sent its last request. See `BusRequest.client`. */
+  /**
+   * The user or address that sent the latest request, and that is charged for this connection's work. See
+   * `BusRequest.client`.
+   */
   client = ''
   #held: Buffer | undefined
   #pauses = 0
@@ -63,7 +77,7 @@ export class Connection {
   #isScheduled = false
   #unsent: { readonly client: string; readonly bytes: number } | undefined
   #heapBytes = 0
-  /** Set while the client has not read its response. */
+  /** While a response is still unread, the time by which the client must have read it. */
   #readByMs: number | undefined
 
   constructor(
@@ -75,12 +89,15 @@ export class Connection {
     this.protocol = createProtocol(this)
   }
 
-  /** True if input waits to be read. */
+  /** True if received input is waiting to be handled. */
   get hasInput(): boolean {
     return this.#held !== undefined
   }
 
-  /** Takes the first `size` bytes of a buffer that is reused after this call. */
+  /**
+   * Takes the first `size` bytes of a buffer as input. The caller reuses that buffer, so input that must wait is
+   * copied.
+   */
   received(bytes: Buffer, size: number): void {
     if (this.#held) this.#held = Buffer.concat([this.#held, bytes.subarray(0, size)])
     else this.#read(bytes, size, true)
@@ -103,7 +120,7 @@ export class Connection {
     if (this.all.isClosing && this.protocol.isIdle) this.end()
   }
 
-  /** Reads waiting input soon. Call it when the protocol may be able to take it. */
+  /** Schedules the waiting input to be handled. A handler calls this when it may be able to take input again. */
   proceed(): void {
     if (this.#isScheduled || !(this.#held || this.#isInputEnded)) return
     this.#isScheduled = true
@@ -126,7 +143,7 @@ export class Connection {
     return this.#held?.length ?? 0
   }
 
-  /** Passes no input on until `resume`. */
+  /** Stops passing input to the handler until `resume` is called. Calls may be nested. */
   pause(): void {
     this.#pauses++
   }
@@ -136,7 +153,7 @@ export class Connection {
     this.proceed()
   }
 
-  /** A client may close its sending side and still read (RFC 9112, section 9.6). */
+  /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
   inputEnded(): void {
     this.#isInputEnded = true
     this.proceed()
@@ -147,7 +164,10 @@ export class Connection {
     if (!this.ended) this.protocol.drained?.()
   }
 
-  /** Calls back when the client has read a response of this size. A client that is too slow is disconnected. */
+  /**
+   * Calls `sent` once the operating system has taken a response of this size. A client that reads too slowly is
+   * disconnected instead.
+   */
   whenSent(bytes: number, sent: () => void): void {
     const { options } = this.all
     this.countUnsent(bytes)
@@ -163,7 +183,7 @@ export class Connection {
     })
   }
 
-  /** Sets the bytes that wait for the client to read them. */
+  /** Records how many bytes wait for this client to read them, which counts against the limit on unread responses. */
   countUnsent(bytes: number): void {
     const { client } = this
     if (this.#unsent) this.all.unsent.add(this.#unsent.client, -this.#unsent.bytes)
@@ -171,7 +191,10 @@ export class Connection {
     this.all.unsent.add(client, bytes)
   }
 
-  /** Sets the heap that a large head or an incomplete message takes. Returns false if its address has no room left. */
+  /**
+   * Charges the client's address for the heap that a large head or an incomplete message takes. Returns false if that
+   * address has no room left.
+   */
   holdHeap(bytes: number): boolean {
     if (bytes === this.#heapBytes) return true
     const { requestMemory } = this.all
@@ -187,21 +210,30 @@ export class Connection {
     return !this.ended && nowMs >= (this.#readByMs ?? this.protocol.deadlineMs ?? Number.POSITIVE_INFINITY)
   }
 
-  /** Checks again, because the client may have caught up since. */
+  /**
+   * Ends whatever has exceeded its time limit. The limit is checked again, because the client may have caught up since
+   * this call was scheduled.
+   */
   expire(): void {
     if (!this.isLate(performance.now())) return
     if (this.#readByMs === undefined) this.protocol.expire?.()
     else this.#cut()
   }
 
-  /** Sends the last bytes to a client that may still be sending; see `Connections.linger`. */
+  /**
+   * Sends the last bytes and closes the connection gracefully, even if the client is still sending. See
+   * `Connections.linger`.
+   */
   end(last: Body = ''): void {
     if (this.ended) return
     this.abandon()
     this.all.linger(this.socket, last)
   }
 
-  /** Like `end`, for a response that stays incomplete. A proxy drops what it has not passed on when that breaks off. */
+  /**
+   * Ends a response that stays incomplete, such as an event stream. The close is delayed, because a proxy drops what it
+   * has not passed on when a response breaks off.
+   */
   breakOff(last: Body): void {
     if (this.ended) return
     this.abandon()
@@ -211,9 +243,12 @@ export class Connection {
     socket.resume().write(plain(last), 'latin1')
   }
 
-  /** Closes the connection of a client that sends no more. It has as long to read the rest as after `end`. */
+  /**
+   * Closes the connection of a client that is known to send nothing more. The client may still read what is pending.
+   */
   close(): void {
-    // With nothing left to send, `destroy` has the same effect and costs less. TLS must still send its close_notify.
+    // With nothing left to send, `destroy` has the same effect and costs less. A TLS socket must still send its
+    // close_notify alert.
     if (this.socket instanceof BufferedSocket && this.socket.writableLength === 0) this.destroy()
     else {
       this.end()
@@ -221,7 +256,7 @@ export class Connection {
     }
   }
 
-  /** Closes the connection at once. Unsent bytes are lost. */
+  /** Closes the connection immediately. Bytes that were not sent yet are lost. */
   destroy(): void {
     this.abandon()
     this.socket.destroy()
@@ -232,7 +267,7 @@ export class Connection {
     this.destroy()
   }
 
-  /** Ends the protocol, and frees what the connection holds. */
+  /** Tells the handler that the connection has ended, and releases the memory that the connection is charged for. */
   abandon(): void {
     if (this.ended) return
     this.ended = true
@@ -243,26 +278,31 @@ export class Connection {
   }
 }
 
-/** One address or client may use this part of what the others leave, of the request memory and of unread responses. */
+/**
+ * One address or client may use this part of what the others leave free, both of the memory for requests and of that
+ * for unread responses.
+ */
 const addressShare = 0.8
 
-/** A client with no more than this unread is not the cause of a backlog. */
+/** A client with at most this many unread bytes is never treated as the cause of a backlog. */
 const smallUnsentBytes = 2 ** 14
 
 const ignore = (): void => {}
 
-/** All client connections, with the limits that they share. */
+/** All client connections of a port, with the limits that they share. */
 export class Connections {
-  /** Bytes that clients have not read yet. */
+  /** The bytes of responses that clients have not read yet, by client. */
   readonly unsent: SharedLimit
-  /** True when the server accepts no more connections. */
+  /** True once the server has begun to close, and accepts no further connections. */
   isClosing = false
   readonly requestMemory: SharedLimit
   readonly #all = new Map<Socket, Connection>()
   readonly #lingering = new Set<Socket>()
-  /** Counts connections from the moment they are accepted, so also before a TLS handshake. */
+  /**
+   * The number of connections by address. They count from the moment they are accepted, even before a TLS handshake.
+   */
   readonly #accepted = new SharedLimit(Number.POSITIVE_INFINITY, 1)
-  /** All sockets share these listeners, which saves memory. */
+  /** One set of event listeners for all sockets, which saves four closures for each connection. */
   readonly #listeners: { readonly [event in 'error' | 'end' | 'drain' | 'close']: (this: Socket) => void }
   #onEmpty: (() => void) | undefined
 
@@ -277,7 +317,7 @@ export class Connections {
     const all = this.#all
     const closed = (socket: Socket): void => this.#closed(socket)
     this.#listeners = {
-      // A TLS socket stays open after an error.
+      // Destroy the socket explicitly, because a TLS socket stays open after an error.
       error() {
         this.destroy()
       },
@@ -297,7 +337,7 @@ export class Connections {
     return this.#all.size
   }
 
-  /** True if this client has left more responses unread than the node keeps for it. */
+  /** True if this client has left more bytes unread than its share of the node's limit. */
   isBacklogged(client: string): boolean {
     return this.unsent.usedBy(client) > smallUnsentBytes && this.unsent.roomFor(client) < 0
   }
@@ -306,12 +346,15 @@ export class Connections {
     return this.#all.values()
   }
 
-  /** Counts a new connection until `release`, or returns the limit that it would exceed. */
+  /**
+   * Counts a new connection until `release` is called. If it would exceed a limit, it is not counted, and that limit is
+   * returned.
+   */
   admit(address: string): Limit | undefined {
     if (this.#accepted.used >= this.options.connectionsMax) return 'connections'
     const customer = customerOf(address)
     const isAtLimit = this.#accepted.usedBy(customer) >= this.options.connectionsPerAddressMax
-    // All clients of a proxy share its address.
+    // A trusted proxy is exempt from the limit per address, because all of its clients share that address.
     if (isAtLimit && !this.proxies.has(address)) return 'connections_per_address'
     this.#accepted.add(customer, 1)
     return undefined
@@ -321,7 +364,7 @@ export class Connections {
     this.#accepted.add(customerOf(address), -1)
   }
 
-  /** Begins to read an admitted socket, and releases it when it closes. */
+  /** Starts reading from a socket that `admit` has counted. The count is released when the socket closes. */
   open(socket: Socket, address: string, createProtocol: (connection: Connection) => Protocol): Connection {
     const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
@@ -332,8 +375,8 @@ export class Connections {
   }
 
   /**
-   * Sends the last bytes, and drops the input of the socket for a while. Closing it with unread input would reset it,
-   * and the client would lose these bytes.
+   * Sends the last bytes, and then discards the socket's input for a while (a lingering close). Closing a socket with
+   * unread input would reset it, and the client would lose those bytes.
    */
   linger(socket: Socket, last: Body): void {
     const timer = setTimeout(() => socket.destroy(), this.options.lingerMs).unref()
@@ -346,12 +389,15 @@ export class Connections {
     else socket.destroySoon()
   }
 
-  /** Ends connections that have exceeded a time limit. Many may do so in the same moment. */
+  /**
+   * Ends the connections that have exceeded a time limit. The work is deferred, because many may expire at the same
+   * moment.
+   */
   check(nowMs: number): void {
     for (const connection of this) if (connection.isLate(nowMs)) this.workQueue.later(() => connection.expire())
   }
 
-  /** Closes idle connections now, and all others after their response. Resolves when none is left. */
+  /** Closes idle connections now, and every other one after its response. Resolves when no connection is left. */
   close(): Promise<void> {
     this.isClosing = true
     for (const connection of this) if (connection.protocol.isIdle && !connection.ended) connection.destroy()

@@ -1,15 +1,16 @@
+// Paces the TLS handshakes of the client port, so that a flood of new connections cannot stall existing clients.
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
 import { Queue } from '../../runtime/queue.js'
 import { clientPort, endsOf, type Tls } from '../../runtime/tls.js'
 import { customerOf } from '../access/client-address.js'
 
-/** An accepted connection that has not finished its handshake. Exactly one of the two methods is called. */
+/** An accepted connection that has not finished its TLS handshake. Exactly one of its two methods is called. */
 export interface Handshake {
   readonly socket: Socket
   readonly address: string
   secured(socket: Socket): void
-  /** The connection has closed. */
+  /** Called if the connection closes before its handshake is complete. */
   abandoned(): void
 }
 
@@ -21,17 +22,18 @@ interface Waiting {
 const ignore = (): void => {}
 
 /**
- * Begins one TLS handshake in each turn of the event loop. One takes about a millisecond, so hundreds at once would
- * stall other clients. Addresses take turns. A connection that sends nothing gets no TLS state.
+ * Starts one TLS handshake in each turn of the event loop, taking the clients' addresses in rotation. A handshake takes
+ * about a millisecond, so hundreds at once would stall other clients. A connection that sends nothing gets no TLS
+ * state.
  */
 export class Handshakes {
-  /** Never listens: it gets its connections from `add`. */
+  /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
   readonly #open = new Map<string, Handshake>()
   readonly #byCustomer = new Map<string, Waiting>()
   readonly #turns = new Queue<Waiting>()
 
-  /** A client has `timeoutMs` to begin its handshake, and as long again to finish it. */
+  /** A client has `timeoutMs` to begin its handshake, and the same time again to finish it. */
   constructor(
     tls: Tls,
     private readonly timeoutMs: number,
@@ -54,7 +56,8 @@ export class Handshakes {
     }, this.timeoutMs).unref()
     this.#open.get(name)?.abandoned()
     this.#open.set(name, handshake)
-    // A client may half-close only after its handshake. One that left earlier would count until the timeout.
+    // Allow half-open connections only after the handshake. Otherwise a client that left during it would be counted
+    // until the timeout.
     socket.allowHalfOpen = false
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
@@ -63,7 +66,7 @@ export class Handshakes {
       handshake.abandoned()
     })
     socket.once('readable', () => {
-      // The client has closed the connection without a byte.
+      // `readable` without data means that the client has closed the connection without sending anything.
       if (socket.readableLength === 0) return void socket.destroy()
       this.#enqueue(customerOf(address), () => {
         clearTimeout(timer)
@@ -72,7 +75,7 @@ export class Handshakes {
     })
   }
 
-  /** New connections use this certificate. */
+  /** Replaces the certificate for new connections after a reload. */
   renew(tls: Tls): void {
     this.#server.setSecureContext(clientPort(tls))
   }

@@ -104,7 +104,7 @@ test('invalid protocol ranges and greetings are refused', async (t) => {
 
 test('a node that reaches others and can not talk to them is not ready, so there are no two clusters', (t) => {
   const net = new SimulatedNetwork()
-  const refusals = [{ address: 'b:1', reason: 'it is of another cluster (--cluster)' }]
+  const refusals = [{ address: 'b:1', reason: 'it belongs to another cluster (--cluster)' }]
   const box = net.add('a', { founder: false, bootstrapMs: 2000 })
   net.step(box, { type: 'dialled', refusals: [], isUndecided: true })
   net.pass(10_000)

@@ -117,7 +117,7 @@ test('a copy is made for each step', (t) => {
   store.forget()
   t.equal(store.read(held), textOf(1, 5000))
   store.release(held)
-  t.throws(() => store.read(held), /let go/)
+  t.throws(() => store.read(held), /use after free/)
   t.end()
 })
 
@@ -128,7 +128,7 @@ test('a released text is not read again, and is released once', (t) => {
     store.release(held)
     store.arena.release(held.slab, held.index)
     t.equal(store.arena.bytes, 0)
-    t.throws(() => store.read(held), /let go/)
+    t.throws(() => store.read(held), /use after free/)
   }
   t.end()
 })
@@ -142,7 +142,7 @@ test('a very long text takes no region', (t) => {
   t.equal(store.arena.capacity, 0)
   t.equal(store.read(held), text)
   store.release(held)
-  t.throws(() => store.read(held), /let go/)
+  t.throws(() => store.read(held), /use after free/)
   t.end()
 })
 
