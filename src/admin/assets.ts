@@ -1,12 +1,13 @@
+// The static files that a node serves: the status page, the example page, the client library and the API description.
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { IncomingHttpHeaders } from 'node:http'
 import { gzipSync } from 'node:zlib'
 import { headerList } from '../http/response.js'
 
-/** A response about the node. Its body has one character for each byte. */
+/** A response of an admin route. The body is latin1 text, with one character for each byte. */
 export interface View {
-  /** Default: 200. */
+  /** The HTTP status code. Default: 200. */
   readonly status?: number
   readonly headers: readonly string[]
   readonly body: string
@@ -22,8 +23,8 @@ interface PageParts {
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
 /**
- * Builds headers that allow only the script and the style in the page itself. So names of channels and messages can
- * never run as code. A page may connect to other nodes, and uses them when its own node dies.
+ * Returns a Content Security Policy that allows only the page's own script and style, so that a channel name or message
+ * can never run as code. The page may connect to other nodes, which it needs when its own node dies.
  */
 const policy = ({ style, script }: PageParts): string =>
   [
@@ -71,7 +72,7 @@ const takesGzip = (header = ''): boolean =>
     return name === 'gzip' && !/^q=0(?:\.0*)?$/.test(weight)
   })
 
-/** A text that never changes while the node runs. It has an ETag and is compressed once. */
+/** A static file that is served from memory, with an ETag. It is compressed only once. */
 export class Asset {
   readonly etag: string
   readonly #text: string
@@ -81,19 +82,21 @@ export class Asset {
   constructor(text: string, headers: readonly string[]) {
     this.#text = Buffer.from(text).toString('latin1')
     this.#gzip = gzipSync(text, { level: 9 }).toString('latin1')
-    // The tag is weak, because the compressed text has the same one.
+    // The ETag is weak, because the compressed and the uncompressed response share it.
     this.etag = `W/"${digest(text).slice(0, 22)}"`
     this.#headers = [...headers, 'X-Content-Type-Options', 'nosniff']
   }
 
-  /** Returns the text, or 304 if the client has it already. */
+  /**
+   * Returns the response with the file, or 304 if the request's `If-None-Match` shows that the client already has it.
+   */
   answer(headers: IncomingHttpHeaders): View {
     const tagged = [...this.#headers, 'ETag', this.etag]
     if (isNamed(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
     return this.#encoded(tagged, headers)
   }
 
-  /** Returns the text without a tag, for responses that must not be cached. */
+  /** Returns the response with the file but without an ETag, for responses that must not be cached. */
   plain(headers: IncomingHttpHeaders): View {
     return this.#encoded(this.#headers, headers)
   }
@@ -104,7 +107,7 @@ export class Asset {
   }
 }
 
-/** A page in one file that loads nothing else. */
+/** Builds an HTML page with its script and style inlined, so that it loads no other files. */
 export const documentOf = (parts: PageParts): Asset =>
   new Asset(
     htmlOf(parts),
@@ -146,13 +149,13 @@ const exampleFor = (body: string): Asset =>
     script: read('page/example.js'),
   })
 
-/** A chat at two nodes, with its source to copy. */
+/** The example page: a chat between two people at different nodes, with source code to copy. */
 export const example = once(() => exampleFor(read('page/example.html')))
 
-/** The same page with buttons that stop nodes. */
+/** The example page of `carillon cluster`, which also has buttons that stop nodes. */
 export const trialExample = once(() => exampleFor(read('page/example.html').replace('<main>', '<main class="trial">')))
 
-/** Pages of every origin may load it. */
+/** The response headers of the client library. They allow pages of every origin to load it. */
 const scriptHeaders = headerList({
   'Content-Type': 'text/javascript; charset=utf-8',
   'Cache-Control': 'no-cache',
@@ -161,7 +164,7 @@ const scriptHeaders = headerList({
   'Cross-Origin-Resource-Policy': 'cross-origin',
 })
 
-/** The client library for pages. */
+/** The client library, bundled for browsers. */
 export const client = once(() => new Asset(read('client/carillon.js'), scriptHeaders))
 
 const yamlHeaders = ['Content-Type', 'application/yaml', 'Cache-Control', 'no-cache', 'Vary', 'Accept-Encoding']

@@ -1,10 +1,16 @@
+// Combines the states of the processes of a node with workers into the state of one node.
 import type { HistogramData } from '../core/protocol.js'
 import type { Numbers, Snapshot, Traffic } from './metrics.js'
 
-/** Counters of the log. The member counts each message once, and each worker counts it again. */
+/**
+ * The counters that describe the log. They are not summed over processes, because every process counts the same
+ * messages.
+ */
 const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'duplicates', 'evicted', 'views'])
 
-/** Gauges of clients. The others describe the log, of which each process has a copy. */
+/**
+ * The gauges that are summed over processes. The other gauges describe the log, of which each process has its own copy.
+ */
 const clientGauges: ReadonlySet<string> = new Set([
   'subscriptions',
   'memory_bytes',
@@ -16,7 +22,7 @@ const clientGauges: ReadonlySet<string> = new Set([
 
 const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
 
-/** Adds the wanted numbers of `more` to `numbers`. */
+/** Returns `numbers` with each value of `more` added to it, for those names that `isWanted` accepts. */
 const plus = (numbers: Numbers, more: Numbers, isWanted: (name: string) => boolean): Numbers => {
   const sums: { [name: string]: number } = { ...numbers }
   for (const [name, value] of Object.entries(more)) if (isWanted(name)) sums[name] = (sums[name] ?? 0) + value
@@ -45,7 +51,7 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   delivered: plus(a.delivered, b.delivered, all),
 })
 
-/** Adds what a worker did for clients to the state of its node. */
+/** Adds a worker's client traffic and subscribers to the state of its node. */
 export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
   const { status, traffic, version } = node
   const { counters, gauges, times } = worker.status
@@ -62,7 +68,10 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
   }
 }
 
-/** Returns what counts of a worker that has ended. Counters must not fall, or rates would be wrong. */
+/**
+ * Returns what remains of an exited worker's state: its counters, without its gauges. If counters fell, rates would be
+ * wrong.
+ */
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },

@@ -1,3 +1,6 @@
+// The Prometheus metrics of a node. The hot path only increments plain counters; this file converts a snapshot of them
+// to the text format when `/metrics` is requested. The reference page is generated from the table `families`. No label
+// takes a value that a client can choose, so the number of series is bounded.
 import { createRequire } from 'node:module'
 import type { Histogram, Registry } from 'prom-client'
 import type { HistogramData, Status } from '../core/protocol.js'
@@ -9,15 +12,15 @@ export interface Numbers {
 /** Counters of the client port. */
 export interface Traffic {
   readonly requests: number
-  /** Counts by error code and by reason. */
+  /** The number of refused requests by error code, and of connections that the node closed by reason. */
   readonly refusals: ReadonlyMap<string, number>
   readonly cuts: ReadonlyMap<string, number>
-  /** Refusals by the limit that was reached. */
+  /** The number of refused requests by the limit that they reached. */
   readonly limits: ReadonlyMap<string, number>
   readonly connections: number
-  /** Connections that hold a stream, or poll. */
+  /** The number of connections that hold a stream or a long poll. */
   readonly subscribers: number
-  /** Open streams and their deliveries, by transport. */
+  /** The number of open streams, and of messages delivered on them, by transport. */
   readonly streams: Numbers
   readonly delivered: Numbers
 }
@@ -45,7 +48,7 @@ interface Times {
   readonly type: 'histogram'
   readonly name: string
   readonly help: string
-  /** In milliseconds. The metric has seconds. */
+  /** Returns the histogram in milliseconds. It is converted to seconds for Prometheus. */
   spread(snapshot: Snapshot): HistogramData
 }
 
@@ -105,7 +108,8 @@ const lag = ({ status }: Snapshot): readonly Sample[] =>
 
 const hasQuorum = ({ status }: Snapshot): readonly Sample[] => {
   const known = status.members.filter(({ state }) => state !== 'left')
-  // A node without the members that `--min-members` demands keeps its last view, whose members may be unreachable.
+  // Count only reachable members: a node that lacks `--min-members` keeps its last view, which may list members that
+  // are gone.
   const present = known.filter(({ inView, state }) => inView && state !== 'down' && state !== 'suspect')
   return one(Number(!!status.observer || present.length * 2 > known.length))
 }
@@ -129,7 +133,7 @@ const build = ({ version }: Snapshot): readonly Sample[] => [
   { labels: { version, node_version: process.version }, value: 1 },
 ]
 
-/** All metrics except those of the process. No label has a value that clients could choose. */
+/** The node's metrics, apart from the standard process metrics. No label takes a value that a client can choose. */
 // biome-ignore format: a table with two lines per metric
 export const families: readonly Family[] = [
   counted('carillon_messages_published_total', 'published', 'Messages accepted by this node.'),
@@ -194,7 +198,7 @@ interface Line {
   readonly value: number
 }
 
-/** Returns the buckets of a histogram for Prometheus. Each one counts all values below its bound, in seconds. */
+/** Converts a histogram to Prometheus's form, in which each bucket counts all values up to its bound, in seconds. */
 const linesOf = (name: string, { bounds, counts, sum }: HistogramData): readonly Line[] => {
   let total = 0
   const buckets = counts.map((count, i): Line => {
@@ -212,10 +216,12 @@ const linesOf = (name: string, { bounds, counts, sum }: HistogramData): readonly
 
 const processMaxAgeMs = 5000
 
-/** Loads the library with the first request, so that a node starts sooner. */
+/** Loads prom-client on the first request to `/metrics`, so that a node starts sooner. */
 const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
 
-/** Returns the metrics of the node at one moment. The counters of the library are too slow for each message. */
+/**
+ * Builds a prom-client registry from a snapshot. The library's own counters are too slow to increment for each message.
+ */
 const registryOf = (snapshot: Snapshot): Registry => {
   const { Registry, Gauge, Counter } = library()
   const registry = new Registry()
@@ -235,12 +241,15 @@ const registryOf = (snapshot: Snapshot): Registry => {
 
 /** `/metrics`: formats the counters of the node for each request. */
 export class Metrics {
-  /** Processor time, memory and event loop. Created when needed, because these metrics need timers. */
+  /**
+   * The standard process metrics: CPU time, memory and event-loop delay. They are created on first use, because they
+   * run timers.
+   */
   #process: Registry | undefined
-  /** The last result of `ofProcess`, and when it was made. */
+  /** The cached result of `ofProcess`, and the time at which it was computed. */
   #processJson = Promise.resolve('[]')
   #processMs = Number.NEGATIVE_INFINITY
-  /** Set if the node has several processes. Resolves with the result of `ofProcess` of each. */
+  /** Collects the process metrics of all processes of the node. It is set only if the node has workers. */
   ofAllProcesses: (() => Promise<readonly string[]>) | undefined
 
   constructor(private readonly snapshot: () => Snapshot) {}
@@ -249,7 +258,7 @@ export class Metrics {
     return library().prometheusContentType
   }
 
-  /** Throws BusError while the node is starting. */
+  /** Returns all metrics in Prometheus's text format. Throws BusError while the node is starting. */
   async text(): Promise<string> {
     const registry = registryOf(this.snapshot())
     const processes = await this.ofAllProcesses?.()
@@ -260,8 +269,8 @@ export class Metrics {
   }
 
   /**
-   * Returns the metrics of this process as JSON. `process` is their label, since a node may have several processes.
-   * They are up to five seconds old, because counting open files takes long.
+   * Returns this process's metrics as JSON, labelled with `process`. The result is cached for five seconds, because
+   * counting open files is slow.
    */
   ofProcess(process: string): Promise<string> {
     const nowMs = performance.now()

@@ -1,3 +1,6 @@
+// The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, `/channels` and the pages. `ClientPort`
+// mounts them on the client port and on the admin port. Only admins see the full state; other clients learn at most the
+// URLs of the nodes, and behind a proxy not even those.
 import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/protocol.js'
@@ -13,7 +16,10 @@ import { version } from '../runtime/version.js'
 import { client, example, openapi, page, trialExample, type View } from './assets.js'
 import { Metrics, type Snapshot } from './metrics.js'
 
-/** The information that client libraries need. */
+/**
+ * Returns the part of the status that client libraries need for failover and balancing: the URLs and loads of the
+ * nodes.
+ */
 const directory = ({ ready, members, observers = [] }: Status): object => ({
   ready,
   observers: observers.map(({ url, ready, subscribers, weight }) => ({ url, ready, subscribers, weight })),
@@ -23,15 +29,15 @@ const directory = ({ ready, members, observers = [] }: Status): object => ({
 })
 
 /**
- * Tells nodes of different clusters apart without naming an address, so that `carillon doctor` notices them behind a
- * proxy. Every cursor reveals such ids, too.
+ * Returns ids that tell clusters apart without revealing an address, so that `carillon doctor` notices separate
+ * clusters behind one proxy. The ids are not secret, because every cursor contains them.
  */
 const identify = ({ members, log }: Status): object => {
   const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
   return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' }
 }
 
-/** What nodes tell only each other. */
+/** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */
 const withoutPeerFields = (name: string, value: unknown): unknown =>
   name === 'settings' || name === 'removed' ? undefined : value
 
@@ -59,15 +65,18 @@ const forAdminsOnly =
 const isLocal = (request: HttpRequest): boolean =>
   isLoopback(request.connection.address) && !isForwarded(request.headers)
 
-/** The reason why a node is not ready may name inner addresses, and `/readyz` takes no token. */
+/**
+ * True if `/readyz` may tell this client why the node is not ready. The reason can name internal addresses, and the
+ * route takes no token.
+ */
 const knowsReason = (request: HttpRequest): boolean =>
   request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
 
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
 
 /**
- * True if the client may learn the addresses of the nodes. Behind a proxy they are private, and useless to it. With
- * access control, it must show by `?server=URL` that it reaches a node under that node's own address.
+ * True if the client may learn the nodes' addresses. Behind a proxy they are private, and useless to the client. With
+ * access control, the client must prove with `?server=URL` that it already knows one node's own address.
  */
 const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Status): boolean => {
   if (isForwarded(request.headers)) return false
@@ -77,8 +86,8 @@ const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Statu
 }
 
 /**
- * Returns the status page with the error status. Browsers cannot send a token with a typed URL, so the page asks for
- * the token. It contains nothing about the node.
+ * Turns a refusal into the status page with the error's status code. A browser cannot send a token with a typed URL, so
+ * the page asks the user for one. The page itself reveals nothing about the node.
  */
 const loginPage = (error: unknown, request: HttpRequest): View => {
   const refusal = errorResponseFor(error)
@@ -111,21 +120,32 @@ type IsAdmin = (request: HttpRequest) => boolean | Promise<boolean>
 
 /** The routes about the node itself. `/livez` and `/readyz` work while the node is starting. */
 export class Admin {
-  /** True from the notice of a stop on, which comes before the node refuses requests. */
+  /**
+   * True once a stop has been announced. `/readyz` fails from then on, although the node still serves requests for a
+   * moment.
+   */
   isStopping = false
-  /** True if a health check may be watching `/readyz`. */
+  /**
+   * True if `/readyz` has been requested, which suggests that a load balancer watches it and must be given time at a
+   * stop.
+   */
   isChecked = false
-  /** Why other processes keep this node from being ready: the member, or all workers. */
+  /**
+   * With workers, why the node is not ready although this process is: the main process is not ready, or no worker is.
+   */
   othersUnready: Refusal | undefined
-  /** True in a worker whose member has been silent for so long that the node needs a restart. */
+  /** True in a worker whose main process has been silent for so long that the node needs a restart. */
   isMemberHung = false
   /** Stops a node by its name. Only `carillon cluster` sets this. */
   stopNode: ((name: string) => void) | undefined
-  /** Makes all nodes forget this one. */
+  /** Makes all nodes forget the crashed node with this id. */
   removeNode: (id: NodeId) => void = () => {}
   readonly metrics: Metrics
 
-  /** `context` is that of the client port. `snapshot` returns the state of the node, which may consist of several processes. */
+  /**
+   * Creates the routes. `context` belongs to the client port, and `snapshot` returns the state of the whole node,
+   * including its workers.
+   */
   constructor(
     private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts' | 'authenticator'>,
     private readonly snapshot: () => Snapshot,
@@ -201,7 +221,7 @@ export class Admin {
     return false
   }
 
-  /** Why this process is not ready. Throws BusError while it is starting. */
+  /** Why this process is not ready, or undefined if it is ready. Throws BusError while the node is starting. */
   get unready(): Refusal | undefined {
     const { bus } = this.context
     if (this.isStopping || bus.draining) return { code: 'draining', reason: 'the node is stopping' }
@@ -228,16 +248,19 @@ export class Admin {
       return asJson({ ...directory(shown), ...identify(status) })
     }
     const { connectionsMax, streamsMax } = this.context.options
-    // Limits count in each worker.
+    // Each worker enforces the limits separately, so the node's limits are multiplied by the number of workers.
     const processes = status.workers?.length || 1
     const limits = { connections: connectionsMax * processes, streams: streamsMax * processes }
-    // The same answer as `/readyz` gives.
+    // Report the same readiness here as `/readyz` does.
     const unready = (this.othersUnready ?? this.unready)?.reason
     const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
     return asJson({ ...status, ...readiness, ...identify(status), version, limits }, withoutPeerFields)
   }
 
-  /** `DELETE /cluster/members?name=…`. A page never may: without `--auth`, its requests come from this machine, too. */
+  /**
+   * Handles `DELETE /cluster/members?name=…`. Requests from web pages are refused, because without `--auth` any page in
+   * a local browser would count as an admin.
+   */
   #remove({ query, headers }: HttpRequest): View {
     if (headers.origin !== undefined) throw new BusError('forbidden', 'web pages may not remove nodes')
     const name = new URLSearchParams(query).get('name') ?? ''
@@ -260,7 +283,10 @@ export class Admin {
     return { headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'], body: bodyOf(text) }
   }
 
-  /** Lets only pages of this node stop nodes, opened on this machine. Pages of other sites cannot forge these headers. */
+  /**
+   * Stops a node of a trial cluster. Only this node's own pages, opened on this machine, may do so; other sites cannot
+   * forge the headers checked here.
+   */
   #stop(request: HttpRequest): View {
     const { headers, query } = request
     if (!this.stopNode) throw new BusError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')

@@ -1,3 +1,5 @@
+// API keys: long-lived secrets with which trusted backends publish and subscribe. One line of the key file holds a key
+// and, optionally, settings that limit it.
 import { hash, timingSafeEqual } from 'node:crypto'
 import { BusError } from '../core/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
@@ -7,13 +9,13 @@ import type { Secrets } from './secrets.js'
 
 const digestOf = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
 
-/** The key of a trusted backend, and what it permits. */
+/** The API key of a trusted backend, with the permissions that its line in the key file grants. */
 export class ApiKey extends Permissions {
   readonly isServer = true
   readonly digest: Buffer
 
   constructor(
-    /** The line of the file, to find the same key after a reload. */
+    /** The key's line in the key file. After a reload, an unchanged line keeps the same `ApiKey` object. */
     readonly line: string,
     key: string,
     claims: Claims,
@@ -25,7 +27,10 @@ export class ApiKey extends Permissions {
 
 const lists = ['databases', 'publish', 'subscribe'] as const
 
-/** A setting inside a value would not count, and a key without settings may do everything. */
+/**
+ * Matches a setting that a missing space has joined to the previous value. It must be refused, because the setting
+ * would be ignored, and a key without settings may do everything.
+ */
 const hiddenSetting = /[,;#=](?:databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
 
 const refuse = (rule: string): never => {
@@ -51,8 +56,8 @@ const claimsOf = (settings: readonly string[]): Claims => {
 }
 
 /**
- * Reads a line such as `KEY name=shop databases=shop publish=orders:*,news`. A key alone may do everything. Throws
- * BusError `bad_option` with the end of a sentence that begins with the line.
+ * Parses a line such as `KEY name=shop databases=shop publish=orders:*,news`. A key without settings may do everything.
+ * Throws BusError `bad_option`, whose message the caller prefixes with the file name and line number.
  */
 export const readApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)
@@ -64,7 +69,7 @@ export const readApiKey = (line: string): ApiKey => {
   return new ApiKey(line, key, { ...(namesRight ? {} : everything), ...claims, ...sub })
 }
 
-/** Accepts trusted backends by their API key. Other requests go to the next authenticator. */
+/** Admits trusted backends by their API key, and passes all other requests to the next authenticator. */
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #changed = (): void => {}
@@ -77,7 +82,7 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    // A WebSocket asks again for each publish.
+    // A WebSocket is admitted again for each publish. If it did not connect with an API key, skip the key comparison.
     if (caller.known && !(caller.known instanceof ApiKey)) return this.next.admit(caller)
     const token = bearerOf(caller.headers)
     const key = token === undefined ? undefined : this.#keyOf(token)
@@ -100,7 +105,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.next.watch?.(changed)
   }
 
-  /** Backends need no ticket. */
+  /** Issues tickets for user tokens only. A backend can send its API key in a header, and so needs no ticket. */
   ticketFor(identity: Identity): Promise<Ticket> {
     const asked = identity instanceof ApiKey ? undefined : this.next.ticketFor?.(identity)
     return (
@@ -108,7 +113,9 @@ export class ApiKeyAuthenticator implements Authenticator {
     )
   }
 
-  /** Keeps the keys whose line is unchanged, because clients are connected with them. */
+  /**
+   * Applies a reloaded key file. Keys with an unchanged line keep their object, so that their clients stay connected.
+   */
   renew(secrets: Secrets): void {
     const before = this.#keys
     this.#keys = secrets.tokens.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
@@ -128,7 +135,10 @@ export class ApiKeyAuthenticator implements Authenticator {
     return this.next.counters()
   }
 
-  /** Compares digests of all keys in constant time, so that the duration reveals nothing. */
+  /**
+   * Finds the API key that equals `token`. All digests are compared in constant time, so that the duration reveals
+   * nothing about a key.
+   */
   #keyOf(token: string): ApiKey | undefined {
     const given = digestOf(token)
     const [key] = this.#keys.filter(({ digest }) => timingSafeEqual(digest, given))

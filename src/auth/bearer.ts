@@ -1,10 +1,15 @@
+// Finds the credentials in a request (bearer token, ticket or cookie), and creates the errors of RFC 6750 that refuse
+// them.
 import type { IncomingHttpHeaders } from 'node:http'
 import type { AuthRequest, Identity } from '../http/access/authenticator.js'
 import { isSameOrigin } from '../http/access/cors.js'
 import { ErrorWithHeaders } from '../http/errors.js'
 import { bareAddress } from '../runtime/address.js'
 
-/** Browsers cannot set headers of a WebSocket. They offer the token as a subprotocol instead, in base64url. */
+/**
+ * Returns the token that a browser offers as a WebSocket subprotocol, in base64url. Browsers cannot set other headers
+ * on a WebSocket.
+ */
 const offeredToken = (protocols: string | undefined): string | undefined => {
   const encoded = protocols && /(?:^|[, ])carillon\.token\.([\w-]+)/.exec(protocols)?.[1]
   return encoded ? Buffer.from(encoded, 'base64url').toString('latin1') : undefined
@@ -16,12 +21,14 @@ export const bearerOf = ({
   'sec-websocket-protocol': protocols,
 }: IncomingHttpHeaders): string | undefined => /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? offeredToken(protocols)
 
-/** Each cookie may cost the check of a signature, and a head has room for a thousand. */
+/**
+ * At most this many cookies are tried as tokens. Each costs a signature check, and a request has room for a thousand.
+ */
 const cookiesMax = 8
 
 /**
- * Returns the values of the first cookies with this name, without quotes.
- * Browsers send several if they were set for different paths or domains. An outdated one may come first.
+ * Returns the unquoted values of the cookies with this name. A browser sends several if they were set for different
+ * paths or domains, and an outdated one may come first.
  */
 export const cookiesOf = ({ cookie = '' }: IncomingHttpHeaders, name: string): readonly string[] => {
   if (name === '') return []
@@ -38,10 +45,13 @@ export const ticketOf = (query = ''): string | undefined => /(?:^|&)ticket=([\w.
 const isSecure = ({ 'x-forwarded-proto': protocol, forwarded }: IncomingHttpHeaders, isTls: boolean): boolean =>
   isTls || /^\s*(?:https|wss)\b/i.test(String(protocol)) || /\bproto="?(?:https|wss)\b/i.test(String(forwarded))
 
-/** True for programs, and for pages of this site. Browsers send cookies with requests of other sites, too. */
+/**
+ * True if the request comes from a page of this site or from a program that is not a browser. This check prevents
+ * cross-site request forgery: browsers also send our cookies with requests that other sites make.
+ */
 const isFromOwnPage = ({ headers, address, clientAddress }: AuthRequest, isTls: boolean): boolean => {
   const { origin, 'sec-fetch-site': site } = headers
-  // Pages cannot set this header. It also holds where a proxy changes the Host header.
+  // Scripts cannot forge `Sec-Fetch-Site`, and the header stays right even if a proxy rewrites `Host`.
   if (site === 'same-origin') return true
   if (origin === undefined) return site === undefined || site === 'none'
   const isBehindProxy = clientAddress !== bareAddress(address)
@@ -49,7 +59,7 @@ const isFromOwnPage = ({ headers, address, clientAddress }: AuthRequest, isTls: 
   return origin.toLowerCase().startsWith(scheme) && isSameOrigin(origin, headers, isBehindProxy)
 }
 
-/** Returns the headers without a cookie that a page of another site made the browser send. */
+/** Returns the request's headers, but without `Cookie` if a page of another site made the request. */
 export const withOwnCookies = (caller: AuthRequest, isTls: boolean): IncomingHttpHeaders => {
   const { headers } = caller
   if (headers.cookie === undefined || isFromOwnPage(caller, isTls)) return headers
@@ -71,7 +81,10 @@ const challenge = (error: string, message: string): string =>
 const withChallenge = (code: 'unauthorized' | 'forbidden', message: string, challenge: string): ErrorWithHeaders =>
   new ErrorWithHeaders(code, message, ['WWW-Authenticate', challenge])
 
-/** RFC 6750: a request without a token gets no further details. */
+/**
+ * Returns the 401 error for a request without credentials. RFC 6750, section 3.1, asks for a challenge without an error
+ * code.
+ */
 export const tokenNeeded = (message = 'a token is needed: Authorization: Bearer …'): ErrorWithHeaders =>
   withChallenge('unauthorized', message, scheme)
 
@@ -79,11 +92,11 @@ export const invalidToken = (message: string): ErrorWithHeaders =>
   withChallenge('unauthorized', message, challenge('invalid_token', message))
 
 /**
- * The token is valid but does not permit this request. The error is the same whether the requested thing exists or
- * not.
+ * Returns the 403 error for a valid token that does not permit the request. The error does not reveal whether the
+ * channel or database exists.
  */
 export const insufficient = (message: string): ErrorWithHeaders =>
   withChallenge('forbidden', message, challenge('insufficient_scope', message))
 
-/** Notes for the log which client an error refuses. Returns the error. */
+/** Attaches the refused client's identity to the error, so that the log can name the client, and returns the error. */
 export const refusing = (identity: Identity, error: ErrorWithHeaders): Error => Object.assign(error, { identity })

@@ -1,3 +1,4 @@
+// Signs and verifies JSON Web Tokens (RFC 7519) with the fast-jwt library, and translates its errors for clients.
 import { KeyObject } from 'node:crypto'
 import { createRequire } from 'node:module'
 import type * as FastJwt from 'fast-jwt'
@@ -5,23 +6,26 @@ import { invalidToken } from './bearer.js'
 import type { Claims } from './permissions.js'
 import type { Key, TokenHeader } from './secrets.js'
 
-/** Loads the library with the first token, because that takes a fifth of the start of a node. */
+/** Loads fast-jwt on first use, because loading it would add a fifth to the start-up time of every node. */
 const library = (): typeof FastJwt => createRequire(import.meta.url)('fast-jwt')
 
-/** The type of a key decides the algorithm, so a token cannot choose it. */
+/**
+ * Returns the signature algorithm for a key. It follows from the key's type, so that a token cannot choose a weaker
+ * algorithm.
+ */
 export const algorithmOf = (key: Key): FastJwt.Algorithm => {
   if (!(key instanceof KeyObject) || key.type === 'secret') return 'HS256'
   return key.asymmetricKeyType === 'ec' ? 'ES256' : 'RS256'
 }
 
-/** The library takes bytes or PEM. */
+/** Converts a key to a form that fast-jwt accepts: raw bytes for a secret, PEM otherwise. */
 const exported = (key: Key): string | Buffer => {
   if (!(key instanceof KeyObject)) return Buffer.from(key)
   if (key.type === 'secret') return key.export()
   return key.export({ type: key.type === 'public' ? 'spki' : 'pkcs8', format: 'pem' })
 }
 
-/** Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not a whole number of seconds. */
+/** Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not an integer number of seconds. */
 export const sign = (claims: Claims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
   const algorithm = algorithmOf(key)
   const options = { key: exported(key), algorithm, header: { alg: algorithm, ...header } }
@@ -30,7 +34,9 @@ export const sign = (claims: Claims, key: Key, header: { readonly typ?: string; 
 
 const malformed = 'the token is malformed'
 
-/** Reads the header of a token, which is not verified yet. Throws BusError. */
+/**
+ * Parses the header of a token without verifying the token. Throws BusError `unauthorized` if the header is malformed.
+ */
 export const headerOf = (token: string): TokenHeader => {
   try {
     const { alg, kid } = JSON.parse(Buffer.from(token.slice(0, token.indexOf('.')), 'base64url').toString())
@@ -44,7 +50,7 @@ export const wrongAlgorithm = 'the token is signed with an algorithm that is not
 const wrongSignature = 'the signature of the token is wrong'
 const wrongClaim = (name: string): string => `the claim ${name} is missing or wrong`
 
-/** By the error codes of the library. */
+/** The message that a client gets for each error code of fast-jwt. */
 const messages: { readonly [code: string]: string } = {
   FAST_JWT_EXPIRED: 'the token has expired',
   FAST_JWT_INACTIVE: wrongClaim('nbf'),
@@ -59,23 +65,23 @@ const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
   return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
 }
 
-/** What a token must have beside its signature and `exp`. An empty text is not checked. */
+/** What a token must satisfy apart from its signature and its expiry. An empty or missing string turns a check off. */
 export interface Checks {
   readonly issuer?: string
   readonly audience?: string
   readonly typ?: string
-  /** The accepted difference between clocks. */
+  /** How far the clocks of the token's issuer and this node may differ, in seconds. */
   readonly leewaySeconds: number
 }
 
-/** Verifies tokens synchronously. It prepares each key once. */
+/** Verifies tokens synchronously, with one cached fast-jwt verifier for each key. */
 export class Verifier {
   readonly #options: Partial<FastJwt.VerifierOptions>
   readonly #byKey = new WeakMap<Key, (token: string) => Claims>()
 
   constructor({ issuer, audience, typ, leewaySeconds }: Checks) {
     this.#options = {
-      // The library checks the value of a claim only if the token has it.
+      // fast-jwt checks `iss` and `aud` only if the token has them, so they must also be listed as required.
       requiredClaims: ['exp', ...(issuer ? ['iss'] : []), ...(audience ? ['aud'] : [])],
       clockTolerance: leewaySeconds * 1000,
       ...(issuer && { allowedIss: issuer }),
@@ -84,7 +90,10 @@ export class Verifier {
     }
   }
 
-  /** Tries each key, because there are several while one replaces another. Throws BusError. */
+  /**
+   * Returns the token's claims and the key that signed it. Several keys are tried during a key rotation. Throws
+   * BusError `unauthorized`.
+   */
   verify(token: string, keys: readonly Key[]): { readonly claims: Claims; readonly key: Key } {
     let why = 'the token is signed with a key that is not known here'
     for (const key of keys) {
@@ -108,7 +117,10 @@ export class Verifier {
   }
 }
 
-/** Returns a time claim in calendar seconds. Throws BusError if it is not a number. */
+/**
+ * Returns a time claim such as `exp`, in seconds since 1970. Throws BusError `unauthorized` if the claim is not a
+ * number.
+ */
 export const timeOf = (claims: Claims, name: string): number | undefined => {
   const value = claims[name]
   if (value === undefined || typeof value === 'number') return value

@@ -1,3 +1,6 @@
+// The sources of the keys that verify user tokens: shared secrets, a file with public keys, or a URL that serves a JSON
+// Web Key Set (RFC 7517). `TokenAuthenticator` asks a source for the keys that match a token's header. Only HS256,
+// RS256 and ES256 are accepted, and the type of a key decides which of them applies.
 import { createHash, createPublicKey, type JsonWebKey, KeyObject } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
@@ -15,7 +18,10 @@ export const secretKeys = (secrets: readonly string[]): KeySource => {
 
 const fingerprints = new WeakMap<Key, string>()
 
-/** Names a key without revealing it. Equal keys have equal names, also after a reload and on other nodes. */
+/**
+ * Returns a hash that identifies a key without revealing it. Equal keys have equal fingerprints, also after a reload
+ * and on other nodes.
+ */
 export const fingerprintOf = (key: Key): string => {
   const known = fingerprints.get(key)
   if (known !== undefined) return known
@@ -47,7 +53,10 @@ const pemKeys = (text: string, file: string): KeySource => {
   }
 }
 
-/** Returns undefined for a key that is private, broken, or meant for something else (RFC 7517, section 4). */
+/**
+ * Imports a JSON Web Key for verifying signatures. Returns undefined if the key is private, broken, or meant for
+ * another use (RFC 7517, section 4).
+ */
 const signatureKeyOf = (jwk: JsonWebKey): KeyObject | undefined => {
   const { use = 'sig', key_ops: operations = ['verify'], d: privatePart } = jwk
   if (use !== 'sig' || !Array.isArray(operations) || !operations.includes('verify') || privatePart) return undefined
@@ -59,7 +68,7 @@ const signatureKeyOf = (jwk: JsonWebKey): KeyObject | undefined => {
   }
 }
 
-/** The members of a JSON Web Key Set. */
+/** The keys of a JSON Web Key Set with their ids. `key` is undefined for an entry that cannot verify signatures. */
 type KeySet = readonly { readonly kid: unknown; readonly key: KeyObject | undefined }[]
 
 const keySetIn = (text: string): KeySet | undefined => {
@@ -70,7 +79,7 @@ const keySetIn = (text: string): KeySet | undefined => {
   }
 }
 
-/** Without a `kid`, several keys may match. */
+/** Returns the keys that match the token's algorithm and key id. If the token has no `kid`, several keys may match. */
 const matchingKeys = (set: KeySet, header: TokenHeader): readonly Key[] =>
   set.flatMap(({ kid, key }) => (key && algorithmOf(key) === header.alg && (header.kid ?? kid) === kid ? key : []))
 
@@ -79,7 +88,7 @@ export const fileKeys = (text: string, file: string): KeySource => {
   if (!text.trimStart().startsWith('{')) return pemKeys(text, file)
   const set = keySetIn(text)
   if (!set) throw badFile(file, 'holds no JSON Web Key Set')
-  // Without a key, every token would be refused.
+  // Refuse an empty set at start-up, because the node would otherwise refuse every token.
   if (set.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
   return { algorithms: asymmetric, keysFor: (header) => matchingKeys(set, header) }
 }
@@ -87,42 +96,50 @@ export const fileKeys = (text: string, file: string): KeySource => {
 export interface RemoteOptions {
   readonly url: string
   readonly timeoutMs: number
-  /** How often the key set is fetched, once it is in use. */
+  /** How often the key set is fetched again, in milliseconds, after it has first been needed. */
   readonly cacheMs: number
-  /** Minimum time between two requests, however many tokens name unknown keys. */
+  /** The minimum time between two requests to the URL, however many tokens name unknown keys. */
   readonly pauseMs: number
 }
 
-/** No key set has been fetched so far. Errors of tokens have other types. */
+/**
+ * Thrown when the key URL fails and no key set has been fetched yet. It means that the node is at fault, not the token.
+ */
 export class KeysUnavailable extends Error {}
 
-/** The answer of a key URL. It passes from reload to reload, and between the processes of a node. */
+/** A key set as fetched from its URL. It survives reloads, and the main process shares it with its workers. */
 export interface FetchedKeys {
   readonly url: string
   readonly text: string
-  /** When it was requested, in calendar milliseconds. */
+  /** When the key set was requested, as wall-clock time in milliseconds. */
   readonly atMs: number
 }
 
 const refreshMsMin = 1000
-/** The pause is this short while there are no keys at all, because nobody can log in until there are. */
+/**
+ * The minimum time between two requests while no key set has been fetched. It is short, because nobody can log in until
+ * then.
+ */
 const firstPauseMs = 1000
 
 /**
- * Fetches keys from a URL, again after `cacheMs`, and when a token names an unknown key. Tokens of known keys never
- * wait for the URL, and stay valid while it fails.
+ * Fetches a JSON Web Key Set from a URL: every `cacheMs`, and whenever a token names an unknown key. A token with a
+ * known key never waits for the URL, and stays valid while the URL fails.
  */
 export class RemoteKeys implements KeySource {
   readonly algorithms = asymmetric
   known: FetchedKeys | undefined
-  /** Called when `known` has changed. */
+  /** Called after a key set has been fetched or adopted, so that the node can share it with its other processes. */
   onKnown = (): void => {}
   #set: KeySet | undefined
-  /** Ids of keys that were in a set, or were looked for. If such a key is missing, its tokens are wrong. */
+  /**
+   * The key ids that have been in a key set, or that a fetch has already looked for. A token with such an id is refused
+   * as invalid if its key is missing, instead of being told to retry.
+   */
   readonly #checkedIds = new LRUCache<string, true>({ max: 256 })
   #fetching: Promise<void> | undefined
   #pausedUntilMs = 0
-  /** Why the last request failed. It stands for all tokens that come during the pause. */
+  /** The error of the last failed request. Tokens that arrive before the next request is allowed get the same error. */
   #failure: KeysUnavailable | undefined
   #changed = (): void => {}
   #failed = (_why: string): void => {}
@@ -145,7 +162,7 @@ export class RemoteKeys implements KeySource {
     throw new BusError('auth_unavailable', 'the key of the token is not known yet, and the node cannot look for it now')
   }
 
-  /** Requests the key set, or joins the request under way. Rejects with KeysUnavailable. */
+  /** Requests the key set, or waits for the request that is already in progress. Rejects with KeysUnavailable. */
   fetch(): Promise<void> {
     this.#fetching ??= this.#request().finally(() => {
       this.#fetching = undefined
@@ -155,12 +172,12 @@ export class RemoteKeys implements KeySource {
     return this.#fetching
   }
 
-  /** Takes a key set that was fetched elsewhere, if it is newer. */
+  /** Uses a key set that another process or an earlier configuration has fetched, if that set is newer than ours. */
   adopt(fetched: FetchedKeys | undefined): void {
     if (fetched?.url === this.options.url && fetched.atMs > (this.known?.atMs ?? 0)) this.#take(fetched)
   }
 
-  /** Keeps the key set fresh from now on, once there is one. */
+  /** Starts the periodic refresh. Calls `changed` when the key set changes, and `failed` when a refresh fails. */
   watch(changed: () => void, failed: (why: string) => void): void {
     this.#failed = failed
     this.#changed = changed
@@ -176,7 +193,7 @@ export class RemoteKeys implements KeySource {
     this.#changed = () => {}
   }
 
-  /** Resolves with false if the URL fails. Rejects if there are no keys then. */
+  /** Fetches the key set. If the URL fails, resolves with false while older keys are known, and rejects otherwise. */
   async #refresh(): Promise<boolean> {
     const isFirst = !this.#fetching
     try {
@@ -193,7 +210,7 @@ export class RemoteKeys implements KeySource {
     const { url, timeoutMs } = this.options
     const atMs = Date.now()
     try {
-      // A redirect could lead from HTTPS to HTTP, where others can replace the keys.
+      // Redirects are not followed, because one could lead from HTTPS to HTTP, where an attacker can replace the keys.
       const request = { redirect: 'manual', headers: { accept: 'application/json, application/jwk-set+json' } } as const
       const response = await fetch(url, { ...request, signal: AbortSignal.timeout(timeoutMs) })
       const text = await response.text()

@@ -1,3 +1,4 @@
+// What a user token, an API key or a session permits: the channels to publish and subscribe to, and the databases.
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
@@ -5,10 +6,13 @@ import { fits } from '../json/fields.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { TokenClaims } from './revoked-tokens.js'
 
-/** A shorter list is searched item by item, because a set would take more memory than the rest of a token. */
+/**
+ * A list of up to this many names is searched linearly, because a Set would take more memory than the rest of the
+ * token.
+ */
 const shortListMax = 8
 
-/** A list of patterns. */
+/** The names and wildcard patterns in one claim of a token, such as `subscribe`. */
 export class Patterns {
   readonly #exact: ReadonlySet<string> | undefined
   readonly #globs: readonly Glob[] | undefined
@@ -45,7 +49,9 @@ const patternsOf = (claims: Claims, name: string): Patterns | undefined => {
   throw invalidToken(`the claim ${name} must be a list of patterns`)
 }
 
-/** Returns a claim as text. RFC 7519 asks for a string, but applications also use the number of a user. */
+/**
+ * Returns the claim `sub` or `jti` as a string. RFC 7519 asks for a string, but applications also use numeric user ids.
+ */
 export const idOf = (claims: Claims, name: 'sub' | 'jti'): string | undefined => {
   const value = claims[name] ?? undefined
   if (value === undefined || typeof value === 'string') return value
@@ -53,7 +59,10 @@ export const idOf = (claims: Claims, name: 'sub' | 'jti'): string | undefined =>
   throw invalidToken(`the claim ${name} must be a string or a whole number`)
 }
 
-/** Throws BusError for a user who would share quotas, idempotency keys and a name in the log with an API key. */
+/**
+ * Throws BusError if a user's `sub` has the form reserved for API keys. The user would otherwise share the key's
+ * budget, idempotency keys and name in the log.
+ */
 export const checkUserSubject = (claims: Claims): void => {
   if (/^api-key(:|$)/.test(idOf(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
 }
@@ -75,7 +84,7 @@ export class Permissions implements Identity {
   readonly isSender: boolean
   readonly payer: string | undefined
 
-  /** Throws BusError for invalid claims. */
+  /** Throws BusError `unauthorized` if a claim has the wrong type. */
   constructor(claims: Claims) {
     this.publish = patternsOf(claims, 'publish') ?? nothing
     this.subscribe = patternsOf(claims, 'subscribe') ?? nothing
@@ -91,7 +100,10 @@ export class Permissions implements Identity {
     this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
   }
 
-  /** Throws BusError if the client has this right for no channel of the database. */
+  /**
+   * Throws BusError `forbidden` unless the token is valid for the database and has the requested right for at least one
+   * channel.
+   */
   checkRequest({ right, database }: AuthRequest): void {
     if (!this.#has(right)) {
       const action = right === 'publish' ? 'publish' : 'subscribe'
@@ -104,13 +116,19 @@ export class Permissions implements Identity {
       )
   }
 
-  /** Every token gets a ticket and the addresses of the nodes. */
+  /**
+   * True if the token has the right for at least one channel. Every token may ask for a ticket or the list of nodes;
+   * admin routes check `isAdmin` themselves.
+   */
   #has(right: Right): boolean {
     if (right === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
     return right === 'ticket' || right === 'admin' || !this[right].isEmpty
   }
 
-  /** A right covers every channel of a pattern exactly if it matches the text of the pattern. */
+  /**
+   * Throws BusError unless the client may subscribe to all of these channels. A pattern is tested as if it were a name,
+   * because a claim covers all of a pattern's channels exactly if it matches the pattern's text.
+   */
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
       const name = plainName(channel)
@@ -124,18 +142,21 @@ export class Permissions implements Identity {
   }
 }
 
-/** Names a token and the key that signed it. A ticket carries it, so that the token can be checked again. */
+/**
+ * Identifies a token and the key that signed it. A ticket carries this, so that revoking the token or its key also ends
+ * the ticket.
+ */
 export interface TokenSource extends Omit<TokenClaims, 'sub'> {
   readonly alg: string
   readonly kid?: string | undefined
-  /** The fingerprint of the key. */
+  /** The fingerprint of the key that signed the token. */
   readonly key: string
 }
 
 export interface TokenOptions {
-  /** Expiry of the token, in calendar seconds. */
+  /** When the token expires, in seconds since 1970. */
   readonly expires: number
-  /** The same by the monotonic clock. */
+  /** When the token expires, on the monotonic clock, in milliseconds and including the leeway. */
   readonly untilMs: number
   readonly source: TokenSource
   /** The fingerprint of the secret that signed the ticket, if the client came with one. */
@@ -148,7 +169,10 @@ export class TokenPermissions extends Permissions {
   readonly untilMs: number
   readonly source: TokenSource
   readonly ticketKey: string | undefined
-  /** The generation of secrets, keys and revocations by which the token was last checked. */
+  /**
+   * The authenticator's `generation` when this token was last checked. If the two differ, keys or revocations have
+   * changed since.
+   */
   generation = 0
 
   constructor(claims: Claims, { expires, untilMs, source, ticketKey }: TokenOptions) {

@@ -4,7 +4,7 @@ import { BusError } from '../core/errors.js'
 export interface TokenClaims {
   readonly sub?: string | undefined
   readonly jti?: string | undefined
-  /** Time of issue, in calendar seconds. */
+  /** When the token was issued, in seconds since 1970. */
   readonly iat?: number | undefined
 }
 
@@ -14,7 +14,10 @@ const forms =
 const syntax =
   'Put an ID or SUBJECT in double quotes if it has spaces or signs other than "_.:@|+/=~$%-". Begin a comment with " # "'
 
-/** Other text needs quotes: it is more likely a remark, a list or a pattern, which would match no token. */
+/**
+ * The characters of an id or subject that need no quotes. Unquoted text with other characters is probably a remark, a
+ * list or a pattern, and would silently match no token.
+ */
 const bareValue = /[\p{L}\p{M}\p{N}_.:@|+/=~$%-]+/u.source
 const quotedValue = /"(?:[^"\\]|\\.)+"/.source
 const rulePattern = new RegExp(
@@ -22,7 +25,7 @@ const rulePattern = new RegExp(
   'u',
 )
 
-/** Reads a value in quotes as a JSON string. Returns undefined if it is none. */
+/** Removes the quotes from a value by parsing it as a JSON string. Returns undefined if the quoted value is invalid. */
 const unquoted = (value: string): string | undefined => {
   try {
     return value.startsWith('"') ? JSON.parse(value) : value
@@ -31,17 +34,17 @@ const unquoted = (value: string): string | undefined => {
   }
 }
 
-/** Converts an ISO 8601 time with a time zone to calendar seconds. Returns undefined for other text. */
+/** Converts an ISO 8601 time with a time zone to seconds since 1970. Returns undefined for any other text. */
 const secondsOf = (text: string): number | undefined => {
   if (!/^\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)$/.test(text)) return undefined
   const ms = Date.parse(text)
   return Number.isNaN(ms) ? undefined : ms / 1000
 }
 
-/** Valid tokens that are no longer accepted: by id, by subject, or by time of issue. */
+/** The rules that revoke tokens before they expire: by token id, by subject, or by time of issue. */
 export class RevokedTokens {
   readonly #ids = new Set<string>()
-  /** By subject, the time before which its tokens were issued. */
+  /** For each revoked subject, the time before which the subject's tokens must have been issued to count as revoked. */
   readonly #subjects = new Map<string, number>()
   #before = Number.NEGATIVE_INFINITY
 
@@ -58,7 +61,7 @@ export class RevokedTokens {
     return true
   }
 
-  /** A token that names no time of issue counts as old. */
+  /** True if a rule revokes the token. A token without `iat` is treated as older than any time in a rule. */
   has({ jti, sub, iat = Number.NEGATIVE_INFINITY }: TokenClaims): boolean {
     if (jti !== undefined && this.#ids.has(jti)) return true
     const before = sub === undefined ? undefined : this.#subjects.get(sub)
@@ -67,8 +70,8 @@ export class RevokedTokens {
 }
 
 /**
- * Reads the file of `--revoked-tokens`: one rule per line, and comments that begin with `#`. Refuses an empty file: it
- * may have lost its rules, and revoked tokens would count again.
+ * Parses the file of `--revoked-tokens`: one rule per line, and comments that begin with `#`. An empty file is refused,
+ * because it may have been truncated by accident, which would make revoked tokens valid again.
  */
 export const readRevokedTokens = (text: string, file: string): RevokedTokens => {
   if (text.trim() === '')

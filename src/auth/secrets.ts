@@ -5,32 +5,40 @@ import type { RevokedTokens } from './revoked-tokens.js'
 
 export type Key = KeyObject | Uint8Array
 
-/** What a token says about its key. */
+/** The fields of a token's header that say which key signed the token. */
 export interface TokenHeader {
   readonly alg: string
   readonly kid?: string | undefined
 }
 
-/** The keys that may have signed a token with this header. */
+/** A source of the keys that verify user tokens: shared secrets, a key file or a key URL. */
 export interface KeySource {
-  /** Fixed by the type of the key. A token cannot choose its algorithm. */
+  /**
+   * The accepted signature algorithms. They follow from the types of the keys, so a token cannot choose a weaker one.
+   */
   readonly algorithms: readonly string[]
-  /** Returns a promise only if the keys must be fetched. */
+  /**
+   * Returns the keys that may have signed a token with this header. The result is a promise only if keys must be
+   * fetched first.
+   */
   keysFor(header: TokenHeader): readonly Key[] | Promise<readonly Key[]>
-  /** Calls back when the keys have changed without a reload of the node, or could not be fetched again. */
+  /** Calls `changed` when the keys change without a reload of the node, and `failed` when they cannot be refreshed. */
   watch?(changed: () => void, failed: (why: string) => void): void
   close?(): void
 }
 
 /** Everything secret that a node reads at its start and on SIGHUP. */
 export interface Secrets {
-  /** Secrets of the cluster. The node uses the first one and accepts all. */
+  /**
+   * The shared secrets with which nodes authenticate each other. A node proves itself with the first and accepts any,
+   * which allows rotation.
+   */
   readonly secrets: readonly Uint8Array[]
-  /** Signs tickets if the cluster has no secret. The workers of a node share it. */
+  /** A random secret that signs tickets if the cluster has no shared secret. All workers of a node use the same one. */
   readonly ticketSecret?: Uint8Array
   /** API keys of trusted backends. */
   readonly tokens: readonly string[]
-  /** Keys of the issuer of user tokens. */
+  /** The keys that verify user tokens. */
   readonly jwt?: KeySource | undefined
   readonly revoked?: RevokedTokens | undefined
   readonly tls?: Tls | undefined

@@ -1,3 +1,4 @@
+// Authentication for an embedded node by a function of the host program, which looks up the client's session.
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../core/errors.js'
 import type { Report } from '../core/protocol.js'
@@ -9,9 +10,12 @@ import { type Claims, checkUserSubject, Permissions } from './permissions.js'
 import type { TokenClaims } from './sign-token.js'
 import { clockMs } from './tickets.js'
 
-/** What the program knows of a client when it looks up its session. */
+/** What the `authenticate` function is given to look up a client's session. */
 export interface SessionRequest {
-  /** Without `cookie` if a page of another origin made the request. A WebSocket's token is in `authorization`, too. */
+  /**
+   * The request's headers. `cookie` is removed if a page of another origin made the request. A token that a WebSocket
+   * offers as a subprotocol appears in `authorization`.
+   */
   readonly headers: IncomingHttpHeaders
   /** Address of the client, as reported by the proxies in `trustProxy`. */
   readonly address: string
@@ -25,15 +29,18 @@ export type Authenticate = (
   request: SessionRequest,
 ) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
 
-/** With `authCache: 0`, polls still wait this long. Otherwise their clients would ask without a pause. */
+/** A long poll may wait at least this long even with `authCache: 0`. Otherwise clients would poll in a tight loop. */
 const waitMinMs = 1000
 
 class Session extends Permissions {
   readonly untilMs: number
-  /** The claims without those that a program may renew at each call. If this text changes, the rights have changed. */
+  /**
+   * The claims as JSON, without those that may differ on each call, such as `exp`. If this text changes, the session's
+   * rights have changed.
+   */
   readonly text: string
 
-  /** Throws BusError for invalid claims. */
+  /** Throws BusError if a claim has the wrong type. */
   constructor(
     claims: Claims,
     readonly waitMaxMs: number,
@@ -45,7 +52,10 @@ class Session extends Permissions {
   }
 }
 
-/** Returns the claims as a token would carry them: a copy by way of JSON, in which an ObjectId has become text. */
+/**
+ * Copies the claims through JSON, as a token would carry them. An id object such as MongoDB's ObjectId thus becomes a
+ * string.
+ */
 const copyClaims = (result: unknown): Claims => {
   const claims = JSON.parse(
     JSON.stringify(result, (name, value) => {
@@ -57,7 +67,10 @@ const copyClaims = (result: unknown): Claims => {
   throw new TypeError('authenticate must return an object with claims, or nothing to refuse the client')
 }
 
-/** Asks the program about each request, and about each open stream and poll after `authCache` seconds. */
+/**
+ * Calls the program's `authenticate` function for each request, and again every `authCache` seconds for each open
+ * stream.
+ */
 export class SessionAuthenticator implements Authenticator {
   readonly validMs: number
   readonly #isTls: boolean
@@ -80,7 +93,7 @@ export class SessionAuthenticator implements Authenticator {
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { known, right } = caller
     if (!(known instanceof Session) || right !== 'publish') return this.#lookUp(caller)
-    // Publishes on a WebSocket would lose their order if each waited for the program.
+    // A WebSocket's publishes use the known session. If each waited for `authenticate`, they could overtake each other.
     known.checkRequest(caller)
     return known
   }
@@ -91,17 +104,22 @@ export class SessionAuthenticator implements Authenticator {
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
     const session = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
-    // The client connects again, and then gets the channels that it may still have.
+    // End the connection if the rights have changed. The client reconnects and gets the channels that it may still
+    // read.
     if (caller.known instanceof Session && caller.known.text !== session.text)
       throw invalidToken('the rights of the session have changed')
     session.checkRequest(caller)
     return session
   }
 
-  /** Returns undefined for a client without a valid session. A mistake in the result is logged like an exception. */
+  /**
+   * Calls `authenticate`, and returns undefined if the client has no valid session. Invalid claims are logged like an
+   * exception.
+   */
   async #ask(request: SessionRequest): Promise<Session | undefined> {
     let timer: NodeJS.Timeout | undefined
-    // Without a limit, a stream would outlive its session, and a connection its client.
+    // If `authenticate` never returned, a stream would stay open after its session has ended, so the call has a
+    // timeout.
     const late = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()
     })

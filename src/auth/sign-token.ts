@@ -3,20 +3,23 @@ import { sign } from './jwt.js'
 
 /** What a token permits. In a pattern, `*` matches any characters. Further claims, such as `iss`, are passed on. */
 export interface TokenClaims {
-  /** The user. Quotas, idempotency keys and revocation go by it. */
+  /** The user's id. Rate limits, idempotency keys, presence and revocation all identify the user by it. */
   readonly sub?: string
   /** Patterns of the channels that the user may subscribe to. */
   readonly subscribe?: string | readonly string[]
   readonly publish?: string | readonly string[]
-  /** May subscribe to patterns that one entry of `subscribe` covers. They reveal the names of all their channels. */
+  /**
+   * Allows subscribing to a pattern that one entry of `subscribe` covers. A pattern reveals the names of all matching
+   * channels.
+   */
   readonly patterns?: boolean
-  /** What lists of members show about the user: at most 512 bytes as JSON. */
+  /** What other members of a room see about the user, such as a display name. At most 512 bytes as JSON. */
   readonly info?: object
   /** Subscribers see `sub` as the `sender` of each message that this token publishes. `sub` is then at most 256 bytes. */
   readonly sender?: boolean
   /** Patterns of the databases that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly databases?: string | readonly string[]
-  /** May see the state of the nodes. */
+  /** Allows the admin routes, which show the state of the nodes. */
   readonly admin?: boolean
   readonly [claim: string]: unknown
 }
@@ -28,7 +31,9 @@ export interface SignOptions {
   readonly keyId?: string | undefined
 }
 
-/** Nodes take each line of a secret file as one secret, without the spaces around it. */
+/**
+ * Returns the first line of a secret file, trimmed. That is how a node reads the secret with which tokens are signed.
+ */
 const firstSecretOf = (text: string): Buffer => {
   const [secret = ''] = text.trim().split('\n')
   if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')

@@ -6,19 +6,24 @@ import { TokenPermissions, type TokenSource } from './permissions.js'
 
 const typ = 'carillon-ticket'
 
-/** A ticket that does not name its token matches no key. */
+/**
+ * The source assumed for a ticket that does not say which token it replaces. It matches no key, so the ticket is
+ * refused.
+ */
 const unknownSource: TokenSource = { alg: '', key: '' }
 
-/** Converts a time from now in calendar seconds to the monotonic clock. */
+/** Converts a wall-clock time in seconds since 1970 to milliseconds on the monotonic clock. */
 export const clockMs = (seconds: number): number => performance.now() + seconds * 1000 - Date.now()
 
-/** Derives a key for tickets, because the secret itself is for peers only. */
+/**
+ * Derives the key that signs tickets from the cluster's secret, so that the secret itself is used only between nodes.
+ */
 const keyFrom = (secret: Uint8Array): Uint8Array => new Uint8Array(hkdfSync('sha256', secret, '', typ, 32))
 
-/** Times are in seconds. */
+/** The options for tickets. All times are in seconds. */
 export interface TicketOptions {
   readonly ticketTimeout: number
-  /** The accepted difference between clocks. */
+  /** How far the clocks of the token's issuer and this node may differ. */
   readonly jwtLeeway: number
 }
 
@@ -44,7 +49,7 @@ export class Tickets {
     if (secrets.length > 0) this.#keys = secrets.map(keyFrom)
   }
 
-  /** Issues a ticket with the permissions of the token, except administration. */
+  /** Issues a ticket with the same permissions as the token, except for admin rights. */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
     const { publish, subscribe, databases, readsPatterns, isSender, info, expires, subject, source } = permissions
     const [key] = this.#keys
@@ -55,7 +60,7 @@ export class Tickets {
     const claims = { ...rights, patterns: readsPatterns, sender: isSender, info, until: expires, source }
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
-    // The publish rate limit counts by subject.
+    // The ticket keeps the token's subject, so that it shares the token's rate limit and budget.
     const ticket = sign({ ...claims, sub: subject, exp }, key, { typ })
     return { ticket, expires_in: Math.min(ticketTimeout, Math.max(0, exp - now)) }
   }
@@ -65,7 +70,10 @@ export class Tickets {
     return this.#keys.some((key) => fingerprintOf(key) === fingerprint)
   }
 
-  /** Returns the permissions of a ticket. Throws BusError. */
+  /**
+   * Verifies a ticket and returns its permissions. Throws BusError `unauthorized` if the ticket is invalid or has
+   * expired.
+   */
   read(ticket: string): TokenPermissions {
     const { claims, key } = this.#verifier.verify(ticket, this.#keys)
     const expires = timeOf(claims, 'until') ?? 0

@@ -1,3 +1,6 @@
+// Authentication by user tokens (`--auth jwt`). The HTTP layer calls `admit` for each request, and `confirm` for open
+// connections whenever keys or revocations have changed. A token is accepted only while it is signed by a current key,
+// has not expired and is not revoked. Verified tokens are cached, because a signature check costs more than a request.
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
@@ -21,22 +24,25 @@ import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
 import { clockMs, type TicketOptions, Tickets } from './tickets.js'
 
-/** `src/config` documents these options. */
+/** The node's options for user tokens. `src/config/options.ts` describes each of them. */
 export interface JwtOptions extends TicketOptions {
   readonly jwtCookie: string
   readonly jwtIssuer: string
   readonly jwtAudience: string
 }
 
-/** Total length of the tokens whose permissions are cached: about 50,000 usual ones. */
+/** The size of the cache of verified tokens, measured as their total length. It holds about 50,000 typical tokens. */
 export const cachedTokenBytes = 2 ** 24
 
-/** The cache knows tokens by their digest, so the duration of a lookup reveals nothing. */
+/**
+ * Returns the key of a token in the cache. The key is a hash, so that the duration of a lookup reveals nothing about
+ * cached tokens.
+ */
 const digest = (token: string): string => hash('sha256', token, 'base64')
 
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
-  /** Tokens name their expiry, so an open stream needs no further checks. */
+  /** A token carries its own expiry time, so an open stream does not have to be authenticated again at intervals. */
   readonly validMs = Number.POSITIVE_INFINITY
   readonly #tickets: Tickets
   readonly #verifier: Verifier
@@ -44,7 +50,9 @@ export class TokenAuthenticator implements Authenticator {
   readonly #isTls: boolean
   #keys: KeySource
   #revoked: RevokedTokens | undefined
-  /** Increases whenever a token may have lost its rights. Clients that were admitted before are checked again. */
+  /**
+   * Increases whenever keys or revocations change. A token that was checked in an earlier generation is checked again.
+   */
   #generation = 1
   #changed = (): void => {}
   readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: cachedTokenBytes })
@@ -95,7 +103,7 @@ export class TokenAuthenticator implements Authenticator {
     return Promise.resolve(this.#tickets.issue(identity, Date.now()))
   }
 
-  /** Applies new keys and revocations. */
+  /** Applies the keys and revocations of a reloaded configuration. */
   renew({ jwt, secrets, revoked }: Secrets): void {
     if (jwt) {
       this.#keys.close?.()
@@ -156,7 +164,10 @@ export class TokenAuthenticator implements Authenticator {
     return generation === this.#generation
   }
 
-  /** True if the key that signed the token is still accepted. Rejects if that is unknown for a new ticket. */
+  /**
+   * True if the key that signed the token is still accepted. For a ticket that was never checked, rejects if the keys
+   * cannot be fetched.
+   */
   async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
       const keys = await this.#keys.keysFor(source)
@@ -173,8 +184,8 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /**
-   * Tries all tokens and rejects with the first error.
-   * If the keys for one token were unavailable, it rejects with that error instead, because the token may be valid.
+   * Returns the permissions of the first valid token, or rejects with the first error. If the keys for some token could
+   * not be fetched, rejects with that error instead, because that token may be valid.
    */
   async #readFirstValid(tokens: readonly string[]): Promise<TokenPermissions> {
     let failure: unknown
@@ -188,16 +199,19 @@ export class TokenAuthenticator implements Authenticator {
     throw failure
   }
 
-  /** Tickets are not cached: they expire sooner than their token. */
+  /** Verifies a ticket and returns its permissions. Tickets are not cached, because they expire within seconds. */
   async #readTicket(ticket: string): Promise<TokenPermissions> {
     this.#checks++
     const permissions = this.#tickets.read(ticket)
-    // The keys may have changed since the ticket was issued.
+    // The ticket's token may have been revoked, or its key withdrawn, since the ticket was issued.
     await this.confirm(permissions).catch((error) => this.#failWithoutKeys(error))
     return permissions
   }
 
-  /** Returns a promise only if keys must be fetched. */
+  /**
+   * Returns a token's permissions from the cache, or verifies the token. The result is a promise only if keys must be
+   * fetched first.
+   */
   #read(token: string): TokenPermissions | Promise<TokenPermissions> {
     const name = digest(token)
     const cached = this.#permissions.get(name)
@@ -217,7 +231,7 @@ export class TokenAuthenticator implements Authenticator {
     const generation = this.#generation
     const permissions = this.#verify(token, header, await fetched.catch((error) => this.#failWithoutKeys(error)))
     permissions.generation = generation
-    // A reload may have replaced the keys meanwhile.
+    // A reload may have replaced the keys while they were being fetched.
     await this.confirm(permissions)
     return permissions
   }
@@ -234,7 +248,10 @@ export class TokenAuthenticator implements Authenticator {
     return permissions
   }
 
-  /** Reports an outage once, not for each request. Other errors are passed on. */
+  /**
+   * Turns KeysUnavailable into an error that tells the client to retry, and logs the outage only once. Rethrows any
+   * other error.
+   */
   #failWithoutKeys(error: unknown): never {
     if (!(error instanceof KeysUnavailable)) throw error
     this.#failures++

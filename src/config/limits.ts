@@ -1,3 +1,5 @@
+// Translates a node's options, which are in the user's units, into the limits of its parts, and adds the fixed limits
+// that have no option.
 import { type JetStreamLimits, jetStreamDefaults } from '../backend/jetstream/nats.js'
 import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
@@ -7,9 +9,12 @@ import type { Options } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
 export const authDefaults = {
-  /** Time limit for an answer of trytond, or of `authenticate`. */
+  /** How long the node waits for trytond, or for the program's `authenticate` function, to check a session. */
   authTimeout: 5,
-  /** Simultaneous session checks at trytond. One client or database uses at most half. */
+  /**
+   * The maximum number of session checks in progress at trytond. One client or one database may use at most half of
+   * them.
+   */
   maxSessionChecks: 256,
   /** Lifetime of a ticket, which replaces a token in a URL. */
   ticketTimeout: 30,
@@ -17,13 +22,19 @@ export const authDefaults = {
 
 export type AuthLimits = Readonly<typeof authDefaults>
 
-/** Fixed limits of `node/monitor.ts`. */
+/** The fixed limits of the monitor in `node/monitor.ts`, which checks the cluster once a second. */
 export const monitorDefaults = {
   checkMs: 1000,
-  /** A skew is reported once it has been above `skewMax` for `skewMs`. Balancing normally ends it sooner. */
+  /**
+   * Uneven load is reported once the skew has exceeded `skewMax` for `skewMs`. Balancing normally evens the load
+   * sooner.
+   */
   skewMax: 0.2,
   skewMs: 60_000,
-  /** How long a node repeats a removal, for nodes that are cut off at the time. */
+  /**
+   * How long a node keeps announcing that another node was removed, so that nodes that are cut off at the time learn of
+   * it, too.
+   */
   removalMs: 300_000,
 }
 
@@ -39,13 +50,16 @@ export interface Limits {
   readonly monitor: MonitorLimits
 }
 
-/** Only tests pass these, to reach a fixed limit quickly. */
+/** Replacements for fixed limits. Only tests use them, to reach a limit quickly. */
 export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[Part]> }
 
 /** Converts seconds to milliseconds, rounded to microseconds to remove floating-point errors. */
 const msOf = (seconds: number): number => Math.round(seconds * 1e6) / 1000
 
-/** A lease cannot outlast the messages of its node. */
+/**
+ * Returns the duration of a presence lease. A lease is stored as a message, so it cannot last longer than the retention
+ * time.
+ */
 const presenceTimeoutMsOf = (options: Options): number =>
   msOf(Math.min(options.presenceTimeout, options.retentionSeconds))
 
@@ -69,7 +83,10 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   databaseShare: options.maxDatabaseShare,
 })
 
-/** Trusted by default with trytond, because Tryton clients often reach a node through a proxy on the same machine. */
+/**
+ * The proxies that are trusted by default with `--auth trytond`, because Tryton clients often reach a node through a
+ * local proxy.
+ */
 const localProxies = ['127.0.0.0/8', '::1']
 
 /** Returns the settings of the client port that SIGHUP reloads. */
@@ -83,7 +100,10 @@ export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy
   }
 }
 
-/** Fixed limits grow with the options for sizes, so that they never refuse what an option allows. */
+/**
+ * Returns the limits of the client port. Fixed limits grow with the size options, so that they never refuse what an
+ * option allows.
+ */
 const httpLimitsFor = (options: Options): HttpOptions => ({
   ...httpDefaults,
   ...accessSettingsFor(options),
@@ -107,10 +127,13 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   standardSockets: options.standardSockets,
 })
 
-/** Bytes of a frame between nodes that are not message data. */
+/** The room in a frame between nodes for everything other than message data, in bytes. */
 const frameSlack = 2 ** 20
 
-/** A frame must have room for the largest message, or that message could not be replicated. */
+/**
+ * Returns the limits of peer links. A frame must hold the largest allowed message, or that message could not be
+ * replicated.
+ */
 const peerLimitsFor = ({ maxMessageBytes }: Options): PeerOptions => ({
   ...peerDefaults,
   frameBytes: Math.max(peerDefaults.frameBytes, maxMessageBytes + frameSlack),

@@ -1,3 +1,5 @@
+// The table of all options of a node. Flags, environment variables, configuration files, `--help`, the validation and
+// the reference page are all derived from this table, so an option is added or changed here only.
 import { coreDefaults as core } from '../core/options.js'
 import { httpDefaults as http } from '../http/limits.js'
 
@@ -22,8 +24,8 @@ export type Kind =
   | 'auth'
 
 /**
- * One option of a node. Its type, default, checks, flag, variable and documentation come from this.
- * A limit becomes an option only if a guide tells users to change it.
+ * Describes one option of a node: its type, default, valid range and help text. A limit becomes an option only if a
+ * guide tells users to change it.
  */
 export interface Spec {
   readonly kind: Kind
@@ -31,15 +33,18 @@ export interface Spec {
   readonly min?: number
   readonly max?: number
   readonly choices?: readonly string[]
-  /** Shown by --help-all only. */
+  /** The option is listed by `--help-all`, but not by `--help`. */
   readonly advanced?: true
   /** The option may be empty. The node then uses a computed value, or none. */
   readonly blank?: true
-  /** Never logged and never a flag, because every user of the machine can read the arguments of a process. */
+  /**
+   * The value is a secret. It is never logged and has no flag, because every user of the machine can read a process's
+   * arguments.
+   */
   readonly secret?: true
   /** The value may contain a password, so error messages do not repeat it. */
   readonly masked?: true
-  /** SIGHUP applies a new value, or new content of the named file. */
+  /** A running node applies a new value of the option, or new content of the file that it names, on SIGHUP. */
   readonly reload?: true
   readonly help: string
 }
@@ -232,7 +237,7 @@ const clients = {
     help: 'Closes connections that are idle for this long. A proxy in front should close first.' },
 } as const satisfies Specs
 
-/** Options by the headings of `--help`. */
+/** The options, grouped under the headings of `--help`. */
 const groups = {
   Node: node,
   Cluster: cluster,
@@ -248,7 +253,7 @@ const table = { ...node, ...cluster, ...jetstream, ...access, ...retention, ...p
 
 export type OptionName = keyof typeof table
 
-/** The type of each kind of option that is not a string. */
+/** The TypeScript type of each kind of option. Kinds that are not listed here are strings. */
 interface Types {
   flag: boolean
   count: number
@@ -269,7 +274,10 @@ type Value<S extends Spec> = S extends { readonly choices: readonly (infer Choic
     ? Types[S['kind']]
     : string
 
-/** All options of a node. Times are in seconds, sizes in bytes. For an empty string, the node computes the value. */
+/**
+ * All options of a node. Times are in seconds and sizes in bytes. An empty string means that the node computes the
+ * value or uses none.
+ */
 export type Options = { readonly [Name in keyof typeof table]: Value<(typeof table)[Name]> }
 
 export const optionNames = Object.keys(table) as readonly OptionName[]

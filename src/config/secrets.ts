@@ -1,3 +1,5 @@
+// Reads and checks the files that hold secrets: cluster secrets, API keys, token keys, revocations, certificates and
+// the NATS login. A node calls it at start-up and on each reload.
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { readApiKey } from '../auth/api-keys.js'
@@ -19,7 +21,7 @@ const refuseFile = (file: string, rule: string): never => {
   throw new BusError('bad_option', `${file} ${rule}`)
 }
 
-/** Old CA certificates are not marked as such, but sign themselves. */
+/** True if the certificate belongs to a certificate authority. Old ones lack the CA flag, but are self-signed. */
 const isAuthority = (certificate: X509Certificate): boolean => certificate.ca || certificate.checkIssued(certificate)
 
 const privateKeyIn = (pem: string): KeyObject | undefined => {
@@ -72,7 +74,10 @@ const checkApiKey = (line: string, place: string): void => {
   }
 }
 
-/** Only the first line of a key would count, so a later line could not limit it. */
+/**
+ * Refuses a key file that lists an API key twice. Only the first line would apply, so limits on the later line would be
+ * ignored.
+ */
 const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
   const numbers = new Map<string, number>()
   for (const [i, key] of lines.map(keyOf).entries()) {
@@ -83,10 +88,16 @@ const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
   }
 }
 
-/** True for a certificate or a key. Their first line is no secret: it is the same in every such file. */
+/**
+ * True if the text is a certificate or key in PEM format. It must not be used as a secret: its first line is the same
+ * in every such file.
+ */
 const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN ')
 
-/** Reads secrets from a file, one per line, and checks each. Without a file, returns the option's own text. */
+/**
+ * Reads secrets from a file, one per line, and checks each. If no file is given, returns the secret given directly in
+ * `text`.
+ */
 const readLines = async (name: Secret, text: string, file: string, read: ReadFile): Promise<readonly string[]> => {
   if (isPem(text)) throw new BusError('bad_option', `${name} must not be a certificate or a key`)
   if (name === 'token' && text !== '') checkApiKey(text, 'token')
@@ -94,7 +105,8 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   const lines = (await read(file)).split('\n').map((line) => line.trim())
   const found = lines.filter((line) => line !== '')
   if (found.length === 0) refuse(name, file, 'is missing')
-  // A long comment would count as a secret that others can guess. A comment after a secret would change it.
+  // Comments are refused: a comment line would be accepted as a guessable secret, and a trailing comment would change
+  // the secret.
   if (found.some((line) => /(?:^|\s)#/.test(line)))
     throw new BusError(
       'bad_option',
@@ -137,7 +149,10 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
   }
 }
 
-/** Reads each file once, and checks it. A worker passes `readFile`, which returns what its member has read. */
+/**
+ * Reads and checks all secret files, each once. A worker passes a `readFile` that returns the contents that its main
+ * process has read.
+ */
 export const readSecrets = async (options: Options, readFile: ReadFile = readText): Promise<Secrets> => {
   const { secret, secretFile, token, tokenFile, revokedTokens } = options
   const files = new Map<string, string>()
@@ -159,7 +174,10 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
   }
 }
 
-/** Reads the files for a reload. Rejects if the node would lose a valid certificate, or the keys of tokens. */
+/**
+ * Reads the secret files again for a reload. Rejects if the node would replace a valid certificate with an expired one,
+ * or lose its token keys.
+ */
 export const rereadSecrets = async (options: Options, before: Secrets): Promise<Secrets> => {
   const secrets = await readSecrets(options)
   const { tls, jwt } = secrets
@@ -170,7 +188,7 @@ export const rereadSecrets = async (options: Options, before: Secrets): Promise<
   if (!(jwt instanceof RemoteKeys)) return secrets
   const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
   jwt.adopt(old?.known)
-  // Another source of keys must work before it replaces one that did.
+  // Fetch from a new key URL now, so that a working source of keys is never replaced by one that fails.
   if (!jwt.known && (!old || old.known)) await jwt.fetch()
   return secrets
 }

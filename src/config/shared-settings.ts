@@ -30,7 +30,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
   const jwt = (value: unknown): number => (auth === 'jwt' ? access(value) : irrelevant)
   const apiKeys = secrets.tokens.map((line) => line.split(/\s+/).sort()).sort()
   return new Map([
-    // Each node may have its own trytond.
+    // Only the kind of authentication is compared, because each node may use the URL of a different trytond.
     ['--auth', access(auth.split('=')[0])],
     ['the keys that verify tokens', jwt([readEntries(secrets, jwtKeyFile || jwtSecretFile, jwtSecret), jwksUrl])],
     ['--jwt-issuer', jwt(options.jwtIssuer)],

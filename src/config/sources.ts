@@ -1,3 +1,6 @@
+// Collects a node's options from their three sources. Flags override environment variables, which override the
+// configuration file. It also decides which changed options a running node can apply on a reload. The commands call it;
+// `validate.ts` checks the values. Error messages never repeat a secret.
 import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
 import { extname } from 'node:path'
@@ -9,16 +12,16 @@ import { brokenRule, didYouMean, isSensitive, parseOption, resolveOptions } from
 
 export type Environment = { readonly [name: string]: string | undefined }
 
-/** retentionCount → retention-count */
+/** Converts an option's name to its flag or file key: `retentionCount` becomes `retention-count`. */
 export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 
-/** retentionCount → CARILLON_RETENTION_COUNT */
+/** Returns an option's environment variable: `retentionCount` becomes `CARILLON_RETENTION_COUNT`. */
 export const variableOf = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
 
 /** True for options that must not be arguments, because every user can read the arguments of a process. */
 export const isPrivate = (name: OptionName): boolean => specOf(name).secret === true || specOf(name).masked === true
 
-/** Returns the options as arguments for a child process, without private ones. */
+/** Converts options to command-line arguments for a child process. Secret options are left out; see `asVariables`. */
 export const asArguments = (given: Partial<Options>): readonly string[] =>
   Object.entries(given).flatMap(([name, value]) => {
     if (isPrivate(name as OptionName)) return []
@@ -26,7 +29,7 @@ export const asArguments = (given: Partial<Options>): readonly string[] =>
     return [`--${kebab(name)}`, Array.isArray(value) ? value.join(',') : String(value)]
   })
 
-/** Returns the private options as environment variables. */
+/** Converts the secret options to environment variables for a child process. */
 export const asVariables = (given: Partial<Options>): { readonly [name: string]: string } =>
   Object.fromEntries(
     Object.entries(given)
@@ -36,7 +39,10 @@ export const asVariables = (given: Partial<Options>): { readonly [name: string]:
 
 const badOption = (message: string): BusError => new BusError('bad_option', message)
 
-/** Returns the name of the user that runs this process. In containers it may have none. */
+/**
+ * Returns the name of the user that runs this process, or the numeric id if the user has no name, as in many
+ * containers.
+ */
 const userName = (): string => {
   try {
     return userInfo().username
@@ -60,7 +66,10 @@ const read = (file: string): string => {
   }
 }
 
-/** Returns ` line 3:` for the line that sets this key. Empty if it is not found, such as for a table. */
+/**
+ * Returns a text such as ` line 3:` that locates a key of the configuration file in an error. Returns '' if the key is
+ * not found.
+ */
 const lineOf = (key: string, text: string): string => {
   const lines = text.split('\n').map((line) => line.trimStart().replace(/^\[|^['"{\s]+/, ''))
   const index = lines.findIndex((line) => line.startsWith(key) && /^['"]?\s*[=:\]]/.test(line.slice(key.length)))
@@ -69,7 +78,10 @@ const lineOf = (key: string, text: string): string => {
 
 const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
 
-/** `place` names the file and the line. */
+/**
+ * Returns the option that a key of the configuration file names, or throws an error that begins with `place`, the file
+ * and line.
+ */
 const optionOf = (key: string, place: string): OptionName => {
   const name = byKey.get(key)
   if (!name) throw badOption(`${place} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
@@ -77,10 +89,13 @@ const optionOf = (key: string, place: string): OptionName => {
   throw badOption(`${place} ${key} does not belong here, where many may read it: use ${key}-file`)
 }
 
-/** Loads the library only for a file that needs it, so that a node starts sooner. */
+/** Loads the TOML parser only when a TOML file is read, so that other nodes start sooner. */
 const toml = (): typeof import('smol-toml') => createRequire(import.meta.url)('smol-toml')
 
-/** Errors of `JSON.parse` are not repeated, because they quote the text, which may contain a password. */
+/**
+ * Parses a TOML or JSON file. The message of `JSON.parse` is not passed on, because it quotes the text, which may hold
+ * a password.
+ */
 const parse = (file: string, text: string): unknown => {
   try {
     return extname(file) === '.toml' ? toml().parse(text) : JSON.parse(text)
@@ -91,7 +106,10 @@ const parse = (file: string, text: string): unknown => {
   }
 }
 
-/** Reads a TOML or JSON file whose keys are flags without dashes. Throws BusError `bad_option`. */
+/**
+ * Reads a TOML or JSON configuration file. Its keys are the flags without the leading dashes. Throws BusError
+ * `bad_option`.
+ */
 export const readConfig = (file: string): Partial<Options> => {
   if (!['.toml', '.json'].includes(extname(file))) throw badOption(`${file}: a configuration is a .toml or .json file`)
   const text = read(file)
@@ -102,7 +120,7 @@ export const readConfig = (file: string): Partial<Options> => {
   for (const [key, raw] of Object.entries(content)) {
     const place = `${file}:${lineOf(key, text)}`
     const name = optionOf(key, place)
-    // Text is parsed like a flag, so that `64MiB` is a number and a list may be one string.
+    // A string value is parsed like a flag, so that `"64MiB"` becomes a number and `"a,b"` becomes a list.
     const value = typeof raw === 'string' ? parseOption(name, raw) : raw
     const rule = brokenRule(name, value)
     if (rule) throw badOption(`${place} ${key} ${rule}${isSensitive(name, raw) ? '' : `, not ${JSON.stringify(raw)}`}`)
@@ -121,7 +139,10 @@ interface Layer {
   readonly given: { readonly [name: string]: unknown }
 }
 
-/** Pairs of options for the same value. A stronger source replaces both. */
+/**
+ * Pairs of options that give the same secret, directly or in a file. A source with higher priority that sets either
+ * overrides both.
+ */
 const ways: readonly (readonly [OptionName, OptionName])[] = [
   ['secret', 'secretFile'],
   ['token', 'tokenFile'],
@@ -141,7 +162,7 @@ const fromEnvironment = (environment: Environment): { readonly [name: string]: u
   return given
 }
 
-/** Returns all sources, the weakest first. */
+/** Returns the sources of options in rising priority: the file, the environment, the flags. */
 const layersOf = (flags: GivenFlags, environment: Environment): readonly Layer[] => {
   const file = flags.config ?? environment.CARILLON_CONFIG
   const flagged = Object.fromEntries(
@@ -171,7 +192,7 @@ const combined = (flags: GivenFlags, environment: Environment) => {
 export const givenOptions = (flags: GivenFlags, environment: Environment): Partial<Options> =>
   Object.fromEntries(combined(flags, environment).map(([name, { value }]) => [name, value]))
 
-/** Returns the source of each given option. */
+/** Returns, for each option that was set, the flag, variable or file that set it. */
 export const sourcesOf = (flags: GivenFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
   new Map(combined(flags, environment).map(([name, { source }]) => [name, source]))
 
@@ -179,21 +200,24 @@ export interface Reload {
   /** The options that apply after the reload. */
   readonly options: Options
   readonly taken: readonly OptionName[]
-  /** Changed options that need a restart. */
+  /** The options that have changed but take effect only after a restart. */
   readonly left: readonly OptionName[]
 }
 
-/** An open port or connection can replace these certificates, but not begin or cease to use them. */
+/** A reload can replace these certificates, but turning TLS on or off needs a restart. */
 const certificateGroups: readonly (readonly OptionName[])[] = [['tlsCert', 'tlsKey', 'peerCa'], ['jetstreamTlsCa']]
 
-/** Options that keep somebody out. A file that has lost its end must not turn them off. */
+/**
+ * Options that protect the node. A reload refuses to turn them off, because the configuration file may have been
+ * truncated by accident.
+ */
 const protections: readonly (readonly OptionName[])[] = [['secretFile', 'secret'], ['revokedTokens']]
 
 const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '')
 
 /**
- * Compares the old and new options, and returns which changes a running node can apply. Throws BusError `bad_option` if
- * the mixture of old and new options is invalid, or lacks a protection.
+ * Compares the old and the new options, and returns which changes a running node can apply. Throws BusError
+ * `bad_option` if the resulting mix of old and new options is invalid, or if a protection would be turned off.
  */
 export const reloadOf = (before: Options, after: Options): Reload => {
   const changed = optionNames.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
@@ -218,7 +242,10 @@ export const reloadOf = (before: Options, after: Options): Reload => {
   }
 }
 
-/** Options that `carillon cluster` sets for each node, or does not support, such as TLS. Users may set the others. */
+/**
+ * The options that users cannot pass to `carillon cluster`, because it sets them for each node or does not support
+ * them.
+ */
 export const clusterOptions: readonly OptionName[] = [
   'listen',
   'peerListen',

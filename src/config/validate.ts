@@ -1,3 +1,6 @@
+// Parses and checks the values of options, alone and in combination. `createNode` and the commands call
+// `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
+// option and the rule. Combinations that would open a node to everyone by accident are refused.
 import { parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { isOrigin } from '../http/access/cors.js'
@@ -14,7 +17,7 @@ const isAddress = (value: unknown): boolean => isText(value) && parseAddress(val
 /** True if the URL contains a user name or password. */
 const hasCredentials = (value: unknown): boolean => isText(value) && /^[^/?#]*\/\/[^/?#]*@/.test(value)
 
-/** Refuses URLs with a password, because `fetch` refuses them, too. */
+/** True for an HTTP or HTTPS URL. A URL with a password is refused here, because `fetch` would refuse it later. */
 const isUrl = (value: unknown, range: Range): boolean =>
   isText(value) &&
   inRange(value.length, range) &&
@@ -22,7 +25,7 @@ const isUrl = (value: unknown, range: Range): boolean =>
   /^https?:$/.test(new URL(value).protocol) &&
   !hasCredentials(value)
 
-/** True for a PostgreSQL URL with a database name. Clients use the same name in their path. */
+/** True for a PostgreSQL URL that includes a database name. Clients use that name in the path of their requests. */
 const isDatabase = (value: string): boolean => {
   if (!URL.canParse(value)) return false
   const { protocol, pathname } = new URL(value)
@@ -63,16 +66,16 @@ export const numberOf = (text: string): number => (text.trim() === '' ? Number.N
 const timeUnits = new Map(Object.entries({ ms: 0.001, '': 1, s: 1, m: 60, min: 60, h: 3600, d: 86_400 }))
 const byteUnits = new Map(Object.entries({ '': 1, k: 1024, m: 2 ** 20, g: 2 ** 30 }))
 
-/** Returns NaN for other text than a number and one of these units. */
+/** Parses a number followed by one of these units, and returns it in the base unit. Returns NaN for any other text. */
 const amountOf = (text: string, units: ReadonlyMap<string, number>): number => {
   const [, number, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(text.trim()) ?? []
   return Number(number) * (units.get(unit.toLowerCase()) ?? Number.NaN)
 }
 
-/** 90, 1.5s, 500ms, 5m, 2h or 1d as seconds. */
+/** Parses a duration such as 90, 1.5s, 500ms, 5m, 2h or 1d, and returns it in seconds. */
 export const secondsOf = (text: string): number => amountOf(text, timeUnits)
 
-/** 65536, 64k, 64KiB */
+/** Parses a size such as 65536, 64k or 64KiB, and returns it in bytes. */
 export const bytesOf = (text: string): number => amountOf(text.trim().replace(/i?b$/i, ''), byteUnits)
 
 const truths = new Map(Object.entries({ true: true, 1: true, yes: true, false: false, 0: false, no: false }))
@@ -82,16 +85,19 @@ const range = ({ min = 0, max }: Range): string => `from ${min} to ${max}`
 const addressForm = 'host:port or [IPv6]:port'
 
 interface KindRules {
-  /** Stands for the value in `--help`. */
+  /** The word that `--help` shows in place of the option's value. */
   readonly placeholder: string
-  /** Converts the text of a flag or variable. Invalid text becomes a value that breaks the rule. */
+  /**
+   * Converts the text of a flag or environment variable to a value. Invalid text must yield a value that `holds`
+   * rejects.
+   */
   parse?(text: string): unknown
   holds(value: unknown, spec: Spec): boolean
-  /** Returns the end of the error message that begins with `must be`. */
+  /** Describes the valid values, to complete the error message "… must be …". */
   rule(spec: Spec): string
 }
 
-/** Returns the rules for a list of strings. As text, commas separate them. */
+/** Returns the rules for an option that is a list of strings. In a flag or variable, commas separate the items. */
 const listOf = (item: string, holds: (item: string) => boolean, rule: string): KindRules => ({
   placeholder: `${item},…`,
   parse: splitList,
@@ -179,7 +185,7 @@ const distance = (a: string, b: string): number => {
   return row[b.length] ?? 0
 }
 
-/** Longer text is not compared, because the comparison takes quadratic time. */
+/** Longer input gets no "did you mean" suggestion, because the edit distance takes quadratic time. */
 const comparedMax = 64
 
 /** Returns `; did you mean …?` with the closest name, or an empty string if none is similar. */
@@ -204,7 +210,7 @@ const refuse = (name: string, rule: string): never => {
   throw new BusError('bad_option', `${name} ${rule}`)
 }
 
-/** True if messages must not repeat the value, because messages are logged. */
+/** True if the value is secret. Error messages must then not repeat it, because they are logged. */
 export const isSensitive = (name: OptionName, value: unknown): boolean =>
   specOf(name).secret === true || specOf(name).masked === true || hasCredentials(value)
 
@@ -215,7 +221,7 @@ const displayed = (name: OptionName, value: unknown): string =>
 export const addressOf = (text: string): Address =>
   parseAddress(text) ?? refuse('address', `must be ${addressForm}, not ${text}`)
 
-/** Returns the peer address. Nodes on JetStream have none. */
+/** Returns the address on which the node listens for peers, or undefined on JetStream, where nodes have no peers. */
 const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
   jetstream === '' ? parseAddress(peerListen) : undefined
 
@@ -229,7 +235,8 @@ const refuseOpenAccess = (options: Options): void => {
   if (options.auth === 'none' && (options.token !== '' || options.tokenFile !== '')) {
     refuse('tokenFile', 'and token (CARILLON_TOKEN) have no effect without --auth: everyone may publish')
   }
-  // The commands read a user's token from the same variable. As an API key, it would permit everything for ever.
+  // `carillon publish` reads a user's token from the same variable. If a node took that token as an API key, it would
+  // permit everything forever.
   if (/^eyJ[\w-]+\.[\w-]+\.[\w-]+$/.test(options.token))
     refuse('token', "is a user's token, not an API key: unset CARILLON_TOKEN before you start a node")
   if (options.token !== '' && options.tokenFile !== '') refuse('tokenFile', 'and token exclude each other')
@@ -253,7 +260,7 @@ const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
 
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
 
-/** Allows only one source of keys, so that a token cannot choose the key that verifies it. */
+/** Requires exactly one source of token keys with `--auth jwt`, so that a token cannot choose which key verifies it. */
 const refuseMissingKeys = (options: Options): void => {
   const given = jwtKeys.filter((name) => options[name] !== '')
   const [first, second] = given
@@ -267,7 +274,10 @@ const refuseMissingKeys = (options: Options): void => {
   }
 }
 
-/** The first limit must not be smaller than the second. Otherwise it refuses what the second one allows. */
+/**
+ * Pairs of limits in which the first must be at least the second. Otherwise the first would refuse messages that the
+ * second allows.
+ */
 const notLess = [
   ['maxBatchBytes', 'maxMessageBytes'],
   ['retentionBytes', 'maxMessageBytes'],

@@ -1,3 +1,4 @@
+// Reads the fields of a request's JSON body with `JsonReader`, and checks the names of channels, databases and keys.
 import { BusError } from '../core/errors.js'
 import type { JsonReader } from './reader.js'
 
@@ -7,7 +8,10 @@ export const refuse = (message: string): never => {
 
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 
-/** The known members of an object: for each name a function that reads its value. `source` is passed to all of them. */
+/**
+ * Describes a JSON object by a function for each known member, which reads the member's value. Each function also gets
+ * `source`.
+ */
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
@@ -47,7 +51,7 @@ export class Fields<Values extends object, Source> {
     return values
   }
 
-  /** Reads a whole body that consists of one object. */
+  /** Reads a request body that consists of exactly one JSON object. */
   readBody(reader: JsonReader, source: Source, values?: Partial<Values>): Partial<Values> {
     const read = this.read(reader, 'the body', source, values)
     reader.end()
@@ -55,7 +59,9 @@ export class Fields<Values extends object, Source> {
   }
 }
 
-/** Throws this message, or the JSON error if the value is not valid JSON. */
+/**
+ * Refuses the next value with this message. If the value is not even valid JSON, the syntax error is thrown instead.
+ */
 export const wrongType = (reader: JsonReader, message: string): never => {
   reader.skip()
   return refuse(message)
@@ -64,7 +70,7 @@ export const wrongType = (reader: JsonReader, message: string): never => {
 export const textOf = (reader: JsonReader, name: string): string =>
   reader.kind === 'string' ? reader.string() : wrongType(reader, `${name} must be a string`)
 
-/** Returns a string, or undefined for any other value. */
+/** Reads the next value, and returns it if it is a string. Any other value is skipped, and undefined is returned. */
 export const textOrNone = (reader: JsonReader): string | undefined => {
   if (reader.kind === 'string') return reader.string()
   reader.skip()
@@ -83,14 +89,17 @@ export const secondsOf = (reader: JsonReader, name: string): number => {
   return value === 0 ? 0 : value // Turns -0 into 0.
 }
 
-/** Skips a null and returns true. Returns false for any other value. */
+/** If the next value is `null`, skips it and returns true. Otherwise returns false without reading the value. */
 export const isNull = (reader: JsonReader): boolean => {
   if (reader.kind !== 'null') return false
   reader.skip()
   return true
 }
 
-/** Control characters and lone surrogates. UTF-8 cannot encode the latter, so names could become equal. */
+/**
+ * Matches the characters that names must not contain: control characters, and lone surrogates, which UTF-8 would turn
+ * into one and the same character.
+ */
 const forbidden = /[\p{Cc}\p{Cs}]/u
 
 /** Matches ASCII names, whose length in bytes equals their length in characters. */
@@ -113,7 +122,10 @@ export const checkChannel = (name: string, { channelBytes }: NameLimits): string
   throw new BusError('bad_channel', `a channel's name is 1 to ${channelBytes} bytes without control characters`)
 }
 
-/** Refuses `.` and `..`, because clients and proxies resolve them in paths. */
+/**
+ * Returns the name of a database if it is valid, or throws. `.` and `..` are refused, because clients and proxies
+ * resolve them in paths.
+ */
 export const checkDatabase = (name: string, { channelBytes }: NameLimits): string => {
   if (fits(name, channelBytes) && name !== '.' && name !== '..') return name
   return refuse(`a database's name is 1 to ${channelBytes} bytes without control characters, and not . or ..`)

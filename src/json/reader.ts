@@ -1,3 +1,6 @@
+// A streaming JSON reader for request bodies. The protocols use it instead of `JSON.parse`, because a payload is only
+// validated and then stored as the bytes that arrived, without building objects. It accepts exactly the texts that
+// `JSON.parse` accepts, up to limits on depth and on the number of values.
 import { isUtf8 } from 'node:buffer'
 import { BusError } from '../core/errors.js'
 import { Piece } from '../core/log/record.js'
@@ -14,7 +17,10 @@ const isHex = (code: number): boolean => isDigit(code) || ((code | 0x20) >= 0x61
 
 const hexValue = (code: number): number => (isDigit(code) ? code - 0x30 : (code | 0x20) - 0x57)
 
-/** True if the valid JSON string between `from` and `to` means `name`, which has letters, digits and `_` only. */
+/**
+ * True if the JSON string between `from` and `to` equals `name` once its escapes are decoded. `name` has only letters,
+ * digits and `_`.
+ */
 const spells = (bytes: Buffer, from: number, to: number, name: string): boolean => {
   let at = from
   for (let i = 0; i < name.length; i++) {
@@ -30,7 +36,10 @@ const spells = (bytes: Buffer, from: number, to: number, name: string): boolean 
 
 export interface JsonLimits {
   readonly jsonDepth: number
-  /** Members, elements and escapes together. The time to read a text depends on these, and hardly on its size. */
+  /**
+   * The maximum number of members, elements and escapes in one text. Parsing time depends on this count, and hardly on
+   * the size.
+   */
   readonly jsonValues: number
 }
 
@@ -60,9 +69,9 @@ const closeBrace = 0x7d
  *     while (reader.nextMember()) if (reader.keyIs('a')) value = reader.string(); else reader.skip()
  */
 export class JsonReader {
-  /** Index at which the next value starts or the last one ended. */
+  /** The byte offset at which the next value starts, or at which the last value ended. */
   at: number
-  /** Start and end of the last string, including its quotes. */
+  /** The byte offsets of the start and the end of the string that was read last, including its quotes. */
   from = 0
   #to = 0
   #isEscaped = false
@@ -70,15 +79,15 @@ export class JsonReader {
   #valuesLeft: number
   /** True directly after an opening bracket, where no comma is expected. */
   #isFirst = false
-  /** Number of this reader for `findStringEnd`. */
+  /** Identifies this reader to `findStringEnd`, which caches a copy of one reader's bytes. */
   readonly #user: number
-  /** True if the last string contains a character outside ASCII; true if any string does. */
+  /** Whether the last string contains a non-ASCII character, and whether any string so far did. */
   #isWide = false
   #isAnyWide = false
   /** True if the whole text was checked to be valid UTF-8. */
   #isUtf8 = false
 
-  /** Reads the bytes from `start` to `last`. */
+  /** Creates a reader for the JSON text in `bytes` between the offsets `start` and `last`. */
   constructor(
     private readonly bytes: Buffer,
     private readonly limits: JsonLimits,
@@ -147,7 +156,7 @@ export class JsonReader {
     return true
   }
 
-  /** Returns the last string: the key of the current member, until its value is read. */
+  /** Decodes the string that was read last. After `nextMember`, that is the member's key. */
   key(): string {
     const [from, to] = [this.from + 1, this.#to - 1]
     if (!this.#isEscaped && !this.#isWide) return this.own(from, to)
@@ -157,8 +166,8 @@ export class JsonReader {
   }
 
   /**
-   * True if the key of the current member is `name`, as in `spells`. Faster than `key`. Escapes count:
-   * `"\u0061"` is `a`.
+   * True if the key of the current member is `name`. This is faster than `key`, and also decodes escapes: `"\u0061"`
+   * equals `a`.
    */
   keyIs(name: string): boolean {
     if (this.#isEscaped) return spells(this.bytes, this.from + 1, this.#to - 1, name)
@@ -174,7 +183,7 @@ export class JsonReader {
     return this.key()
   }
 
-  /** Reads a number. It may be infinite. */
+  /** Reads a number. A number that is too large for a double is returned as Infinity. */
   number(): number {
     const from = this.at
     this.#skipNumber()
@@ -230,12 +239,14 @@ export class JsonReader {
     if (this.#isAnyWide) this.#checkUtf8()
   }
 
-  /** Returns a range of the bytes as latin1 text with memory of its own. */
+  /** Copies a range of the bytes into a latin1 string, which stays valid after the read buffer has been reused. */
   own(from: number, to: number): string {
     return this.bytes.toString('latin1', from, to)
   }
 
-  /** Returns the same range for callers that copy it soon. It is valid only as long as the bytes are. */
+  /**
+   * Returns a view of a range of the bytes, without copying. The view is valid only until the read buffer is reused.
+   */
   piece(from: number, to: number): Piece {
     return new Piece(this.bytes, from, to - from)
   }
@@ -251,7 +262,10 @@ export class JsonReader {
     this.at = at
   }
 
-  /** The local index is faster than a member of this object. */
+  /**
+   * Validates and skips a string. The position is kept in a local variable, which is faster than a field of this
+   * object.
+   */
   #skipString(): void {
     let at = this.at
     if (this.#code(at) !== quote) this.#fail()

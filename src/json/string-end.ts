@@ -1,4 +1,11 @@
-/** `string-end.wat` in compiled form. If the source changes, test/json/string-end.test.ts shows the new text. */
+// Finds the end of a JSON string with WebAssembly SIMD, 64 bytes at a time. Most bytes of a payload are inside strings,
+// so this search dominates the time that `JsonReader` takes. The sockets' shared read buffer lies in the module's
+// memory, so most input is searched without a copy.
+
+/**
+ * The module `string-end.wat`, compiled and in base64. After a change to that file, test/json/string-end.test.ts prints
+ * the new text.
+ */
 export const compiled = [
   'AGFzbQEAAAABBwFgAn9/AX8DAgEABQQBAQMDBxECBm1lbW9yeQIABGZpbmQAAArXAgHUAgIHewJ/QR/9DyEGQSL9DyEHQdwA/Q8hCAJAA0Ag',
   'ASAAa0HAAEgNASAA/QAAACIFIAb9KiAFIAf9I/1QIAUgCP0j/VAhAyAFIAL9UCEEIAD9AAAQIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD/VAh',
@@ -10,11 +17,15 @@ export const compiled = [
 const quote = 0x22
 const backslash = 0x5c
 
-/** The module has memory for the shared read buffer and for `scratch`, each of this size. */
+/** The size of the sockets' shared read buffer, which lies at the start of the WebAssembly module's memory. */
 const sharedBytes = 64 * 1024
-/** Memory after the shared read buffer, for bytes from other buffers. */
+/**
+ * The size of the scratch area in the module's memory, into which bytes from other buffers are copied for the search.
+ */
 const scratchBytes = 64 * 1024
-/** Shorter texts are searched in place, which is faster than copying them. */
+/**
+ * A text shorter than this is searched in JavaScript, which is faster than copying the text into the module's memory.
+ */
 const copyMinBytes = 96
 
 const signBit = 1 << 31
@@ -24,7 +35,7 @@ interface Finder {
   find(from: number, to: number): number
 }
 
-/** The part of `WebAssembly` that is used here. Node's types do not include it. */
+/** The part of the `WebAssembly` global that this file uses. The type definitions of Node.js do not declare it. */
 interface Compiler {
   readonly Module: new (bytes: Uint8Array) => object
   readonly Instance: new (
@@ -37,7 +48,10 @@ const plainFinder = (): Finder => {
   return { memory: bytes.buffer, find: (from, to) => walk(bytes, from, to) }
 }
 
-/** Falls back to JavaScript if WebAssembly (`--jitless`), its vectors or enough address space are missing. */
+/**
+ * Loads the WebAssembly search. Falls back to JavaScript if WebAssembly (`--jitless`), SIMD or enough address space is
+ * unavailable.
+ */
 const makeFinder = (): Finder => {
   try {
     const { Instance, Module } = (globalThis as unknown as { readonly WebAssembly: Compiler }).WebAssembly
@@ -48,7 +62,7 @@ const makeFinder = (): Finder => {
   }
 }
 
-/** Searches byte by byte. Returns the same as `findStringEnd`. */
+/** The JavaScript version of `findStringEnd`, which tests one byte at a time. */
 export const walk = (bytes: Buffer, from: number, to: number): number => {
   let high = 0
   let at = from
@@ -60,23 +74,26 @@ export const walk = (bytes: Buffer, from: number, to: number): number => {
   return high < 0x80 ? at : at | signBit
 }
 
-/** Returns the index without the sign bit that `findStringEnd` may set. */
+/** Extracts the byte offset from a result of `findStringEnd`, by clearing the sign bit that flags non-ASCII bytes. */
 export const placeOf = (found: number): number => found & ~signBit
 
 const { memory, find } = makeFinder()
 
-/** The read buffer of all connections. Its bytes are valid until the next read: use or copy them at once. */
+/**
+ * The buffer into which all client sockets read. Its bytes are valid only until the next read, so use or copy them
+ * immediately.
+ */
 export const shared = Buffer.from(memory, 0, sharedBytes)
 
 const scratch = Buffer.from(memory, sharedBytes, scratchBytes)
 
-/** The reader whose bytes are in the scratch memory, and their range in its text. */
+/** The id of the reader whose bytes are in the scratch area, and the range of that reader's text that was copied. */
 let user = 0
 let from = 0
 let to = 0
 let users = 0
 
-/** Returns a number for a new reader of these bytes; 0 for the shared buffer, whose bytes need no copy. */
+/** Returns the id of a new reader of these bytes. The id is 0 for the shared read buffer, whose bytes need no copy. */
 export const userOf = (bytes: Buffer): number => (bytes === shared ? 0 : ++users)
 
 /** Copies the bytes from `at` on to the scratch memory, unless they are there already. */
@@ -102,9 +119,9 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
 }
 
 /**
- * Returns the index of the next quote, backslash or control character in a JSON string, or `end`.
- * The sign bit is set if a byte outside ASCII precedes it; see `placeOf`.
- * `by` is the number from `userOf`. The bytes must not change while it is in use.
+ * Returns the offset of the next quote, backslash or control character in a JSON string, or `end` if there is none. The
+ * result's sign bit is set if a non-ASCII byte came first; `placeOf` removes the bit. `by` is the reader's id from
+ * `userOf`. The bytes must not change while that id is in use.
  */
 export const findStringEnd = (bytes: Buffer, start: number, end: number, by: number): number =>
   by === 0 ? find(start, end) : findInCopy(bytes, start, end, by)

@@ -1,17 +1,22 @@
+// Single HTTP requests to a node, for the commands that inspect a cluster. Unlike the client library, these functions
+// do not retry.
 import { RefusedError, UnreachableError } from '../client/core/errors.js'
 import { type Failure, failureOfReply, parseJson } from '../client/core/failure.js'
 import { replyOf } from '../client/io.js'
 import { failureOfError } from '../client/node-errors.js'
 
 export interface Question {
-  /** Default: POST if the question has a body, and otherwise GET. */
+  /** The HTTP method. Default: POST if the request has a body, and GET otherwise. */
   readonly method?: string
   readonly path: string
   readonly body?: string
   readonly token?: string | undefined
   readonly timeoutMs: number
   readonly signal?: AbortSignal
-  /** Checks the JSON of a 2xx response, which may be a page of a proxy. */
+  /**
+   * Checks that the JSON of a 2xx response has the expected shape, because a proxy or another program may have answered
+   * instead.
+   */
   readonly isAnswer?: (json: unknown) => boolean
 }
 
@@ -20,7 +25,7 @@ export interface Answer {
   readonly text: string
 }
 
-/** One node has not answered, or not as it should. */
+/** Thrown when a request to one node got no response, or a response that is not a node's. */
 export class AttemptFailed extends UnreachableError {
   constructor(
     server: string,
@@ -56,7 +61,7 @@ export const askNode = async (server: string, question: Question): Promise<Answe
   throw isRefusal ? new RefusedError(code, why, status, server) : new AttemptFailed(server, failure)
 }
 
-/** Asks each server once, until one answers. Throws RefusedError or UnreachableError. */
+/** Sends the request to each server in turn until one answers. Throws RefusedError or UnreachableError. */
 export const askAnyNode = async (servers: readonly string[], question: Question): Promise<Answer> => {
   const reasons: string[] = []
   for (const server of servers) {

@@ -20,16 +20,21 @@ export interface ClientPortOptions {
   readonly tls?: Tls | undefined
 }
 
-/** Only a few operators connect to the admin port, and no page of another origin may use it. */
+/**
+ * The admin port allows few connections, because only operators use it, and no requests from pages of other origins.
+ */
 const adminLimits: Partial<HttpOptions> = { connectionsMax: 64, corsOrigins: [] }
 
-/** The client port with all its front ends, and the admin port beside it. */
+/** The HTTP server for clients, with all protocols mounted on it, and the optional admin port. */
 export class ClientPort {
   readonly server: HttpServer
   readonly admin: Admin
-  /** The state that clients are shown, if the node has several processes. */
+  /**
+   * With workers, the combined state of all processes of the node. Status requests show this instead of one process's
+   * state.
+   */
   wholeNode: Snapshot | undefined
-  /** The number of the client port, also if the options ask for any free one. */
+  /** The port on which the server actually listens, which matters if the options ask for port 0. */
   port = 0
   /** True if clients can reach this node: it has a client port, or is attached to the server of a program. */
   isReachable = false
@@ -44,7 +49,7 @@ export class ClientPort {
     const server = new HttpServer({
       bus,
       options: { ...options, ...adminLimits },
-      // On the same machine, TLS would only be in the way of scripts.
+      // An admin port on loopback uses plain HTTP: TLS would protect nothing there, and would complicate scripts.
       tls: isLoopback(adminListen.host) ? undefined : tls,
       privateCounters: context.counters,
     })
@@ -52,7 +57,10 @@ export class ClientPort {
     this.#adminPort = { server, address: adminListen }
   }
 
-  /** Listens on all addresses with the same port. The processes of a node with workers give no addresses. */
+  /**
+   * Listens on the port at each address. With workers, `addresses` is empty here, because each worker opens the port
+   * later.
+   */
   async listen(addresses: readonly string[], port: number): Promise<{ readonly port: number }> {
     this.port = addresses.length === 0 ? port : await this.server.listen(addresses, { port })
     this.isReachable = this.port !== 0
@@ -68,7 +76,10 @@ export class ClientPort {
     this.#adminPort?.server.renew({ ...options, ...adminLimits }, tls)
   }
 
-  /** Accepts no more connections, and closes each one after its last response. After `graceMs` all are closed. */
+  /**
+   * Stops accepting connections, and closes each open connection after its current response, or after `graceMs` at the
+   * latest.
+   */
   async close(graceMs: number): Promise<void> {
     this.server.context.authenticator?.close()
     await Promise.all([this.server.close(graceMs), this.#adminPort?.server.close(0)])

@@ -1,3 +1,5 @@
+// Assembles a node from its options: chooses the backend (mesh, worker or JetStream), reads the secrets and starts the
+// node.
 import type { Secrets } from '../auth/secrets.js'
 import type { CreateBackend } from '../backend/backend.js'
 import { Mesh, type MeshOptions } from '../backend/mesh/mesh.js'
@@ -18,7 +20,7 @@ export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, 
   limits: limits.peer,
 })
 
-/** Loads the code for JetStream only if the options ask for it. */
+/** Returns the factory of the backend that the options choose. The JetStream code is loaded only if it is needed. */
 const backendFor = async (options: Options, limits: Limits, role?: ProcessRole): Promise<CreateBackend> => {
   const mesh = meshOptionsFor(options, limits)
   if (role?.part === 'worker') return workerBackend(mesh, role.member)
@@ -27,7 +29,7 @@ const backendFor = async (options: Options, limits: Limits, role?: ProcessRole):
   return loadJetStream({ ...options, ...limits.jetStream })
 }
 
-/** Follows the member on this machine. */
+/** Returns the backend of a worker, which follows the main process of its node like an observer. */
 const workerBackend =
   (mesh: MeshOptions, member: string): CreateBackend =>
   (parts) => {
@@ -35,7 +37,7 @@ const workerBackend =
     return new Mesh({ ...mesh, listen: undefined, join: [], observe: [member] }, { ...parts, tls })
   }
 
-/** Starts a node with checked options. An empty address opens no port. */
+/** Starts a node with options that have already been validated. An empty `listen` or `peerListen` opens no port. */
 export const startWith = async (
   options: Options,
   parts: Pick<NodeParts, 'role' | 'logger' | 'authenticate'>,
@@ -50,7 +52,10 @@ export const startWith = async (
   return node
 }
 
-/** Starts a node, or one process of a node. Only a worker passes `secrets`: it reads no files. */
+/**
+ * Validates the options and starts a node, or one process of a node. Only a worker passes `secrets`, because it reads
+ * no files itself.
+ */
 export const startNode = async (
   given: Partial<Options>,
   role?: ProcessRole,

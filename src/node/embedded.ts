@@ -1,3 +1,6 @@
+// `createNode`: a node that runs inside an application's own process. The application publishes and subscribes through
+// the ordinary client library over an in-process transport, so it gets the same guarantees as a remote client. It can
+// also serve its own users' browsers, on a port or attached to its HTTP server.
 import { randomBytes } from 'node:crypto'
 import { EventEmitter } from 'node:events'
 import type { Server } from 'node:http'
@@ -16,7 +19,10 @@ import { startWith } from './create-node.js'
 import type { ProgramLogger } from './logger.js'
 import type { Node as InnerNode } from './node.js'
 
-/** Mapping over `keyof` keeps the documentation of each option. */
+/**
+ * Makes every property optional. A mapped type over `keyof` is used because editors then still show each option's
+ * documentation.
+ */
 type Optional<All> = { readonly [Name in keyof All]?: All[Name] | undefined }
 
 type GivenOptions = Optional<Omit<Options, 'workers' | 'listen' | 'peerListen' | 'logLevel'>> & EmbeddedDefaults
@@ -37,9 +43,15 @@ interface EmbeddedDefaults {
  * `listen` for clients, `peerListen` for other nodes.
  */
 export interface NodeOptions extends GivenOptions, Pick<ConnectOptions, 'database' | 'publishMs' | 'onError'> {
-  /** Decides about clients in place of `auth`. The program itself may do everything. */
+  /**
+   * Looks up a client's session and returns its claims, instead of the `auth` option. The program's own calls are never
+   * checked.
+   */
   readonly authenticate?: Authenticate | undefined
-  /** Gets the log from `logLevel` on. Without it, warnings and errors go to standard error. */
+  /**
+   * A logger such as pino or `console`, which receives entries of `logLevel` and above. Default: warnings and errors go
+   * to standard error.
+   */
   readonly logger?: ProgramLogger | undefined
 }
 
@@ -56,9 +68,9 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
   readonly name: string
   /** Base URL for clients. Empty without `listen` and `url`. */
   readonly url: string
-  /** What other nodes put into `join` or `observe`. Empty without `peerListen`. */
+  /** The node's peer address, which other nodes list in `join` or `observe`. Empty without `peerListen`. */
   readonly address: string
-  /** True while the node is part of a cluster, even of its own. Until then, publishes and subscriptions wait. */
+  /** True once the node has joined a cluster or founded one. Until then, publishes and subscriptions wait. */
   readonly ready: boolean
   /** Names of the members of the cluster, without those that are known to be down. */
   readonly members: readonly string[]
@@ -72,21 +84,26 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
    * After `close`, the node answers 503 on that path, until another node is attached there.
    */
   attach(server: Server, options?: { readonly path?: string | undefined }): void
-  /** Closes the subscriptions of the program, ends those of clients, and leaves the cluster. Await publishes first. */
+  /**
+   * Closes the program's subscriptions, ends those of clients, and leaves the cluster. Await your publishes before you
+   * call it.
+   */
   close(): Promise<void>
 }
 
-/** How often the members are compared with the known ones. */
+/** How often the node checks for changes of membership and readiness, in order to emit its events. */
 const watchMs = 200
 
-/** The node is in the same process, so a retry costs little. */
+/**
+ * The options of the client that talks to the node in this process. Retries are cheap here, so the back-off is short.
+ */
 const inProcessOptions = { servers: [inProcessUrl], discover: false, backoff: { firstMs: 10, maxMs: 200 } }
 
 class EmbeddedNode<Channels extends object> extends Client<Channels> implements Node<Channels> {
   readonly #inner: InnerNode
   readonly #events = new EventEmitter().setMaxListeners(0)
   readonly #timer = setInterval(() => this.#watch(), watchMs).unref()
-  /** Names by id. A node that restarts keeps its name and gets a new id. */
+  /** The names of the members at the last check, by node id. A restarted node keeps its name but has a new id. */
   #members = new Map<string, string>()
   #isReady = false
   #closing: Promise<void> | undefined
@@ -164,7 +181,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     await this.#inner.close()
   }
 
-  /** Emits the changes since the last call. */
+  /** Emits an event for each change of membership or readiness since the last call. */
   #watch(): void {
     const [before, wasReady] = [this.#members, this.#isReady]
     const members = this.#inner.hasFailed ? [] : this.#inner.status().members
@@ -192,7 +209,7 @@ const optionsOf = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own:
   const options = resolveOptions({
     ...(given as Partial<Options>),
     logLevel: given.logLevel ?? (own.logger ? 'info' : 'warn'),
-    // With `authenticate`, a port on any address is safe.
+    // With `authenticate`, every client is checked, so the node may listen on a public address without `auth`.
     ...(own.authenticate && { insecure: true }),
   })
   const name = options.name || (peerListen ? '' : `${hostname()}-${randomBytes(3).toString('hex')}`)
@@ -200,9 +217,9 @@ const optionsOf = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own:
 }
 
 /**
- * Starts a node inside the program. It becomes ready later: after joining a cluster or founding one.
- * `createNode<{ orders: Order }>(…)` sets the type of the messages of each channel.
- * Rejects with BusError `bad_option`, or with the error of a port or a file.
+ * Starts a node inside the program. The promise resolves before the node is ready; see `whenReady`. `createNode<{
+ * orders: Order }>(…)` sets the type of each channel's messages. Rejects with BusError `bad_option`, or with the
+ * system's error if a port cannot be opened or a file cannot be read.
  */
 export const createNode = async <Channels extends object = AnyChannels>(
   options: NodeOptions = {},

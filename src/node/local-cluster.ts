@@ -3,7 +3,7 @@ import { type ProcessEvents, type ProcessPlan, SupervisedProcess } from '../runt
 /** The command that starts a node, and the URL of that node. */
 export interface NodePlan extends ProcessPlan {
   readonly url: string
-  /** True for an observer, which is in no view. */
+  /** True if the node is an observer, which follows the cluster without being a member. */
   readonly observes?: boolean
 }
 
@@ -13,7 +13,7 @@ export class LocalCluster {
   readonly observers: readonly SupervisedProcess[]
   readonly urls: readonly string[]
 
-  /** `eventsOf` returns the hooks of one node, such as `onCrash`. */
+  /** Prepares one process for each plan. `eventsOf` returns the callbacks for a node, such as `onCrash`. */
   constructor(plans: readonly NodePlan[], eventsOf: (plan: NodePlan) => ProcessEvents) {
     const supervise = (plan: NodePlan): SupervisedProcess => new SupervisedProcess(plan, eventsOf(plan))
     this.members = plans.filter(({ observes }) => !observes).map(supervise)

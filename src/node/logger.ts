@@ -1,9 +1,10 @@
+// The node's log, built on pino: the level of each event, the text format, and the removal of secrets from log lines.
 import { writeSync } from 'node:fs'
 import { type Logger, pino } from 'pino'
 import type { Options } from '../config/options.js'
 import type { Report } from '../core/protocol.js'
 
-/** Levels of events that are not logged as `info`. */
+/** The log level of each event. Events that are not listed here are logged as `info`. */
 const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['access', 'debug'],
   ['view_proposed', 'debug'],
@@ -47,7 +48,10 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
 /** Fields that contain node ids. The log shows node names instead. */
 const nodeFields = new Set(['node', 'members', 'silent'])
 
-/** Fields that are never logged, down to four levels deep, where errors keep the headers of a request. */
+/**
+ * Fields whose values are never logged. They are redacted down to four levels deep, because errors nest a request's
+ * headers that deep.
+ */
 const secretFields = [
   'secret',
   'token',
@@ -120,23 +124,31 @@ class LogOutput {
   }
 }
 
-/** A client may put its token where a name belongs, and names are logged. A JSON Web Token begins with `{"` in base64. */
+/**
+ * Removes JSON Web Tokens, which begin with `eyJ`, from a log line. A client may send its token by mistake as a name,
+ * and names are logged.
+ */
 const withoutTokens = (line: string): string => line.replace(/\beyJ[\w-]{10,500}\.[\w.-]+/g, '[token]')
 
-/** A logger such as pino, or `console`. It gets the fields of an event, and then its name. */
+/**
+ * A logger such as pino, or `console`. Each method is called with the fields of an event, followed by the event's name.
+ */
 export type ProgramLogger = {
   readonly [level in 'debug' | 'info' | 'warn' | 'error']: (fields: object, event: string) => unknown
 }
 
 type LogOptions = Pick<Options, 'logLevel' | 'logFormat'>
 
-/** Passes a JSON line of pino to the logger of the program. */
+/** Passes one of pino's JSON lines on to the logger of the program that embeds the node. */
 const passOn = (line: string, logger: ProgramLogger): void => {
   const { level, time: _, msg, ...fields } = JSON.parse(line)
   logger[pino.levels.labels[level] as keyof ProgramLogger](fields, msg)
 }
 
-/** With the logger of a program, nothing is written to standard error. That logger never runs inside a step. */
+/**
+ * Creates the node's logger. If the program has its own logger, entries go there asynchronously, so that its code never
+ * runs inside a step of the engine.
+ */
 export const createLogger = ({ logLevel, logFormat }: LogOptions, own?: ProgramLogger): Logger => {
   const output = new LogOutput()
   const text = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)

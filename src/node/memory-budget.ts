@@ -1,3 +1,5 @@
+// Lowers a node's memory limits at start-up so that together they fit the memory that the process really has, for
+// example in a container.
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import type { Limits } from '../config/limits.js'
@@ -6,14 +8,14 @@ import type { Report } from '../core/protocol.js'
 
 /** Memory that this process may use, in bytes. */
 export interface ProcessMemory {
-  /** Of this, the part that long-lived JavaScript objects may take. */
+  /** The part of the memory that long-lived JavaScript objects may take: V8's old space. */
   readonly heapBytes: number
   readonly totalBytes: number
 }
 
 /**
- * The heap limit of V8 includes the young generation, where nothing stays. Its size depends on the release: 48 MiB in
- * Node.js 20, and 96 MiB in 26. That matters beside a small `--max-old-space-size`, so this flag counts if it is given.
+ * Returns the size of V8's old space. V8's heap limit also includes the young generation (48 MiB in Node.js 20, 96 MiB
+ * in 26), which holds nothing for long. So an explicit `--max-old-space-size` is used if there is one.
  */
 const oldSpaceBytes = (): number => {
   const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
@@ -21,30 +23,33 @@ const oldSpaceBytes = (): number => {
   return givenMib > 0 ? givenMib * 2 ** 20 : getHeapStatistics().heap_size_limit - 48 * 2 ** 20
 }
 
-/** `processes`: how many processes of this node share the memory. */
+/**
+ * Returns the memory that this process may use, if `processes` processes of one node share the machine or container.
+ */
 export const processMemory = (processes = 1): ProcessMemory => {
-  // Without a container it is 0, undefined, or a number larger than any memory.
+  // Outside a container, `constrainedMemory` returns 0, undefined or a huge number, depending on the version of
+  // Node.js.
   const container = process.constrainedMemory() || Number.POSITIVE_INFINITY
   return { heapBytes: oldSpaceBytes(), totalBytes: Math.min(container, totalmem()) / processes }
 }
 
 const mib = 2 ** 20
-/** What a process without clients takes beside its heap. */
+/** The memory outside the JavaScript heap that a node's process needs even without clients or messages. */
 const ownBytes = 64 * mib
 
 /**
- * The largest part of the heap that each limit may use. The rest is for requests in progress and for garbage.
- * Unacknowledged messages are on the heap while they wait for a view, for JetStream or for the source of an observer.
+ * The largest fraction of the heap that each limit may use; the rest is for requests in progress and for garbage.
+ * Unacknowledged messages are on the heap while they wait for a view, for JetStream or for an observer's source.
  */
 const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
-/** One address keeps this part of a lowered connection limit, or the larger part that its option gives it. */
+/** When the connection limit is lowered, one client address may still use at least this fraction of it. */
 const addressShare = 0.25
-/** The largest parts of the memory outside of the heap, where messages lie. */
+/** The largest fraction of the memory outside the heap that each limit may use. Retained messages are stored there. */
 const outsideShares = { retention: 0.6, inbound: 0.2, unacknowledged: 0.15 }
 
 export interface MemoryBudget {
   readonly limits: Limits
-  /** To be logged if the limits add up to more than the memory. */
+  /** A log entry that lists the lowered limits, or undefined if all limits fit the memory. */
   readonly report: Report | undefined
 }
 
@@ -58,7 +63,7 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
     if (given > most) lowered.push(`${name}: ${given} to ${most}`)
     return given > 0 ? Math.min(given, most) : most
   }
-  // One message, or one request, must fit in any case.
+  // No limit is lowered below the size of one batch, or the node could not accept a valid request at all.
   const fit = (name: string, given: number, bytes: number): number =>
     lower(name, given, Math.max(http.batchBytes, Math.floor(bytes)))
   const unacknowledged = Math.min(heap * heapShares.unacknowledged, outside * outsideShares.unacknowledged)

@@ -1,5 +1,6 @@
-// Looks at a node and its cluster once a second. It tells the other nodes how this one is doing, moves subscribers if
-// this node has more than its share, and notices what an operator should know: a lasting skew, and settings that differ.
+// Checks the node and its cluster once a second. The monitor announces this node's load to the other nodes, moves
+// subscribers away if this node has more than its share, and warns the operator about lasting uneven load and about
+// settings that differ between nodes.
 import type { MonitorLimits } from '../config/limits.js'
 import { compareSettings } from '../config/shared-settings.js'
 import { Balancer, type Load, measureSkew } from '../core/balancer.js'
@@ -12,7 +13,7 @@ import type { ClientPort } from './client-port.js'
 interface MonitoredNode extends InnerBus {
   readonly http: ClientPort
   readonly balances: boolean
-  /** See `digestSettings`. */
+  /** A digest of each setting that must be equal on all nodes, as computed by `digestSettings`. */
   readonly settings: ReadonlyMap<string, number>
 }
 
@@ -25,16 +26,19 @@ const loadsIn = ({ members, observers = [], observer }: Status): readonly (Load 
 }
 
 export class Monitor {
-  /** Ends this many connections of subscribers. A node with workers replaces it. */
+  /**
+   * Closes `count` subscriber connections, so that their clients reconnect elsewhere. A node with workers replaces this
+   * function.
+   */
   move = (count: number): void => this.node.http.server.move(count)
   /** Differences between the settings of this node and those of others. */
   warnings: readonly string[] = []
-  /** See `measureSkew`. */
+  /** How unevenly subscribers are spread over the nodes, from 0 (evenly) upwards, as computed by `measureSkew`. */
   skew = 0
-  /** Describes a skew that has lasted. */
+  /** A warning for the operator if the load has been uneven for longer than `skewMs`. */
   lastingSkew: string | undefined
   readonly #balancer = new Balancer()
-  /** When each node was removed. */
+  /** The nodes that an operator has removed recently, each with the time of its removal. */
   readonly #removals = new Map<NodeId, number>()
   readonly #startedMs = performance.now()
   #evenMs = this.#startedMs

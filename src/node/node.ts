@@ -1,3 +1,6 @@
+// The shell around the pure engine. A `Node` owns the engine, the backend that connects it to other nodes, and the
+// client port. It feeds their events to the engine as inputs, one at a time, and carries out the effects. It also
+// starts, reloads and drains the node. `create-node.ts` builds it for the commands and for `createNode`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
@@ -31,15 +34,15 @@ import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.j
 import { Monitor } from './monitor.js'
 
 /**
- * One of several processes that make up a node (`--workers`). The member is a node as usual, but serves no clients. Each
- * worker follows it as an observer, and shares the client port with the other workers.
+ * The role of one process in a node with `--workers`. The main process is the cluster member, and serves no clients.
+ * Each worker follows the main process as an observer, and shares the client port with the other workers.
  */
 export type ProcessRole =
   | { readonly part: 'member'; readonly processes: number }
   | {
       readonly part: 'worker'
       readonly processes: number
-      /** Peer address of the member on this machine. */
+      /** The peer address of the main process, which this worker follows. */
       readonly member: string
     }
 
@@ -67,13 +70,15 @@ const advertisedAddressOf = (
   return { name: options.name || address || formatAddress({ host, port: client.port }), address, url }
 }
 
-/** One poll or stream ends in this time, in groups with a pause between them. */
+/**
+ * A stopping node ends its polls and streams at a rate of one per `subscriberMs`, in groups that are `groupMs` apart.
+ */
 const subscriberMs = 5
 const groupMs = 50
 
 /**
- * Stops new requests, and ends polls and streams a few at a time, for at most `limitMs`. Their clients connect to other
- * nodes, which accept only one connection in each turn of their event loops.
+ * Ends the polls and streams of a stopping node a few at a time, within `limitMs`. Ending them all together would flood
+ * the other nodes with reconnecting clients.
  */
 const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
   for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {
@@ -83,13 +88,19 @@ const endSubscribers = async (count: number, step: (input: Input) => void, limit
   step({ type: 'drain' })
 }
 
-/** Copies the messages of a publish, because their buffers are reused when the call returns. */
+/**
+ * Returns an input that can be queued. The messages of a publish are copied, because the read buffer is reused after
+ * the call.
+ */
 export const keepable = (input: Input): Input =>
   input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
 
 /** The status of an engine, with what its node knows about its own configuration. */
 export interface NodeStatus extends Status {
-  /** Names the secret that this node proves to other nodes, without revealing it. */
+  /**
+   * A short hash of the secret that this node uses with its peers. Operators compare it between nodes during a
+   * rotation.
+   */
   readonly secretFingerprint?: string
   readonly minMembers?: number
 }
@@ -103,12 +114,12 @@ const processGauges = (): Status['gauges'] => {
   try {
     return { ...uptime, resident_bytes: process.memoryUsage.rss() }
   } catch {
-    // On Linux this reads a file, which fails when no file descriptor is left.
+    // On Linux, `memoryUsage` reads a file, which fails when the process has run out of file descriptors.
     return uptime
   }
 }
 
-/** Returns the access control that the options ask for. Undefined if everyone may publish and subscribe. */
+/** Creates the authenticator that the options ask for. Returns undefined if everyone may publish and subscribe. */
 export const createAuthenticator = (
   options: Options & AuthLimits,
   secrets: Secrets,
@@ -123,13 +134,20 @@ export const createAuthenticator = (
   return users && new ApiKeyAuthenticator(tokens, users)
 }
 
-/** Polls that are answered without a pause. This takes some milliseconds. */
+/**
+ * The number of long polls that are answered in one go, which takes a few milliseconds, before other work gets a turn.
+ */
 const answersMax = 500
 
-/** How long a stopping node goes on confirming messages, until the others have a view without it. */
+/**
+ * How long a stopping node keeps confirming its peers' messages while it waits for them to install a view without it.
+ */
 const releaseMs = 2000
 
-/** How long a stopping node fails `/readyz` and still serves. A health check of each second sees it in time. */
+/**
+ * How long a stopping node keeps serving after `/readyz` has begun to fail, so that a health check that runs every
+ * second notices in time.
+ */
 const noticeMs = 1500
 
 export interface NodeParts {
@@ -139,7 +157,7 @@ export interface NodeParts {
   readonly createBackend: CreateBackend
   readonly role?: ProcessRole | undefined
   readonly logger?: ProgramLogger | undefined
-  /** Takes the place of `--auth`. */
+  /** The program's function that checks sessions. It replaces the `auth` option. */
   readonly authenticate?: Authenticate | undefined
 }
 
@@ -167,20 +185,22 @@ export class Node implements InnerBus {
   readonly monitor: Monitor
   readonly #role: ProcessRole | undefined
   readonly #hasOwnAuthentication: boolean
-  /** True after a bug in the core. The engine then takes no further step. */
+  /** True after the engine has thrown, which means a bug. The engine then takes no further step. */
   hasFailed = false
   #certificateEnds: readonly CertificateEnd[] = []
-  /** Publishes without an outcome. A stopping node waits until there are none. */
+  /** The number of publishes that have not been answered yet. A stopping node waits for it to reach zero. */
   #publishing = 0
-  /** Secrets for peers. The backend keeps a reference to this array, so a reload changes it in place. */
+  /**
+   * The secrets that authenticate peers. The backend keeps a reference to this array, so a reload changes it in place.
+   */
   readonly #peerSecrets: Uint8Array[] = []
   #secrets: Secrets = { secrets: [], tokens: [] }
   #reloading: Promise<unknown> = Promise.resolve()
   #settings: { readonly checksAccess: boolean; readonly digests: ReadonlyMap<string, number> } | undefined
   #wasReady = false
-  /** Tells the other processes of this node that its readiness, configuration or known keys have changed. */
+  /** Called when the node's readiness, configuration or token keys have changed, so that its workers can be told. */
   onChange: (() => void) | undefined
-  /** When the notice of a stop ends. */
+  /** The time until which a stopping node keeps serving, so that health checks can notice the stop. */
   #noticeEndMs: number | undefined
   #isDraining = false
   #closing: Promise<void> | undefined
@@ -246,7 +266,7 @@ export class Node implements InnerBus {
     return !this.hasFailed && this.#engine?.ready === true
   }
 
-  /** A worker takes no requests while its member is not ready. */
+  /** True if the node can take requests. A worker cannot while its main process is not ready. */
   get serves(): boolean {
     return this.#engine?.serves === true && this.http.admin.othersUnready?.code !== 'not_ready'
   }
@@ -261,13 +281,14 @@ export class Node implements InnerBus {
 
   get settings(): ReadonlyMap<string, number> {
     const checksAccess = this.http.isReachable && !this.#hasOwnAuthentication
-    // The list of revoked tokens may have megabytes, and the monitor asks every second.
+    // The digests are cached, because the monitor asks every second and the list of revoked tokens may be megabytes
+    // long.
     if (this.#settings?.checksAccess !== checksAccess)
       this.#settings = { checksAccess, digests: digestSettings(this.#options, this.#secrets, checksAccess) }
     return this.#settings.digests
   }
 
-  /** What this node runs with. The member passes it to its workers. */
+  /** The options and secret files in effect. The main process passes them to its workers. */
   get configuration(): { readonly options: Options; readonly files: Secrets['files'] } {
     return { options: this.#options, files: this.#secrets.files }
   }
@@ -323,8 +344,8 @@ export class Node implements InnerBus {
   }
 
   /**
-   * A bug has left the core in an unknown state, in which it might deliver a wrong order. So the node behaves as if it
-   * had crashed, which the other nodes and all clients are made to survive.
+   * Stops the node after a bug has left the engine in an unknown state, in which it might deliver messages in the wrong
+   * order. The node behaves as if it had crashed, which the other nodes and all clients are designed to survive.
    */
   #fail(error: unknown): void {
     this.hasFailed = true
@@ -335,9 +356,9 @@ export class Node implements InnerBus {
   }
 
   /**
-   * Binds both ports, then creates the engine, which needs the real port numbers.
-   * The peer port comes last, because peers need an engine. Until then clients receive `not_ready`.
-   * With workers, the member reserves the client port, and each worker opens it later.
+   * Opens the client port and the peer port, and then creates the engine, which needs the actual port numbers. Until
+   * then clients receive `not_ready`. With workers, the main process only reserves the client port, and each worker
+   * opens it later.
    */
   async start(): Promise<void> {
     try {
@@ -355,8 +376,8 @@ export class Node implements InnerBus {
   }
 
   /**
-   * Reads the files again, and applies what it can of these options. If it rejects, nothing has changed. Reloads take
-   * turns, so that older files never replace newer ones.
+   * Reads the secret files again, and applies those of the given options that can change at run time. If it rejects,
+   * nothing has changed. Reloads run one after another, so that older files never replace newer ones.
    */
   reload(given: Options): Promise<void> {
     const reloaded = this.#reloading.then(async () => {
@@ -394,14 +415,18 @@ export class Node implements InnerBus {
   }
 
   step(input: Input): void {
-    // Sockets still report their end after the node is closed. Ignore that, or it would start the timer again.
+    // Sockets still report their closing after the node has closed. Ignore those inputs, or they would restart the
+    // timer.
     if (this.#closed) return
     if (input.type === 'publish') this.#publishing++
     if (this.#engine && !this.#stepping) this.#run(this.#engine, input)
     else this.#queuedInputs.push(this.#engine ? input : keepable(input))
   }
 
-  /** Fails `/readyz`, and goes on serving. Returns how long health checks still need to notice that. */
+  /**
+   * Makes `/readyz` fail while the node keeps serving. Returns how many milliseconds health checks still need to
+   * notice.
+   */
   announceStop(): number {
     const { admin } = this.http
     const waitMs = admin.isChecked && this.ready ? Math.min(noticeMs, (this.#options.drainTimeout * 1000) / 2) : 0
@@ -412,9 +437,9 @@ export class Node implements InnerBus {
   }
 
   /**
-   * Stops the node: announces it, refuses new requests, ends all polls, waits for publishes until the drain timeout, and leaves the
-   * cluster. Publishes at other nodes go on meanwhile.
-   * Further calls return the same promise.
+   * Stops the node gracefully. It announces the stop, refuses new requests, ends all subscriptions, waits for pending
+   * publishes until the drain timeout, and leaves the cluster. Publishes at other nodes continue meanwhile. Further
+   * calls return the same promise.
    */
   close(): Promise<void> {
     this.#closing ??= this.#drain()
@@ -440,7 +465,7 @@ export class Node implements InnerBus {
     this.#reportCertificates()
     this.#backend.begin()
     this.#run(engine, { type: 'tick' })
-    // The member speaks for its workers.
+    // Workers run no monitor, because the main process reports and balances for the whole node.
     if (this.#role?.part !== 'worker') this.monitor.start()
     for (const bridge of this.#bridges) bridge.start()
   }
@@ -450,7 +475,7 @@ export class Node implements InnerBus {
       this.report({ event: 'certificate_ends', detail: { reason } })
   }
 
-  /** Searches all members, which is fast enough for log lines. */
+  /** Returns the name of a node for a log line, or its id if the node is unknown. */
   #nameOf(id: string): string {
     const members = this.#engine?.status(clock.now()).members
     return members?.find((member) => member.id === id)?.name ?? id
@@ -462,7 +487,7 @@ export class Node implements InnerBus {
     this.#stepping = true
     try {
       for (const effect of engine.step(first, now)) this.#execute(effect)
-      // The array may grow during this loop.
+      // An effect may queue further inputs, which this loop then also reaches.
       for (const input of this.#queuedInputs) {
         now = clock.now()
         for (const effect of engine.step(input, now)) this.#execute(effect)
@@ -514,7 +539,10 @@ export class Node implements InnerBus {
     }
   }
 
-  /** The client port creates all subscribers and publishers as result handlers. */
+  /**
+   * Passes an effect to the subscriber or publisher that it concerns. The cast is safe: the client port only creates
+   * `ResultHandler`s.
+   */
   #settle(handler: object, effect: Effect): void {
     try {
       ;(handler as ResultHandler).settle(effect)
@@ -523,7 +551,10 @@ export class Node implements InnerBus {
     }
   }
 
-  /** Answers polls. Thousands may wait for one message, so other requests are served in between. */
+  /**
+   * Answers long polls in slices. Thousands may wait for the same message, and other requests must be served in
+   * between.
+   */
   #answer(effect: Extract<Effect, { type: 'answer' }>, from = 0): void {
     const { subscribers } = effect
     const end = Math.min(subscribers.length, from + answersMax)
@@ -531,7 +562,10 @@ export class Node implements InnerBus {
     if (end < subscribers.length) this.http.server.context.workQueue.later(() => this.#answer(effect, end))
   }
 
-  /** Sends messages to streams. This call site sees one class only, which lets V8 cache the method lookup. */
+  /**
+   * Sends messages to streams. This is separate from `#settle` so that the call sees only one class, which lets V8
+   * inline it.
+   */
   #push(effect: Extract<Effect, { type: 'push' | 'deferred' }>): void {
     for (const subscriber of effect.subscribers)
       try {

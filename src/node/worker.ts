@@ -1,4 +1,5 @@
-// A worker of a node (`--workers`), and the messages that it exchanges with the member. See workers.ts.
+// A worker process of a node with `--workers`, and the IPC messages that it exchanges with the node's main process. The
+// main process is the cluster member; its side is in workers.ts.
 import { once } from 'node:events'
 import type { Snapshot } from '../admin/metrics.js'
 import type { FetchedKeys } from '../auth/keys.js'
@@ -12,16 +13,22 @@ import { addressesOf, sharedPort } from '../runtime/listening.js'
 import { startNode } from './create-node.js'
 import type { Node, ProcessRole } from './node.js'
 
-/** How often processes of a node report to each other. */
+/** How often each worker and the main process send each other a report, in milliseconds. */
 export const reportMs = 1000
 
 /** A process counts as silent after this many missing reports. */
 export const silentReports = 3
 
-/** A process that stays silent for a further `--observer-lag` hangs. */
+/**
+ * Returns after how many missing reports a process is considered hung: once it has been silent for a further
+ * `--observer-lag`.
+ */
 export const hungReports = ({ observerLag }: Options): number => silentReports + (observerLag * 1000) / reportMs
 
-/** Everything that a worker runs with. It reads no file itself: the files may have changed since the member did. */
+/**
+ * Everything that a worker needs to run. A worker reads no files itself, because they may have changed since the main
+ * process read them.
+ */
 export interface WorkerConfiguration {
   readonly role: ProcessRole
   readonly options: Options
@@ -29,44 +36,54 @@ export interface WorkerConfiguration {
   readonly ticketSecret: Uint8Array
 }
 
-/** Asks for the metrics of processes, or answers with their JSON texts. A worker sends its own, the member all. */
+/**
+ * A request for process metrics, or the answer as JSON texts. A worker answers with its own metrics, the main process
+ * with those of all processes.
+ */
 interface MetricsMessage {
   readonly metrics: 'wanted' | readonly string[]
 }
 
-/** From a worker to the member. */
+/** An IPC message from a worker to the main process. */
 export type WorkerMessage =
   | MetricsMessage
   | { readonly configuration: 'wanted' }
-  /** What the worker does. It is `ready` if it also listens. */
+  /** The worker's regular report of its state and of the token keys that it has fetched. */
   | { readonly report: Snapshot; readonly keys: FetchedKeys | undefined }
-  /** A user of the example page wants to stop this node. */
+  /** A user of the example page has asked to stop the node with this name. */
   | { readonly stop: string }
-  /** An operator wants all nodes to forget this one. */
+  /** An operator has asked that all nodes forget the crashed node with this id. */
   | { readonly remove: NodeId }
 
-/** The member sends this at regular intervals, and when it changes. */
+/**
+ * The state of the whole node, which the main process sends to each worker at regular intervals and after each change.
+ */
 interface NodeMessage {
-  /** The state of all processes together. */
+  /** The combined state of all processes of the node. */
   readonly node: Snapshot
-  /** Why the member is not ready. */
+  /** Why the main process is not ready, or undefined if it is ready. */
   readonly unready: Refusal | undefined
   readonly keys: FetchedKeys | undefined
   /** How many subscribers the worker should move to other workers or nodes. */
   readonly move: number
 }
 
-/** From the member to a worker. Before its first report, a worker gets only its configuration. */
+/**
+ * An IPC message from the main process to a worker. Until its first report, a worker receives only its configuration.
+ */
 export type MemberMessage = MetricsMessage | NodeMessage | WorkerConfiguration
 
-/** Exchanges the metrics of processes with one other process. They cost time, so only `/metrics` asks for them. */
+/**
+ * Exchanges process metrics with one other process of the node. Collecting them is slow, so it happens only on a
+ * request to `/metrics`.
+ */
 export class ProcessMetrics {
   #asking: Promise<readonly string[]> | undefined
   #answered: (metrics: readonly string[]) => void = () => {}
 
   constructor(
     private readonly send: (message: MetricsMessage) => void,
-    /** Returns the answer for the other process. */
+    /** Collects the metrics that this process sends when the other process asks for them. */
     private readonly collect: () => Promise<readonly string[]>,
   ) {}
 
@@ -91,7 +108,7 @@ export class ProcessMetrics {
 }
 
 const send = (message: WorkerMessage): void => {
-  // Without a callback, a send to a member that has just died would be an uncaught error.
+  // Without a callback, sending to a main process that has just died would raise an uncaught error.
   if (process.connected) process.send?.(message, () => {})
 }
 
@@ -102,7 +119,10 @@ const secretsOf = async ({ options, files, ticketSecret }: WorkerConfiguration):
 
 const silent: Refusal = { code: 'not_ready', reason: 'the main process of the node does not answer' }
 
-/** Reports to the member, and does what it says. Calls back when the worker listens. */
+/**
+ * Sends regular reports to the main process, and acts on its messages. Calls `listening` once the worker accepts
+ * clients.
+ */
 const followMember = (node: Node, listening: () => void): void => {
   const { http, name } = node
   const { admin, server } = http
@@ -111,7 +131,7 @@ const followMember = (node: Node, listening: () => void): void => {
   const ownMetrics = async (): Promise<readonly string[]> => [await admin.metrics.ofProcess(name)]
   const member = new ProcessMetrics(send, ownMetrics)
   admin.metrics.ofAllProcesses = async () => {
-    // The member itself waits `reportMs` for other workers.
+    // Wait twice as long as the main process itself waits for the other workers.
     const all = await member.ask(2 * reportMs)
     return all.length > 0 ? all : ownMetrics()
   }
@@ -127,7 +147,8 @@ const followMember = (node: Node, listening: () => void): void => {
     admin.isMemberHung = false
     server.move(move)
     node.remoteKeys?.adopt(keys)
-    // If no worker is ready, all listen and say why.
+    // A worker that is not ready stops listening, so that clients reach the ready ones. If none is ready, all listen
+    // and return the reason.
     if (admin.unready && whole.status.ready) server.stopListening()
     else if (!server.isListening && !node.draining) {
       const { host, port } = addressOf(node.configuration.options.listen)
@@ -145,7 +166,7 @@ const followMember = (node: Node, listening: () => void): void => {
   setInterval(() => {
     report()
     if (++missed <= silentReports) return
-    // Without news from the member, clients see the state of this worker.
+    // While the main process is silent, status requests show only this worker's own state.
     http.wholeNode = undefined
     admin.othersUnready = silent
     admin.isMemberHung = missed > hungReports(node.configuration.options)
@@ -154,7 +175,7 @@ const followMember = (node: Node, listening: () => void): void => {
   report()
 }
 
-/** Starts a worker with the configuration of its member. Resolves when it listens. */
+/** Starts a worker with the configuration that the main process sends. Resolves when the worker accepts clients. */
 export const startWorker = async (): Promise<Node> => {
   send({ configuration: 'wanted' })
   const [configuration] = (await once(process, 'message')) as [WorkerConfiguration]

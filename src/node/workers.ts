@@ -1,3 +1,6 @@
+// The main process of a node with `--workers`. It is the cluster member, and supervises the worker processes that serve
+// the clients: it configures them, restarts those that crash or hang, evens out their subscribers, and combines their
+// reports, so that the node appears as one. `carillon start` calls it; the workers' side is in worker.ts.
 import { type ChildProcess, spawn } from 'node:child_process'
 import cluster from 'node:cluster'
 import { randomBytes } from 'node:crypto'
@@ -21,28 +24,32 @@ import {
   type WorkerMessage,
 } from './worker.js'
 
-/** `auto` leaves one core to the member. */
+/** Returns the number of workers to start. `auto` means one for each core, less one core for the main process. */
 export const workerCount = (workers: Options['workers']): number =>
   workers === 'auto' ? availableParallelism() - 1 : workers
 
-/** Where the workers reach the member. */
+/** Returns the address at which the workers connect to the main process. */
 const localAddressOf = (node: Node, { host, port }: Address): string =>
   formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || addressOf(node.address).port })
 
-/** What the member knows of a worker that has asked for its configuration. */
+/** What the main process knows about one running worker. */
 interface Running {
   readonly metrics: ProcessMetrics
   readonly balancer: Balancer
-  /** The options of the member when it last configured the worker. */
+  /** The options that were last sent to the worker, to detect when it needs new ones. */
   options?: Options
   report?: Snapshot
-  /** Missing reports. They are counted, so that a pause of this process ends no worker. */
+  /**
+   * The number of checks since the worker's last report. Checks are counted instead of time, so that a pause of the
+   * main process kills no worker.
+   */
   missed: number
 }
 
 /**
- * A worker exits when its member dies. One that is stopped or hangs cannot, and would keep the port. So a shell kills
- * it when the pipe from this process closes. Systems without a shell go without.
+ * Ensures that a worker dies with the main process. A stopped or hung worker cannot exit by itself and would keep the
+ * port, so a small shell process kills it when our pipe to that shell closes. On systems without a shell this does
+ * nothing.
  */
 const killWithThisProcess = (worker: ChildProcess): void => {
   const script = `trap '' HUP INT TERM; read line; kill -KILL ${worker.pid}`
@@ -53,14 +60,14 @@ const killWithThisProcess = (worker: ChildProcess): void => {
 const noWorker: Refusal = { code: 'not_ready', reason: 'no worker is ready; the log of the node says why' }
 
 /**
- * The processes that serve the clients of a node. This process is the member, and each worker follows it.
- * The workers accept connections themselves: see `sharedPort`.
+ * Starts and supervises the worker processes that serve a node's clients. Each worker follows this process as an
+ * observer, and accepts connections itself on the shared port.
  */
 export class Workers {
   readonly #ticketSecret = randomBytes(32)
   readonly #running = new Map<SupervisedProcess, Running>()
   readonly #processes: readonly SupervisedProcess[]
-  /** The counts of workers that have ended. */
+  /** The counters of workers that have exited, so that the node's totals never decrease. */
   #past: Snapshot | undefined
   /** Subscribers that the node as a whole should move to other nodes at the next check. */
   #surplus = 0
@@ -70,7 +77,7 @@ export class Workers {
   readonly failed = new Promise<string>((resolve) => {
     this.#fail = resolve
   })
-  /** Resolves when all workers listen, or one has failed. */
+  /** Resolves when all workers are listening, or when one of them has failed to start. */
   readonly started: Promise<unknown>
 
   private constructor(
@@ -87,14 +94,17 @@ export class Workers {
     this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
   }
 
-  /** Starts the member, and begins to start its workers. */
+  /** Starts the node's main process, and launches its workers without waiting for them; see `started`. */
   static async start(given: Partial<Options>, count: number): Promise<Workers> {
     if (cluster.isWorker)
       throw new BusError('bad_option', 'workers cannot start in node:cluster or the cluster mode of pm2: use fork mode')
     return new Workers(await startNode(given, { part: 'member', processes: count + 1 }), count)
   }
 
-  /** The workers serve for a moment after `/readyz` has failed, like any node. */
+  /**
+   * Stops the workers and then the main process. Like any node, the workers keep serving briefly after `/readyz` has
+   * begun to fail.
+   */
   async stop(): Promise<void> {
     const limitMs = (this.node.configuration.options.drainTimeout + 1) * 1000
     this.node.announceStop()
@@ -104,14 +114,15 @@ export class Workers {
 
   #worker(name: string): SupervisedProcess {
     const launch = (): ChildProcess => {
-      // Passing each connection on from this process (SCHED_RR) costs more than twice the CPU time.
+      // Let workers accept connections themselves. Handing each one over from this process (SCHED_RR) costs more than
+      // twice the CPU time.
       cluster.schedulingPolicy = cluster.SCHED_NONE
       cluster.setupPrimary({
         execArgv: [...execArgvOfNode],
         args: ['start', '--tethered', '--as-worker', ...process.argv.filter((arg) => arg === '--trial')],
         serialization: 'advanced',
       })
-      // The process emits the same errors.
+      // Errors of the cluster worker are ignored here, because its child process emits the same errors.
       const child = cluster.fork().on('error', () => {}).process
       return child.once('spawn', () => killWithThisProcess(child))
     }
@@ -137,7 +148,7 @@ export class Workers {
     })
   }
 
-  /** Sends the configuration, unless the worker has it. */
+  /** Sends the current configuration to a worker, unless the worker already has it. */
   #configure(worker: SupervisedProcess): void {
     const { node } = this
     const { options, files } = node.configuration
@@ -145,10 +156,10 @@ export class Workers {
     if (!running || running.options === options) return
     running.options = options
     const member = localAddressOf(node, addressOf(options.peerListen))
-    // The name of the node may be as long as a name can be.
+    // The node's name may already have the maximum length, so the worker's name is cut to fit.
     const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? 0))
     const listen = formatAddress({ ...addressOf(options.listen), port: node.http.port })
-    // The member alone has the admin port and the connections to Tryton.
+    // Only the main process opens the admin port and connects to Tryton's databases.
     const own = { ...options, name, listen, adminListen: '', trytonListen: [] }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
     worker.send({ role, options: own, files, ticketSecret: this.#ticketSecret } satisfies MemberMessage)
@@ -190,7 +201,10 @@ export class Workers {
     this.#tell(this.node.balances ? this.#planMoves() : undefined)
   }
 
-  /** Returns how many subscribers each worker moves: for the other workers, or as its part of the node's surplus. */
+  /**
+   * Returns how many subscribers each worker should disconnect, either to even out the workers or to relieve the whole
+   * node.
+   */
   #planMoves(): ReadonlyMap<SupervisedProcess, number> {
     const ready = this.#reporting.filter(({ ready }) => ready)
     const loads = ready.map(({ worker, balancer, report: { status, traffic } }) => {
@@ -205,7 +219,7 @@ export class Workers {
     return moves
   }
 
-  /** Adds up what all processes report, and sends the sum to each of them. A reload goes first. */
+  /** Combines the reports of all processes, and sends the result to each worker, preceded by any new configuration. */
   #tell(moves?: ReadonlyMap<SupervisedProcess, number>): void {
     const { http, remoteKeys } = this.node
     const { unready } = http.admin

@@ -5,10 +5,10 @@ export interface Address {
   readonly port: number
 }
 
-/** Longest DNS name in brackets, with a port. */
+/** The length of the longest `host:port` text: a DNS name of the maximum length, brackets, a colon and a port. */
 const addressMax = 262
 
-/** Parses `host:port` or `[::1]:port`. Undefined for other text. */
+/** Parses `host:port` or `[::1]:port`. Returns undefined for any other text. */
 export const parseAddress = (text: string): Address | undefined => {
   const match = /^(?:\[([0-9a-f:.]+(?:%[\w.-]+)?)\]|([\w.-]+)):(\d{1,5})$/i.exec(text)
   const host = match?.[1] ?? match?.[2]
@@ -19,7 +19,7 @@ export const parseAddress = (text: string): Address | undefined => {
 export const formatAddress = ({ host, port }: Address): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 
-/** Accepts IPv4-mapped IPv6 addresses, such as `::ffff:127.0.0.1`. */
+/** True if the host names this machine's loopback interface, also as an IPv4-mapped address like `::ffff:127.0.0.1`. */
 export const isLoopback = (host: string): boolean => {
   const v4 = host.replace(/^::ffff:/i, '')
   return host === 'localhost' || host === '::1' || (isIPv4(v4) && v4.startsWith('127.'))
@@ -50,7 +50,7 @@ export const bareAddress = (text: string): string => {
 
 const familyOf = (address: string): 'ipv4' | 'ipv6' => (isIPv4(address) ? 'ipv4' : 'ipv6')
 
-/** True for an address or a network such as 10.0.0.0/8. */
+/** True if the text is an IP address, or a network in CIDR notation such as 10.0.0.0/8. */
 export const isNetwork = (text: string): boolean => {
   const [address = '', prefix, ...more] = text.split('/')
   const bits = isIPv4(address) ? 32 : 128
@@ -73,7 +73,7 @@ export class Networks {
     }
   }
 
-  /** False if the text is no address. */
+  /** True if the IP address lies in one of the networks. Returns false if the text is not an IP address. */
   has(address: string): boolean {
     const plain = plainAddress(address)
     return !this.isEmpty && isIP(plain) > 0 && this.#list.check(plain, familyOf(plain))

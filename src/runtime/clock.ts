@@ -2,22 +2,26 @@ import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
 import type { Clock } from '../core/bus.js'
 
-/** The clocks of this machine. The core receives the time as an argument and never reads a clock. */
+/**
+ * The monotonic clock and the wall clock of this machine. The core never reads them: it gets the time as an argument.
+ */
 export const clock: Clock = {
   now: () => ({ ms: performance.now(), wall: Date.now() }),
 }
 
 const randomRange = 2 ** 47
 
-/** Returns a random number in [0, 1) from a secure source, because ids of nodes that start together must differ. */
+/**
+ * Returns a random number in [0, 1). The source is cryptographic, so that nodes that start together get different ids.
+ */
 export const random = (): number => randomInt(randomRange) / randomRange
 
 const longestMs = 2 ** 31 - 1
 
 /**
- * One timer for all deadlines of the core. It may fire too early, never too late: the caller checks the time and sets
- * it again.
- * Most steps therefore need no timer of their own.
+ * A single timer that wakes the node for the earliest deadline of the core. The timer may fire too early but never too
+ * late, because the caller checks the time and sets the timer again. Most steps of the core therefore need not touch
+ * the timer.
  */
 export class WakeTimer {
   readonly #onWake: () => void
@@ -29,12 +33,15 @@ export class WakeTimer {
     this.#onWake = onWake
   }
 
-  /** True if it fires in this turn of the event loop. The caller can then save the search for the next deadline. */
+  /** True if the timer will fire in this turn of the event loop. The caller then need not compute the next deadline. */
   get isDue(): boolean {
     return this.#immediate !== undefined
   }
 
-  /** A deadline that has passed fires in this turn of the event loop, because a timer would add a millisecond. */
+  /**
+   * Makes the timer fire at `at` or earlier. A past deadline uses `setImmediate`, because `setTimeout` would add a
+   * millisecond.
+   */
   set(at: number, now: number): void {
     if (this.isDue) return
     if (at <= now) {

@@ -15,13 +15,13 @@ export const addressesOf = async (host: string, lookupAll: LookupAll = lookup): 
   const found = await lookupAll(host, { all: true }).catch(() => [])
   const addresses = [...new Set(found.map(({ address }) => address))]
   const sorted = [...addresses.filter(isIPv4), ...addresses.filter((address) => !isIPv4(address))]
-  // Without an address, listening fails with an error that names the host.
+  // If the lookup found nothing, return the host name, so that `listen` fails with an error that names the host.
   return sorted.length > 0 ? sorted : [host]
 }
 
 /**
- * True if each process can have its own socket on a port, and the system spreads the connections. Node.js 20 has no
- * option for it, and other systems work differently.
+ * True if each worker can open its own socket on a shared port (SO_REUSEPORT), so that the kernel spreads connections
+ * over the workers. Only Linux does that, and Node.js has had the `reusePort` option since 22.12.
  */
 const hasReusePort = ((): boolean => {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
@@ -30,19 +30,22 @@ const hasReusePort = ((): boolean => {
 })()
 
 /**
- * Options of a worker's server. Without `reusePort`, node:cluster gives all workers the same socket. That spreads the
- * connections less evenly, until the fuller workers have moved some.
+ * The `listen` options of a worker's client port. Without `reusePort`, node:cluster gives all workers the same socket,
+ * which spreads connections less evenly until the balancer has moved some clients.
  */
 export const sharedPort = hasReusePort ? { reusePort: true } : { exclusive: false }
 
-/** Options of every port. Without `exclusive`, node:cluster and pm2 would share it between nodes without a word. */
+/**
+ * The `listen` options of every other port. Without `exclusive`, node:cluster and pm2 would silently let two nodes
+ * share the port.
+ */
 export const ownPort = { backlog: 4096, exclusive: true }
 
 const unavailable = new Set(['EADDRNOTAVAIL', 'EAFNOSUPPORT'])
 
 /**
- * Listens on more addresses, and passes their connections to `server`. Ignores addresses that this machine lacks,
- * because hosts files often name ::1 although IPv6 is off.
+ * Listens on further IP addresses of the same host name, and passes their connections to `server`. Addresses that this
+ * machine lacks are ignored, because hosts files often list ::1 although IPv6 is turned off.
  */
 export const listenToo = async (
   server: Server,
@@ -61,11 +64,17 @@ export const listenToo = async (
   return (await Promise.all(hosts.map(listenAt))).flat()
 }
 
-/** Operating systems give higher ports to outgoing connections. These could take a free port before a node listens. */
+/**
+ * The range in which free ports are sought. It ends below the ephemeral range, where an outgoing connection could take
+ * the port before the node listens on it.
+ */
 const freePorts = { first: 10_000, end: 32_768 }
 let nextPort = randomInt(freePorts.first, freePorts.end)
 
-/** Checks that nothing listens on a port and returns it. Port 0 finds a free one, and another one each time. */
+/**
+ * Checks that nothing listens on the port, and returns the port. For port 0, returns a different free port on each
+ * call.
+ */
 export const freePort = async (port: number, address = '127.0.0.1'): Promise<number> => {
   if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
   const wanted = port || nextPort
@@ -81,8 +90,9 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
 }
 
 /**
- * Checks a port for workers, and keeps other nodes with workers from it while this process runs. `reusePort` would let
- * them share it. The lock is a socket in the abstract namespace of Linux.
+ * Checks that a port for workers is free, and locks the port against other nodes with workers for as long as this
+ * process runs. Without the lock, `reusePort` would let two nodes share the port. The lock is a Unix socket in the
+ * abstract namespace of Linux.
  */
 export const reservePort = async (wanted: number, address: string | undefined): Promise<number> => {
   const port = await freePort(wanted, address)

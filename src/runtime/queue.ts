@@ -1,10 +1,10 @@
-/** Taken items are removed from the array in batches, because removing each from the front is slow. */
+/** Items that have been taken are removed from the array in batches of this size, because `Array.shift` is slow. */
 const batchSize = 256
 
 /** A first-in, first-out queue. */
 export class Queue<Item> {
   #items: Item[] = []
-  /** Index of the first item that is not taken. */
+  /** The index of the item that `take` returns next. */
   #next = 0
 
   get length(): number {

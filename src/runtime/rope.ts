@@ -1,13 +1,20 @@
-/** Text with one byte per character (latin1), so `length` counts bytes. */
+/** The body of a response or frame, as latin1 text with one byte per character, so that `length` counts bytes. */
 export type Body = string | Rope
 
-/** Longest body sent as a string. Node copies short strings faster than it creates buffers. */
+/**
+ * Bodies up to this length are sent as strings, because Node.js copies a short string faster than it creates a buffer.
+ */
 const stringMax = 16 * 1024
-/** Longer texts are kept as separate parts. Shorter ones are joined into parts of about `partBytes`. */
+/**
+ * A text of this length or more is kept as a part of its own. Shorter texts are joined into parts of about `partBytes`.
+ */
 const longText = 2048
 const partBytes = 8192
 
-/** A long body as a list of texts. They are joined in one buffer, which all sockets that get this body share. */
+/**
+ * A long body, kept as a list of strings. The strings are copied into one buffer on first use, and all sockets that
+ * receive the body share that buffer.
+ */
 export class Rope {
   readonly length: number
   #whole: Buffer | undefined
@@ -61,5 +68,5 @@ export class RopeBuilder {
 export const framed = (before: string, body: Body, after = ''): Body =>
   typeof body === 'string' ? before + body + after : new Rope([before, ...body.parts, after])
 
-/** Converts a body for functions that do not accept ropes. */
+/** Returns the body as a string or a buffer, for functions that do not accept a `Rope`. */
 export const plain = (body: string | Buffer | Rope): string | Buffer => (body instanceof Rope ? body.whole() : body)

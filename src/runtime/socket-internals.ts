@@ -1,13 +1,15 @@
+// Every use of undocumented parts of node:net is in this file: a shared read buffer for all sockets, and throttled
+// accepting of connections. Each function falls back to the public API if Node.js lacks what the function needs.
 import { type Server, Socket, type SocketConstructorOpts } from 'node:net'
 import { shared } from '../json/string-end.js'
 import type { WorkQueue } from './work-queue.js'
 
 export interface Receiver {
-  /** Receives the first `size` bytes of a buffer, which are valid during the call only. */
+  /** Called with input from the socket: the first `size` bytes of `bytes`. The bytes are valid only during the call. */
   received(bytes: Buffer, size: number): void
 }
 
-/** node:net calls this as a method of the socket. */
+/** The `onread` callback of every buffered socket. node:net calls it with the socket as `this`. */
 function onRead(this: BufferedSocket, size: number): boolean {
   this.receiver?.received(shared, size)
   return true
@@ -15,10 +17,16 @@ function onRead(this: BufferedSocket, size: number): boolean {
 
 const onread = { buffer: shared, callback: onRead }
 
-/** Unsent bytes at which a socket counts as full. It has room for a large response, so that reading does not stop. */
+/**
+ * The high-water mark of a socket's write buffer. It leaves room for one large response, so that such a response does
+ * not pause reading.
+ */
 const fullBytes = 64 * 1024
 
-/** A socket that reads into the shared buffer. A new buffer for each read would cost more than a small request. */
+/**
+ * A socket that reads into the buffer that all sockets share. Allocating a buffer for each read would cost more than
+ * handling a small request.
+ */
 export class BufferedSocket extends Socket {
   receiver: Receiver | undefined
 
@@ -29,7 +37,7 @@ export class BufferedSocket extends Socket {
   }
 }
 
-/** Passes all input of any socket to the receiver. */
+/** Passes all input of a socket to the receiver, whether or not the socket uses the shared read buffer. */
 export const readFrom = (socket: Socket, receiver: Receiver): void => {
   if (socket instanceof BufferedSocket) socket.receiver = receiver
   else socket.on('data', (chunk: Buffer) => receiver.received(chunk, chunk.length))
@@ -37,8 +45,8 @@ export const readFrom = (socket: Socket, receiver: Receiver): void => {
 }
 
 /**
- * Creates a socket with the shared read buffer, or returns undefined if the handle does not support that. net.Socket
- * takes such a buffer only in its constructor, so node:net cannot create the socket.
+ * Creates a socket that uses the shared read buffer, or returns undefined if the handle does not support that. We must
+ * create the socket ourselves, because `net.Socket` accepts such a buffer only in its constructor.
  */
 export const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number): Socket | undefined => {
   if (!handle.useUserBuffer) return undefined
@@ -48,7 +56,7 @@ export const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number
   return new BufferedSocket(handle)
 }
 
-/** Handle of an accepted connection that has no socket yet. */
+/** The native handle of an accepted TCP connection, before node:net has wrapped it in a socket. */
 export interface AcceptedHandle {
   close(): void
   setNoDelay(on: boolean): void
@@ -63,14 +71,16 @@ interface Listener {
   onconnection?: Accept
 }
 
-/** Maximum delayed connections. Each holds a file descriptor that no limit counts yet. Others are opened at once. */
+/**
+ * At most this many accepted connections wait for their turn, because each holds a file descriptor that no limit counts
+ * yet. Further connections are opened immediately.
+ */
 const waitingMax = 1024
 
 /**
- * Delays accepted connections so that a burst of hundreds does not block other requests. Call it when the server
- * listens.
- * `make` creates the socket. If it is missing or returns undefined, node:net creates it.
- * Returns false and does nothing if node:net lacks the undocumented handle.
+ * Makes a listening server open accepted connections through the work queue, so that a burst of hundreds of new
+ * connections does not block other requests. `make` creates the socket; if `make` is missing or returns undefined,
+ * node:net creates it. Returns false, and changes nothing, if this version of node:net lacks the undocumented handle.
  */
 export const throttleAccept = (
   server: Server,

@@ -2,8 +2,8 @@ import { type ChildProcess, type Serializable, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 
 /**
- * Command of a process. It must send a word on its IPC channel when it is ready, and exit when the channel closes: then
- * this process has ended.
+ * The command line of a supervised process. The process must send a string on its IPC channel when it is ready, and
+ * must exit when the channel closes, which means that its parent has ended.
  */
 export interface ProcessPlan {
   readonly name: string
@@ -12,45 +12,48 @@ export interface ProcessPlan {
   readonly env: NodeJS.ProcessEnv
 }
 
-/** Starts such a process in another way than by a command. */
+/** Starts a supervised process by other means than a command line, for example with `cluster.fork`. */
 interface Launcher {
   readonly name: string
   launch(): ChildProcess
 }
 
 export interface ProcessEvents {
-  /** The process is ready, for the first time or again. */
+  /** Called when the process has reported that it is ready: after its first start, and after each restart. */
   onReady?(): void
-  /** Each message that is an object. */
+  /** Called with each IPC message from the process that is an object. A string only signals readiness. */
   onMessage?(message: unknown): void
-  /** Each line on standard error. Without this, the process writes to the standard error of this process. */
+  /**
+   * Called with each line that the process writes to standard error. Without this callback, the process inherits our
+   * standard error.
+   */
   onLine?(line: string): void
   /**
-   * The process ended unasked, for example `by SIGKILL`. It starts again after `restartMs`. This is undefined if the
-   * process has failed by itself before it was ever ready, because a restart would not help.
+   * Called when the process has exited unexpectedly; `how` is, for example, `by SIGKILL`. The process restarts after
+   * `restartMs`. If it failed before it was ever ready, `restartMs` is undefined, because a restart would fail again.
    */
   onCrash(how: string, restartMs: number | undefined): void
 }
 
 /**
- * Keeps the young generation of the heap small. A waiting client then takes a third less memory. The systemd unit and
- * the Dockerfile set the same option. A size in `NODE_OPTIONS` replaces it.
+ * A V8 option that keeps the young generation of the heap small, so that each waiting client takes a third less memory.
+ * The systemd unit and the Dockerfile set the same option. A size in `NODE_OPTIONS` takes precedence.
  */
 export const heapOption = '--max-semi-space-size=2'
 
-/** Options of Node.js for a process that runs a node. */
+/** The Node.js command-line options for a child process that runs a Carillon node. */
 export const execArgvOfNode: readonly string[] = [
   ...(/--max.semi.space.size/.test(process.env['NODE_OPTIONS'] ?? '') ? [] : [heapOption]),
   ...process.execArgv,
 ]
 
 const backoffMs = { first: 500, max: 10_000 }
-/** After running for this long, a process is restarted without the delay from earlier crashes. */
+/** When a process has run for this long, its earlier crashes no longer lengthen the delay before a restart. */
 const steadyMs = 30_000
-/** Time limit for SIGTERM. It ensures that a stop takes less than five seconds. */
+/** How long a process gets to exit after SIGTERM, before it is killed. This keeps a stop under five seconds. */
 const stopMs = 3500
 
-/** A process that is restarted after a crash and ends with this process. */
+/** A child process that is restarted with exponential back-off when it crashes, and that exits when its parent does. */
 export class SupervisedProcess {
   readonly #plan: ProcessPlan | Launcher
   readonly #events: ProcessEvents
@@ -58,9 +61,12 @@ export class SupervisedProcess {
   #closed = Promise.resolve()
   #restart: NodeJS.Timeout | undefined
   #crashes = 0
-  /** False while an end means that it cannot start at all. SIGKILL and SIGHUP come from outside, and do not say that. */
+  /**
+   * False until the process has been ready once, because an earlier exit means that it cannot start at all. An exit by
+   * SIGKILL or SIGHUP is caused from outside, and allows a restart, too.
+   */
   #mayRestart = false
-  /** False after `kill` and `stop`. The end of the process is then no crash. */
+  /** False after `kill` and `stop`, so that the exit of the process is not treated as a crash. */
   #shouldRun = false
   #isOver = false
 
@@ -77,7 +83,7 @@ export class SupervisedProcess {
     return this.#process?.pid
   }
 
-  /** Resolves when the process is ready or has ended. Does nothing after `stop`. */
+  /** Starts the process, and resolves when the process is ready or has exited. Does nothing after `stop`. */
   start(): Promise<void> {
     if (this.#isOver) return Promise.resolve()
     const { onLine } = this.#events
@@ -109,13 +115,13 @@ export class SupervisedProcess {
     return Promise.race([ready, this.#closed])
   }
 
-  /** Does nothing if the process has ended. */
+  /** Sends an IPC message to the process. Does nothing if the process has exited. */
   send(message: Serializable): void {
-    // Without a callback, a failed send would be an error event.
+    // Without a callback, a failed send would emit an `error` event on the child process.
     if (this.#process?.connected) this.#process.send(message, () => {})
   }
 
-  /** Ends the process. It stays down until the next `start`. */
+  /** Kills the process. It is not restarted until `start` is called again. */
   kill(signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
     this.#shouldRun = false
     clearTimeout(this.#restart)
@@ -123,7 +129,7 @@ export class SupervisedProcess {
     return this.#closed
   }
 
-  /** Stops the process for good with SIGTERM, and after `limitMs` with SIGKILL. */
+  /** Stops the process permanently: with SIGTERM, and with SIGKILL if it is still running after `limitMs`. */
   async stop(limitMs = stopMs): Promise<void> {
     this.#isOver = true
     this.resume()
@@ -132,7 +138,7 @@ export class SupervisedProcess {
     clearTimeout(timer)
   }
 
-  /** Does nothing if the process has ended. If the signal ends it, that counts as a crash. */
+  /** Sends a signal to the process, if it is running. An exit that the signal causes is treated as a crash. */
   signal(signal: NodeJS.Signals): void {
     this.#process?.kill(signal)
   }

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { TextDecoder } from 'node:util'
 
-/** Byte order marks and the encodings that they name. Windows programs write such files. */
+/** The byte order marks of UTF-16, with which Windows programs such as PowerShell begin text files. */
 const marks = [
   { encoding: 'utf-16le', bytes: [0xff, 0xfe] },
   { encoding: 'utf-16be', bytes: [0xfe, 0xff] },

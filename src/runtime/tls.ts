@@ -5,9 +5,15 @@ import type { Socket } from 'node:net'
 export interface Tls {
   readonly cert: string
   readonly key: string
-  /** CA that signs the certificates of peers. Default: the CAs that the system trusts. */
+  /**
+   * The certificate authority that signs the certificates of peers, as PEM. Default: the authorities that the system
+   * trusts.
+   */
   readonly peerCa?: string | undefined
-  /** The only peer is a process of the same node. It uses the same certificate, which does not name this machine. */
+  /**
+   * True for a worker, whose only peer is the main process of its own node. The peer's certificate is then not
+   * verified, because it does not name 127.0.0.1.
+   */
   readonly isLocal?: boolean
 }
 
@@ -15,25 +21,34 @@ const minVersion = 'TLSv1.2'
 
 export const clientPort = ({ cert, key }: Tls) => ({ cert, key, minVersion }) as const
 
-/** TLS options of the peer port. With a peer CA, connecting nodes must have a certificate of it. */
+/**
+ * Returns the TLS options of the peer port. With `peerCa`, a connecting node must present a certificate signed by that
+ * authority.
+ */
 export const peerPort = ({ cert, key, peerCa: ca }: Tls) => {
   const mutual = ca !== undefined
   return { cert, key, ca, minVersion, requestCert: mutual, rejectUnauthorized: mutual } as const
 }
 
-/** TLS options for dialling a peer. With a peer CA, names in certificates are not checked: addresses change. */
+/**
+ * Returns the TLS options for connecting to a peer. With `peerCa`, the host name in the peer's certificate is not
+ * checked, because the addresses of nodes change.
+ */
 export const peerDial = ({ cert, key, peerCa: ca, isLocal = false }: Tls) => {
   const anyName = ca === undefined ? {} : { checkServerIdentity: () => false }
   return { cert, key, ca, minVersion, rejectUnauthorized: !isLocal, ...anyName } as const
 }
 
-/** Names a connection. A TLS socket has the same name as the TCP socket below it. */
+/**
+ * Returns a text that identifies a connection by its two endpoints. It is equal for a TLS socket and the TCP socket
+ * below it.
+ */
 export const endsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   [remoteAddress, remotePort, localAddress, localPort].join()
 
 const pattern = /-----BEGIN (?:X509 )?CERTIFICATE-----[^-]+-----END (?:X509 )?CERTIFICATE-----/g
 
-/** Returns the certificates of a PEM text. Leaves out those that can't be read. */
+/** Returns the certificates in a PEM text, leaving out any that cannot be parsed. */
 export const certificatesIn = (pem: string): readonly X509Certificate[] =>
   (pem.match(pattern) ?? []).flatMap((block) => {
     try {
@@ -45,11 +60,11 @@ export const certificatesIn = (pem: string): readonly X509Certificate[] =>
 
 export interface CertificateEnd {
   readonly option: '--tls-cert' | '--peer-ca'
-  /** Calendar time in milliseconds. */
+  /** When the certificate expires, as wall-clock time in milliseconds. */
   readonly endMs: number
 }
 
-/** Returns when the certificate of a node ends, and when the last CA of its peers does. */
+/** Returns when the node's own certificate expires, and when the last of the authorities in `peerCa` expires. */
 export const certificateEnds = ({ cert, peerCa = '' }: Pick<Tls, 'cert' | 'peerCa'>): readonly CertificateEnd[] => {
   const endsIn = (pem: string): readonly number[] => certificatesIn(pem).map(({ validTo }) => Date.parse(validTo))
   const own = endsIn(cert).slice(0, 1)
@@ -62,7 +77,7 @@ export const certificateEnds = ({ cert, peerCa = '' }: Pick<Tls, 'cert' | 'peerC
 
 export const dayOf = (ms: number): string => new Date(ms).toISOString().slice(0, 10)
 
-/** Certificates are reported this long before their end. */
+/** The node starts to warn about a certificate this long before it expires. */
 const soonMs = 14 * 86_400_000
 
 /** Returns a warning for each certificate that has expired or expires soon. */

@@ -1,36 +1,39 @@
-// Shares the time of the event loop among clients, so that the costly requests of one never hold up the others.
+// Shares the time of the event loop among clients, so that one client's costly requests never hold up the others.
 //
-// A request is handled at once, unless such requests have used up `immediateMs`. Then it waits here, as does the rest of
-// any work that is done in slices.
-// The clients that wait are served by deficit round robin (Shreedhar and Varghese, 1995): each is charged the
-// time that its work took, and one that has had more than the others is skipped until they have caught up. A client that
-// waits alone gets all the time. The work of one client runs in the order in which it was added.
+// A request is handled immediately, unless such requests have already used up `immediateMs` in this turn of the loop.
+// Otherwise it waits in this queue, as does the remainder of any work that is done in slices. Waiting clients are
+// served by deficit round robin (Shreedhar and Varghese, 1995): each client is charged the time that its work took, and
+// a client that has had more time than the others is skipped until they have caught up. A client that waits alone gets
+// all the time. The work of one client runs in the order in which it was added.
 import { performance } from 'node:perf_hooks'
 import { Queue } from './queue.js'
 
 type Work = () => void
 
-/** A client with work that waits. */
+/** A client that has work waiting in the queue. */
 interface Account {
   readonly client: string
   readonly tasks: Queue<Work>
-  /** Time that it has used, and that the others have not had yet. */
+  /** How much more time this client has used than the other waiting clients. */
   debtMs: number
 }
 
 /** The time that each client gets in one round. */
 const quantumMs = 0.25
 
-/** Requests that are handled at once may take at most this long in one turn of the event loop. */
+/** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
 export const immediateMs = 1
 
 /**
- * Waiting work gets the option `turnMs` in each turn of the event loop. If sockets and timers have taken longer in that
- * turn, it gets as much as they did, so that it cannot starve, but at most this many times `turnMs`.
+ * Queued work normally gets `turnMs` in each turn of the event loop. If sockets and timers took longer than that,
+ * queued work gets as much time as they took, so that it cannot starve, but at most `stretchMax` times `turnMs`.
  */
 const stretchMax = 20
 
-/** Work that no single client has caused, such as expired time limits. New connections have an account of their own, since they may come in floods. */
+/**
+ * The accounts for work that no single client has caused, such as handling timeouts. New connections have a separate
+ * account, because they may arrive in floods.
+ */
 const ownWork = { node: '\0node', connections: '\0connections' }
 
 export class WorkQueue {
@@ -40,13 +43,16 @@ export class WorkQueue {
   /** All accounts in the order in which they are served, except for `#current`. */
   readonly #round = new Queue<Account>()
   #current: Account | undefined
-  /** The client whose waiting work is running. */
+  /** The client whose queued work is running right now. */
   #running: string | undefined
   #waiting = 0
   #immediate: NodeJS.Immediate | undefined
   #untilMs: number | undefined
   #spentMs = 0
-  /** When the last turn ended, if it left work. */
+  /**
+   * When the queue last stopped running with work left over. The next run measures from here how long other events
+   * took.
+   */
   #endedMs = Number.POSITIVE_INFINITY
 
   constructor(options: { readonly turnMs: number }, now: () => number = () => performance.now()) {
@@ -81,7 +87,10 @@ export class WorkQueue {
     return this.#now() >= untilMs
   }
 
-  /** Runs the work of a client at once, and returns true. Returns false if the caller must pass it to `later` instead. */
+  /**
+   * Runs a client's work immediately if the budget allows, and returns true. If it returns false, the caller must pass
+   * the work to `later`.
+   */
   tryNow(client: string, work: Work): boolean {
     if (client === this.#running) work()
     else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(client))) return false
@@ -89,7 +98,7 @@ export class WorkQueue {
       const startMs = this.#now()
       work()
       this.#spentMs += this.#now() - startMs
-      // The counter is reset only when it is full, which spares a quiet node one callback in every turn of the loop.
+      // Reset the counter only when it is used up. That saves a quiet node one callback in every turn of the loop.
       if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
     }
     return true
@@ -111,7 +120,7 @@ export class WorkQueue {
     this.#immediate ??= setImmediate(this.#run)
   }
 
-  /** Defers the first work of a new connection. */
+  /** Queues the work of opening a new connection, on the account that all new connections share. */
   begin(work: Work): void {
     this.later(work, ownWork.connections)
   }

@@ -5,10 +5,12 @@ import { byText } from './model.js'
 import type { Poller } from './poller.js'
 import type { Followed } from './tail.js'
 
-/** Time limit for the list of channels. */
+/** The timeout of a request for the list of channels, in milliseconds. */
 const listMs = 15_000
 
-/** The table of channels. Its one field filters the list, and names a channel or a pattern to follow. */
+/**
+ * The status page's table of channels. Its text field filters the table, and also names a channel or pattern to follow.
+ */
 export class ChannelTable {
   readonly #rows = new Keyed(elementById('channel-rows'), (channel: ListedChannel) => this.#makeRow(channel))
   readonly #field = elementById<HTMLInputElement>('channel')
@@ -28,13 +30,13 @@ export class ChannelTable {
   }
 
   async refresh(): Promise<void> {
-    // The node searches for plain text, so a pattern filters by its first part.
+    // The node filters by substring only, so for a pattern we send its first literal part.
     const [match = ''] = this.#field.value.split('*').filter(Boolean)
     const request = ++this.#requests
     const url = `${this.poller.listening.url}/channels?match=${encodeURIComponent(match)}`
     const response = await this.poller.request(url, listMs).catch(() => undefined)
     const body = await response?.json().catch(() => undefined)
-    // Without an answer, the list stays. The next request goes to another node.
+    // If the node did not answer, keep showing the old list. The next refresh asks another node.
     if (request !== this.#requests || !response || !body || response.status >= 500) return
     this.#showRows(body.channels ?? [])
     if (response.ok) this.#showCount(body)

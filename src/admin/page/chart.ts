@@ -1,4 +1,5 @@
-// A card with a figure and its course over time. It uses no DOM, because `carillon bench` draws its lines, too.
+// Draws a card with a current value and a line chart of its history. It does not use the DOM, because the HTML report
+// of `carillon bench` uses it, too.
 
 export interface Attributes {
   readonly [name: string]: string | number | boolean | undefined
@@ -8,15 +9,15 @@ export interface Attributes {
 export type Make<E> = (name: string, attributes: Attributes, ...children: readonly (E | string)[]) => E
 
 export interface Dot {
-  /** From 0 at the left to 1 at the right. */
+  /** The horizontal position, from 0 at the left edge to 1 at the right edge. */
   readonly x: number
-  /** An unknown value interrupts the line. */
+  /** The measured value. Undefined leaves a gap in the line. */
   readonly value: number | undefined
 }
 
 export interface Chart {
   readonly title: string
-  /** The large number above the line. */
+  /** The current value, which is shown in large type above the chart. */
   readonly value: number | undefined
   readonly format: (value: number | undefined) => string
   readonly dots: readonly Dot[]
@@ -24,7 +25,7 @@ export interface Chart {
   readonly times: readonly string[]
 }
 
-/** Returns the top of the scale: a round number whose half is a whole number. */
+/** Returns the top of the vertical axis: a round number above the greatest value, whose half is an integer, too. */
 export const topOf = (greatest: number): number => {
   const power = 10 ** Math.floor(Math.log10(Math.max(2, greatest)))
   return power * ([2, 4, 6].find((step) => step * power >= greatest) ?? 10)
@@ -37,7 +38,7 @@ export const pathsOf = (dots: readonly Dot[], top: number): { line: string; area
     if (value === undefined) continue
     const [left, y] = [(100 * x).toFixed(1), (100 - (100 * value) / top).toFixed(1)]
     const isFirst = dots[i - 1]?.value === undefined
-    // The short stroke draws a single point as a dot.
+    // Start each line with a tiny stroke, so that an isolated point is still drawn as a dot.
     paths.line += isFirst ? `M${left} ${y}h0.01` : `L${left} ${y}`
     paths.area += isFirst ? `M${left} 100V${y}` : `L${left} ${y}`
     if (dots[i + 1]?.value === undefined) paths.area += 'V100Z'

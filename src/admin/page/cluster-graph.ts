@@ -3,7 +3,9 @@ import { type Standing, sentence, shortened, standings } from './format.js'
 import { between, layout, type Spot } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
 
-/** Symbols for the states, for users who see no colours. They fit a node of radius 10 at the origin. */
+/**
+ * An SVG symbol for each state of a node, so that states are not told by colour alone. Each fits a circle of radius 10.
+ */
 const glyphs: { readonly [S in Standing]: string } = {
   ready: 'M-4.5 0.500L-1.3 3.700L4.7-3.5',
   changing: 'M-4.5-1.500A5 5 0 0 1 4.5-1.500M4.5-5V-1.500H1M4.5 1.500A5 5 0 0 1-4.5 1.500M-4.5 5V1.500H-1',
@@ -75,7 +77,7 @@ class LinkShape {
 export class ClusterGraph {
   readonly #root = elementById<SVGSVGElement>('picture')
   readonly #title = elementById('picture-title')
-  // The nodes come second, so they are drawn over the links.
+  // The group of links is created before the group of nodes, so that nodes are drawn on top of links.
   readonly #links = new Keyed(this.#root.appendChild(svg('g')), (_: LinkModel) => new LinkShape())
   readonly #nodes = new Keyed(this.#root.appendChild(svg('g')), (_: NodeModel) => new NodeShape())
 

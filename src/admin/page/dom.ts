@@ -41,7 +41,10 @@ export const elementById = <E extends Element = HTMLElement>(id: string): E => {
   return found as unknown as E
 }
 
-/** Sets the text only if it differs. Otherwise, screen readers would repeat it and selections would be lost. */
+/**
+ * Sets an element's text only if it has changed. Otherwise screen readers would repeat it, and the user's selection
+ * would be lost.
+ */
 export const setText = (element: Element, text: string): void => {
   if (element.textContent !== text) element.textContent = text
 }
@@ -56,12 +59,12 @@ export const setMessage = (element: Element, text: string, tone: Tone = ''): voi
   setTone(element, tone)
 }
 
-/** Sets the texts of a row after its heading. */
+/** Sets the text of each cell in a table row, except for the first cell, which is the row's heading. */
 export const setCells = (row: HTMLTableRowElement, texts: readonly string[]): void => {
   for (const [i, cell] of [...row.cells].slice(1).entries()) setText(cell, texts[i] ?? '')
 }
 
-/** What the poller needs from the browser. */
+/** Gives the poller the browser's `fetch`, clock and timers. Tests give it fakes instead. */
 export const browserPorts = (token: () => string): PollerPorts => ({
   fetch: (url, request) => fetch(url, request),
   now: () => performance.now(),
@@ -70,10 +73,13 @@ export const browserPorts = (token: () => string): PollerPorts => ({
   token,
 })
 
-/** An element, or an object that draws one. */
+/** What shows one item of a list: a DOM element, or an object that owns one. */
 type View = Element | { readonly root: Element }
 
-/** The views of a list of items. Existing ones are reused, which keeps their focus and animation. */
+/**
+ * Keeps a parent element's children in step with a list of items. Elements are reused by key, which preserves focus and
+ * animations.
+ */
 export class Keyed<Item, V extends View> {
   readonly #parent: Element
   readonly #make: (item: Item) => V

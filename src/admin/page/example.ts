@@ -1,3 +1,5 @@
+// The script of the example page at `/example`: a chat between Ann and Ben, who use the client library at different
+// nodes. In a trial cluster, buttons stop nodes, and the page shows that no message is lost or duplicated.
 import { type Client, connect } from '../../client/browser.js'
 import type { Event, Presence, Status } from '../../client/public.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
@@ -13,7 +15,7 @@ const database = query.get('database') ?? 'main'
 const channel = query.get('channel') ?? 'chat'
 const token = storedToken()
 
-/** The node offers this only in a trial cluster, and only to its own pages. */
+/** Asks the trial cluster to stop a node. Only `carillon cluster` offers this route, and only to its own pages. */
 const stopNode = async (name: string): Promise<void> => {
   const path = `${home}/example/stop?node=${encodeURIComponent(name)}`
   const response = await fetch(path, { method: 'POST' }).catch(() => undefined)
@@ -24,13 +26,19 @@ const isTrial = document.querySelector('main.trial') !== null
 
 const linesMax = 200
 
-/** A signal that someone is typing counts for this long, and is repeated after half of it. */
+/**
+ * How long a person is shown as typing after one signal. While the person types, the signal is repeated after half of
+ * this time.
+ */
 const typingMs = 4000
 
-/** Shows one person who is online and who is typing. A cluster that refuses these channels leaves the line empty. */
+/**
+ * The line under one person's chat that shows who is online and who is typing. It stays empty if the cluster refuses
+ * these channels.
+ */
 class Company {
   readonly root = el('p', { class: 'company hint' })
-  /** The timer of each name that is typing. */
+  /** For each person who is typing, the timer that ends the indication. */
   readonly #typing = new Map<string, ReturnType<typeof setTimeout>>()
   readonly #room: Presence
   #signalledMs = Number.NEGATIVE_INFINITY
@@ -52,7 +60,9 @@ class Company {
     client.publish(`typing:${channel}`, { name }, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
   }
 
-  /** This name has sent its message, or its signal has expired. */
+  /**
+   * Stops showing that a person is typing, because the person's message has arrived or the typing signal has expired.
+   */
   stoppedTyping(name: string): void {
     if (name === this.name) this.#signalledMs = Number.NEGATIVE_INFINITY
     clearTimeout(this.#typing.get(name))
@@ -91,7 +101,10 @@ class Person {
   #lostAtMs: number | undefined
   #server: string | undefined
 
-  /** `server` is the node to start with. After a failure, the client continues at another one. */
+  /**
+   * Creates one side of the chat, which first connects to the node `server`. If that node fails, the client fails over
+   * to another.
+   */
   constructor(name: string, server: string) {
     this.#name = name
     this.#messages = el('ol', { class: 'messages', tabindex: 0, 'aria-label': `Messages that ${name} sees` })
@@ -108,7 +121,8 @@ class Person {
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
-    // The first check finds the other nodes. Later ones would balance the load, and could move both people to one node.
+    // Look up the other nodes once, but not again: later lookups would balance the load, and could move both people to
+    // one node.
     this.#client = connect({ servers: [server], database, checkMs: 3_600_000, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
@@ -119,7 +133,7 @@ class Person {
     done.catch((error) => setMessage(this.#state, `Refused: ${error.message}`, 'bad'))
   }
 
-  /** Publishes a message. The client repeats it at other nodes until one has acknowledged it. */
+  /** Publishes a chat message. The client retries at other nodes until one of them acknowledges the message. */
   async say(text: string): Promise<void> {
     try {
       const { message_id: id } = await this.#client.publish(channel, { name: this.#name, text })
@@ -192,7 +206,7 @@ class Person {
 
 /** How long the page waits for a second node to join, before Ann and Ben share one. */
 const secondNodeMs = 1500
-/** The same, if a second node is known, but is slow to respond or to become ready. */
+/** How long the page waits for a second node that has joined, but is slow to respond or to become ready. */
 const slowNodeMs = 15_000
 const writeEveryMs = 500
 
@@ -263,7 +277,7 @@ auto.addEventListener('click', () => {
   auto.setAttribute('aria-pressed', String(timer !== undefined))
 })
 
-/** Escapes text for a string in the script of a page. */
+/** Escapes text so that it can stand in a string literal inside a page's `<script>` element. */
 const escaped = (text: string): string =>
   JSON.stringify(text).slice(1, -1).replaceAll("'", "\\'").replaceAll('<', '\\u003c')
 
@@ -291,7 +305,8 @@ const source = `<!doctype html>
 `
 setText(elementById('source'), source)
 elementById('copy').addEventListener('click', async () => {
-  // Browsers allow the clipboard only to pages of this machine or over HTTPS.
+  // `navigator.clipboard` exists only on localhost and over HTTPS. Elsewhere, select the text so that the user can copy
+  // it.
   const isCopied = await navigator.clipboard?.writeText(source).then(
     () => true,
     () => false,

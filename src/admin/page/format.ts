@@ -32,7 +32,7 @@ export const bytes = (size: number): string => {
   return size < 2 ** 20 ? `${tenths(size / 1024)} KiB` : `${tenths(size / 2 ** 20)} MiB`
 }
 
-/** Shortens text in the middle, because host names and ports differ at the ends. */
+/** Shortens a text by cutting out its middle, because addresses usually differ at the start or the end. */
 export const shortened = (text: string, most: number): string => {
   const letters = [...text]
   if (letters.length <= most) return text
@@ -41,8 +41,8 @@ export const shortened = (text: string, most: number): string => {
 }
 
 /**
- * Escapes invisible characters as in JSON, because some reverse the text around them.
- * Two joiners stay, because some scripts need them.
+ * Escapes invisible characters as `\uXXXX`, because some of them reverse the surrounding text. The zero-width joiner
+ * and non-joiner stay, because some writing systems need them.
  */
 export const visible = (text: string): string =>
   text.replace(/[\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
@@ -53,14 +53,17 @@ export const visible = (text: string): string =>
 
 export type Tone = 'good' | 'warn' | 'bad' | ''
 
-/** State of a node, combined from its own report and that of the current node. */
+/**
+ * The state that the page shows for a node. It combines the node's own report with what the currently polled node says
+ * about it.
+ */
 export type Standing = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
 
 export const standingOf = (
   { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
   own: Status['state'] | undefined,
 ): Standing => {
-  // A new node has its own view until it joins.
+  // A new node is in a view of its own until it has joined, so show it as joining rather than as split off.
   if (state === 'apart' && !ready) return 'joining'
   if (state !== 'alive') return state
   if (own === 'draining') return 'draining'
@@ -79,7 +82,7 @@ export const standings: { readonly [S in Standing]: { readonly is: string; reado
   left: { is: 'left', tone: '' },
 }
 
-/** Describes the state of JetStream. Empty if the nodes hold the messages themselves. */
+/** Describes the state of JetStream in one sentence. Returns '' for a mesh cluster, which does not use JetStream. */
 export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
   if (log.kind === 'mesh') return ''
   if (log.state === 'away') return 'JetStream is disconnected'
@@ -100,9 +103,9 @@ export interface Sentence {
 
 /** Describes the state of the cluster in one sentence. */
 export const sentence = (all: readonly NodeStanding[]): Sentence => {
-  // A clean stop is no fault.
+  // Nodes that were stopped cleanly are left out, because they are not a fault.
   const nodes = all.filter(({ standing }) => standing !== 'left')
-  // Behind a proxy, only admins learn of the nodes.
+  // The list is empty if the page is behind a proxy without an admin token, because the node then hides its peers.
   if (nodes.length === 0) return { text: 'The node responds.', tone: 'good' }
   const said: string[] = []
   let tone: Tone = 'good'
@@ -120,7 +123,7 @@ export const sentence = (all: readonly NodeStanding[]): Sentence => {
   return { text: `${members} ${nodes.length === 1 ? 'is' : 'are'} ready.`, tone }
 }
 
-/** Messages that this page published, and the ids that each person has received, in order. */
+/** The ids of the messages that the example page has published, and those that each person has received, in order. */
 interface Exchange {
   readonly sent: readonly string[]
   readonly received: readonly (readonly string[])[]
@@ -129,7 +132,7 @@ interface Exchange {
 const isEqual = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((id, i) => id === b[i])
 
-/** Compares what both people received with what was published. */
+/** Returns a sentence that says whether both people received every published message once and in the same order. */
 export const tallyOf = ({ sent, received }: Exchange): Sentence => {
   if (sent.length === 0) return { text: '', tone: '' }
   const own = new Set(sent)

@@ -3,11 +3,14 @@ export interface Spot {
   readonly y: number
 }
 
-/** Space for the name and note below a node, and above it. */
+/** The space in pixels that is kept free below a node, for its name and note, and above it. */
 const below = 42
 const above = 8
 
-/** Scales the values to the range. Equal values are placed in the middle. */
+/**
+ * Scales the values linearly so that they fill the range from `from` to `to`. If all are equal, they are placed in the
+ * middle.
+ */
 const stretch = (values: readonly number[], from: number, to: number): readonly number[] => {
   const [least, most] = [Math.min(...values), Math.max(...values)]
   if (most - least < 0.01) return values.map(() => (from + to) / 2)
@@ -18,7 +21,7 @@ const stretch = (values: readonly number[], from: number, to: number): readonly 
 export const layout = (count: number, width: number, height: number): { spots: readonly Spot[]; radius: number } => {
   const isNarrow = width < 480
   const radius = count <= 8 ? (isNarrow ? 17 : 22) : count <= 16 ? 13 : 7
-  // Two nodes stand side by side.
+  // With exactly two nodes, start at the left, so that they stand side by side.
   const turn = count === 2 ? Math.PI : -Math.PI / 2
   const angles = Array.from({ length: count }, (_, i) => turn + (2 * Math.PI * i) / count)
   const side = isNarrow ? 52 : Math.max(90, width * 0.13)

@@ -3,7 +3,7 @@ import { type Standing, standingOf } from './format.js'
 import type { Poller, Report } from './poller.js'
 import type { Point } from './rates.js'
 
-/** Shorter names are never shortened. */
+/** Node names are abbreviated only if at least one of them has this many characters. */
 const longMin = 17
 
 /** Splits a name into words and separators. */
@@ -17,7 +17,7 @@ const shared = (all: readonly (readonly string[])[]): number => {
   return Math.max(0, most)
 }
 
-/** Removes the common beginning and end of long names. A number keeps the word before it. */
+/** Abbreviates long node names by removing the prefix and suffix that all share. A number keeps the word before it. */
 export const labelsOf = (names: readonly string[]): readonly string[] => {
   if (names.length < 2 || names.every((name) => name.length < longMin)) return names
   const words = names.map(wordsOf)
@@ -36,16 +36,16 @@ export const labelsOf = (names: readonly string[]): readonly string[] => {
 
 export interface NodeModel {
   readonly name: string
-  /** Shortened name that is still unique. */
+  /** The node's name, abbreviated but still unique. */
   readonly label: string
   readonly url: string
   readonly standing: Standing
   readonly isObserver: boolean
-  /** True if requests of this page to the node fail, although the cluster may reach it. */
+  /** True if the browser cannot reach this node, although the other nodes may be able to. */
   readonly isHidden: boolean
   readonly subscribers: number | undefined
   readonly heardMs: number
-  /** What the node says of itself. */
+  /** The status that the node itself has reported, if the page can reach the node. */
   readonly own: Report['status'] | undefined
   readonly point: Point | undefined
 }
@@ -53,9 +53,12 @@ export interface NodeModel {
 export interface LinkModel {
   readonly from: number
   readonly to: number
-  /** `broken`: one node does not hear the other. `doubtful`: one node is suspect. */
+  /**
+   * The link is `broken` if one of its nodes does not hear the other, and `doubtful` if one of them is suspected to be
+   * down.
+   */
   readonly state: 'up' | 'broken' | 'doubtful'
-  /** True if messages flow in this direction. */
+  /** Whether messages currently flow from `from` to `to` (`forth`), and the other way (`back`). */
   readonly forth: boolean
   readonly back: boolean
 }
@@ -129,10 +132,10 @@ export const modelOf = (poller: Poller): Model => {
   return { nodes, links: status?.log.kind === 'mesh' ? [...linksOf(members, publishes), ...followed] : [] }
 }
 
-/** A total is undefined if no node reports its part. */
+/** The figures of the whole cluster. A figure is undefined if no node has reported it. */
 export type Totals = { readonly [Name in 'subscribers' | 'published' | 'delivered' | 'delivery99']: number | undefined }
 
-/** Adds up the nodes. The latency is that of the slowest node. */
+/** Sums the figures of all nodes. For the latency, the slowest node's value is taken. */
 export const totalsOf = (nodes: readonly NodeModel[]): Totals => {
   const total = (partOf: (node: NodeModel) => number | undefined, combine = (a: number, b: number) => a + b) => {
     const parts = nodes.flatMap((node) => partOf(node) ?? [])

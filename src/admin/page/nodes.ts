@@ -18,7 +18,10 @@ const gauge =
   ({ own }: NodeModel): string | undefined =>
     own?.gauges[name] === undefined ? undefined : format(own.gauges[name])
 
-/** Only a node itself reports most of these, so they are unknown if the page cannot reach it. */
+/**
+ * The columns of the table of nodes. Most values come from the node itself, and are missing if the page cannot reach
+ * that node.
+ */
 const columns: { readonly [title: string]: (node: NodeModel) => string | undefined } = {
   State: stateOf,
   Subscribers: ({ subscribers }) => (subscribers === undefined ? undefined : whole(subscribers)),

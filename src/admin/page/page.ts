@@ -9,7 +9,7 @@ import { Poller } from './poller.js'
 import { Tail } from './tail.js'
 import { TokenBox } from './token.js'
 
-/** The charts show the time since the page was opened. Their span grows in steps. */
+/** The time span of the charts. It grows in steps from the moment the page is opened, up to a maximum. */
 const span = { stepSeconds: 20, mostSeconds: 180 }
 const sampleMs = 1000
 const channelsMs = 2000
@@ -59,7 +59,7 @@ const showHeadline = (model: Model): void => {
     : `${nodes.filter(({ standing }) => standing === 'ready').length}/${nodes.length} Carillon`
 }
 
-/** Says which node reports the state, and which nodes the totals leave out. */
+/** Shows which node the page gets the cluster's state from, and which nodes are missing from the totals. */
 const showSources = ({ nodes }: Model): void => {
   const { report } = poller.listening
   if (!report) return
@@ -81,7 +81,7 @@ const render = (): void => {
   table.show(model.nodes)
 }
 
-/** Redraws with the next animation frame. */
+/** The pending animation frame, so that several changes cause only one redraw. */
 let frame = 0
 const changed = (): void => {
   const { refused } = poller.listening

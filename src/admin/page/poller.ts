@@ -1,7 +1,10 @@
+// Polls `/cluster` on every node for the status page and the example page. One node at a time is the source of the
+// cluster's state; when it stops responding, another takes over, so the page survives the loss of the node that served
+// it. The browser's functions are passed in, so that tests run without a browser.
 import type { Status } from '../../core/protocol.js'
 import { type Point, pointOf } from './rates.js'
 
-/** The limited response of `/cluster` for clients that are no admins. */
+/** The reduced response of `/cluster` that clients without admin rights get. */
 interface Directory {
   readonly ready: boolean
   readonly members: readonly {
@@ -24,7 +27,7 @@ interface Refused {
 
 export interface Report {
   readonly status: Status & { readonly version?: string }
-  /** True for the limited response. */
+  /** True if the report was built from the reduced response for clients without admin rights. */
   readonly isPartial: boolean
   readonly atMs: number
   readonly point?: Point | undefined
@@ -51,26 +54,31 @@ export interface PollerPorts {
   token(): string
 }
 
-/** Intervals between requests: to responding nodes, to others, and while the page is hidden. */
+/**
+ * The intervals between polls: for a node that responds, for one that does not, and for any node while the tab is
+ * hidden.
+ */
 const everyMs = 1000
 const awayMs = 3000
 const hiddenMs = 15_000
 const timeoutMs = 2000
 /** The page switches to another node after this time without a report. */
 const staleMs = 4000
-/** After a shorter interval, rates would be noise. */
+/** Rates are computed only over at least this interval, because shorter intervals give noisy values. */
 const rateMs = 500
-/** Maximum other nodes that are polled. */
+/** The maximum number of nodes that are polled in addition to the node that served the page. */
 const othersMax = 15
 
-/** The silence of a node whose request failed: it is down, or the browser may not ask it. */
+/** The reason shown for a node whose request failed. The node is down, or the browser is not allowed to call it. */
 export const unreachable = 'no response'
 
 const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
 
 const emptyHistogram = { bounds: [], counts: [], sum: 0 }
 
-/** Converts the limited response. Nodes are named by their hosts. */
+/**
+ * Converts the reduced response of `/cluster` to a `Status`. It contains no node names, so host names are used instead.
+ */
 const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string): Status => {
   const host = hostOf(url)
   const named = members.map((member) => ({
@@ -101,7 +109,7 @@ const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string)
   }
 }
 
-/** Adds fields that older nodes do not report. An observer lists itself among the members, and is removed there. */
+/** Fills in the fields that older nodes do not report, and removes an observer from its own list of members. */
 const completed = (status: Status): Status => ({
   ...status,
   log: status.log ?? { kind: 'mesh' },
@@ -118,12 +126,18 @@ export class Poller {
   readonly #ports: PollerPorts
   readonly #changed: () => void
   readonly #sources = new Map<string, Source>()
-  /** By the name of the node. A proxy may pass each request to another node. */
+  /**
+   * The latest report of each node, by node name rather than URL, because a proxy may pass each request to a different
+   * node.
+   */
   readonly #reports = new Map<string, Report>()
   #listening: Source
   #wakers = new Set<() => void>()
 
-  /** `home` is the base URL of the node that served the page. */
+  /**
+   * Starts polling at `home`, the base URL of the node that served the page. `changed` is called after each response or
+   * failure.
+   */
   constructor(ports: PollerPorts, home: string, changed: () => void) {
     this.#ports = ports
     this.#changed = changed
@@ -138,12 +152,12 @@ export class Poller {
     return [...this.#sources.values()]
   }
 
-  /** Returns the latest report of this node about itself, unless it is stale. */
+  /** Returns the latest report that the named node has given about itself, unless that report is stale. */
   own(name: string): Report | undefined {
     return this.#reports.get(name)
   }
 
-  /** URLs of the responding nodes, the current one first. */
+  /** The URLs of the nodes that respond, beginning with the node whose view of the cluster the page shows. */
   get responding(): readonly string[] {
     const responding = this.sources.filter(({ report, silence }) => report && silence === undefined)
     return [...new Set([this.#listening, ...responding].map(({ url }) => url))]
@@ -209,7 +223,7 @@ export class Poller {
     try {
       const answer = await this.request(`${source.url}/cluster`, timeoutMs)
       const response = (await answer.json()) as (Status | Directory) & { readonly error: Omit<Refused, 'status'> }
-      // A refusal of the previous token must not count against a new one.
+      // If the user entered a new token during the request, ask again, so that a refusal of the old token is not shown.
       if (token !== this.#ports.token()) return await this.#ask(source)
       if (answer.ok) this.#received(source, response)
       else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
@@ -258,7 +272,10 @@ export class Poller {
     } else this.wake()
   }
 
-  /** Updates the list of polled nodes. The one that served the page stays: others may know it by another URL. */
+  /**
+   * Updates the list of polled nodes from a report. The node that served the page always stays, because its peers may
+   * know it by another URL.
+   */
   #learn({ report, url: own }: Source): void {
     const members = report?.status.members ?? []
     const others = [...members, ...(report?.status.observers ?? [])].filter(({ name }) => name !== report?.status.name)

@@ -33,13 +33,16 @@ export const quantile = (share: number, now: HistogramData, before: HistogramDat
   return now.bounds.at(-1)
 }
 
-/** Undefined across a restart: the node has a new id then, and its counters begin at zero. */
+/**
+ * Computes a node's rates between two reports. Returns undefined if the node restarted in between, because its counters
+ * then start at zero.
+ */
 export const pointOf = (last: Sample, { status, atMs }: Sample): Point | undefined => {
   if (last.status.id !== status.id) return undefined
   const rate = (name: string): number =>
     (Math.max(0, (status.counters[name] ?? 0) - (last.status.counters[name] ?? 0)) * 1000) / (atMs - last.atMs)
   return {
-    // Members count the publishes that observers pass on.
+    // An observer's publishes are left out, because the member to which it forwards them counts them, too.
     published: status.observer ? undefined : rate('published'),
     committed: rate('committed'),
     delivered: rate('delivered'),

@@ -5,7 +5,7 @@ import { bytes, visible } from './format.js'
 import type { Poller } from './poller.js'
 import type { TokenBox } from './token.js'
 
-/** Maximum lines, and maximum characters of a line. */
+/** The maximum number of messages shown, and of characters shown for each message. */
 const linesMax = 200
 const lettersMax = 2000
 /** Interval between updates of the list. */
@@ -20,7 +20,10 @@ export interface Followed {
 const cut = (text: string): string =>
   text.length <= lettersMax ? text : `${text.slice(0, lettersMax)} … (${bytes(text.length)} in total)`
 
-/** Removes the message id, which is long and of no use here. */
+/**
+ * Removes the message id from a message's JSON before it is displayed, because the id is long and of no use to the
+ * reader.
+ */
 const contentOf = (text: string, id: string): string =>
   text
     .replace(`"message_id":"${id}"`, '')
@@ -50,7 +53,10 @@ export class Tail {
     elementById('stop').addEventListener('click', () => this.stop())
   }
 
-  /** Begins with recent messages of a channel, or with the newest one of each channel of a pattern. */
+  /**
+   * Starts following. The list begins with a channel's recent messages or, for a pattern, with the newest message of
+   * each channel.
+   */
   follow({ database, name, isPattern }: Followed): void {
     this.stop()
     this.#card.hidden = false
@@ -104,7 +110,8 @@ export class Tail {
   #reasonOf(error: unknown): string {
     if (!(error instanceof RefusedError)) return error instanceof Error ? error.message : String(error)
     if (error.code !== 'not_found') return `${error.status} ${error.code}: ${error.message}`
-    // The port of --admin-listen has no bus.
+    // The page was opened on the admin port (`--admin-listen`), which serves no messages, so point the user to the
+    // client port.
     const { report, url } = this.poller.listening
     const bus = report?.status.members.find(({ self }) => self)?.url ?? url
     return `this address only shows the status; open the page at ${bus} for this.`

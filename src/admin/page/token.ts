@@ -2,7 +2,7 @@ import { elementById, setText } from './dom.js'
 
 const key = 'carillon-token'
 
-/** The token is stored for this window only. If the browser forbids storage, it lasts until the page is closed. */
+/** Returns the admin token that the user entered in this tab, or '' if there is none or the browser forbids storage. */
 export const storedToken = (): string => {
   try {
     return sessionStorage.getItem(key) ?? ''
@@ -16,7 +16,7 @@ const save = (token: string): void => {
     if (token === '') sessionStorage.removeItem(key)
     else sessionStorage.setItem(key, token)
   } catch {
-    // The token stays in memory.
+    // The browser forbids storage, so the token is kept only until the page is closed.
   }
 }
 
@@ -41,7 +41,7 @@ export class TokenBox {
     return this.#token
   }
 
-  /** Shows the form with the reason for a refusal, without moving the focus. */
+  /** Opens the token form and shows why the node refused the request, without moving the keyboard focus. */
   ask(why: string): void {
     // If the user closed the form, it opens again only for a new reason.
     if (why === this.#asked) return
