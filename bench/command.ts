@@ -1,4 +1,6 @@
 // `carillon bench`: turns the flags into settings, starts the nodes, measures every run and prints the report.
+// bin/carillon.ts adds it to the program. It exits with status 1 if a message was lost, or if a result is worse than
+// the baseline.
 
 import { randomBytes } from 'node:crypto'
 import { access, constants, stat, writeFile } from 'node:fs/promises'
@@ -30,15 +32,15 @@ interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, D
   readonly repeat?: number
   readonly save?: string
   readonly baseline?: string
-  /** In percent. */
+  /** The slowdown against the baseline, in percent, from which the command fails. */
   readonly threshold: number
   readonly json?: true
   readonly html?: string
 }
 
-/** More generators would take CPU time from the measured nodes. */
+/** The most generator processes that are started by default. More would take CPU time from the measured nodes. */
 const generatorsMax = 4
-/** Default seconds of a step. */
+/** The default duration of a step in seconds: during a search, and at a given rate. */
 const stepSeconds = { search: 3, given: 10 }
 /** Default number of runs with `--save` or `--baseline`. */
 const comparedRuns = 3
@@ -207,7 +209,7 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   const machine = readMachine()
   if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
     say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
-  // Each of them must answer, or the report would count nodes that did nothing.
+  // Every given node must answer, or the report would count nodes that did nothing.
   for (const url of server) await outcomeOf(askAnyNode([url], { path: '/readyz', timeoutMs: 5000 }))
   const variables = server.length > 0 ? [] : listVariables()
 
@@ -225,7 +227,7 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
   if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
   if (defect) throw new Failure(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
-  // Otherwise the next run of a CI job would pass against the regression.
+  // Do not overwrite the baseline with a worse result, or the next run of a CI job would pass despite the regression.
   const wouldHide = worse && flags.save === flags.baseline
   if (flags.save !== undefined && !wouldHide) await writeFile(flags.save, `${json}\n`)
   if (worse) throw new Failure(1, `${worse.figure} has regressed by more than ${flags.threshold}% (--threshold)`)

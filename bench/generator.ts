@@ -1,4 +1,6 @@
-// The program of a process that generates load. `Generators` starts it and makes its calls.
+// A process that generates load. `Generators` in generators.ts starts it, and calls `prepare`, `offer` and `drain` over
+// IPC. It measures latency from each operation's planned time, and checks that every subscriber receives every message
+// once and in order.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../src/client/client.js'

@@ -28,7 +28,7 @@ export interface Counts {
   readonly latency: string
   readonly acknowledgement: string
   readonly cpuMs: number
-  /** Since the generator started. */
+  /** The lost, repeated and reordered messages that the generator has seen since it started. */
   readonly faults: Faults
 }
 

@@ -37,13 +37,13 @@ export interface Settings {
   readonly subscribers: number
   readonly channels: number
   readonly publishers: number
-  /** Number of nodes that publishers begin at. */
+  /** The number of nodes over which the publishers are spread at the start. */
   readonly through: number
   /** Bytes per message. */
   readonly size: number
   /** Operations per second of each step, or a search for the highest rate. */
   readonly rate: readonly number[] | 'search'
-  /** In milliseconds. */
+  /** The highest acceptable 99th percentile of the latency, in milliseconds. */
   readonly maxP99: number
   /** Seconds of each step, and of the unmeasured load before the first. */
   readonly duration: number
@@ -55,7 +55,7 @@ export interface Settings {
 
 /** The task of one generator process. */
 export interface Job extends Settings {
-  /** Which of the generators this is, from 0. */
+  /** The index of this generator process, counted from 0. */
   readonly index: number
   /** The members, followed by the observers. */
   readonly urls: readonly string[]

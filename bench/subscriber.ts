@@ -20,7 +20,7 @@ export interface Subscriber {
 export interface Subscription {
   readonly channels: readonly string[]
   readonly check: SequenceCheck
-  /** `arrivedAt` is the time by `clock`. */
+  /** Called for each received message, with its time of arrival by `clock`. */
   onMessage(mark: Mark, arrivedAt: number): void
 }
 
@@ -44,7 +44,7 @@ export interface Route {
   readonly database: string
   readonly transport: Transport
   readonly token: string | undefined
-  /** `earliest` works with long polls only. */
+  /** Where the subscription starts. `earliest` works only with long polls. */
   readonly from: 'now' | 'earliest'
 }
 
@@ -127,7 +127,7 @@ export class MinimalSubscriber implements Subscriber {
       if (text.includes('gap"')) check.hasGap = true
       scanMarks(text, take)
     }
-    // An error may follow the last frame with a cursor.
+    // Search the last two texts for the cursor, because an error may follow the last frame that has one.
     const text = texts.slice(-2).join('')
     // The id of the last message is a cursor, unless a newer cursor follows it.
     const tail = text.slice(Math.max(0, text.lastIndexOf('"message_id"')))
@@ -141,7 +141,7 @@ export class MinimalSubscriber implements Subscriber {
   }
 }
 
-/** Longer than the longest step. */
+/** The lifetime of the subscribers' tokens, which is longer than the longest step. */
 const tokenSeconds = 2 * 86_400
 
 /** Returns the token of a new user. It has the issuer and the audience that the environment names for nodes. */

@@ -7,7 +7,10 @@ import { sum } from './plan.js'
 
 /** What one node has used and done since its start. Unknown figures are NaN. */
 export interface Usage extends ProcessUsage {
-  /** Differs if the node has restarted, or if a proxy has passed the request to another node. Unknown with workers. */
+  /**
+   * When the node's process started. It differs between readings if the node has restarted, or if a proxy has chosen
+   * another node.
+   */
   readonly startedAt: number
   readonly published: number
   readonly delivered: number
@@ -22,7 +25,10 @@ interface ProcessUsage {
 /** Unit of the times in /proc/PID/stat on Linux. */
 const ticksPerSecond = 100
 
-/** Includes the children of the process, such as workers. Returns undefined on other systems than Linux. */
+/**
+ * Reads the CPU time and memory of a process and its children, such as workers, from /proc. Returns undefined except on
+ * Linux.
+ */
 export const readProcess = (pid: number | undefined): ProcessUsage | undefined => {
   const read = (name: string): string => readFileSync(`/proc/${pid}/${name}`, 'utf8')
   try {

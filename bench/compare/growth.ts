@@ -40,7 +40,9 @@ const simulate = (members: number, observers: number, options: Partial<CoreOptio
 
 const usual = { channels: 1000, retained: 10_000, subscribers: 0 }
 
-/** None of these amounts may change the cost of a publish. The subscribers wait on other channels. */
+/**
+ * The loads to compare. None of these amounts may change the cost of a publish. The subscribers wait on other channels.
+ */
 const loads = [
   usual,
   ...[10, 1000, 100_000].map((channels) => ({ ...usual, channels, retained: 100_000 })),
@@ -76,7 +78,7 @@ const countTraffic = (members: number, observers: number) => {
     run()
     return sent
   }
-  // New members exchange more than usual at first.
+  // Let the cluster settle first, because new members exchange more frames than usual.
   network.pass(500)
   const idle = count(() => network.pass(1000))
   const messages = 2500

@@ -19,7 +19,10 @@ const publish = (channel: string, more: Partial<NewMessage> = {}): Input => {
   return { type: 'publish', publisher: {}, ack: 'all', minCopies: 1, messages: [message] }
 }
 
-/** A claim as the server makes it for a UUID. Its message is evicted at once, so that only the claim is left. */
+/**
+ * Returns a publish with an idempotency key that is a UUID. The message is evicted immediately, so that only the key is
+ * measured.
+ */
 const claiming = (subject: string, digest?: number): Input => {
   const claim = createClaim({ subject }, randomUUID(), digest, digest === undefined ? 0 : undefined)
   return publish('a', { claim, number: 0 })

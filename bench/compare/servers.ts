@@ -32,7 +32,7 @@ type Transport = 'poll' | 'sse' | 'ws'
 interface Server {
   readonly name: string
   start(folder: string): Promise<Running>
-  /** Each publisher sends this first. */
+  /** What each publisher sends after it has connected, if the server's protocol needs a handshake. */
   readonly greeting?: string
   publish(channel: string, message: string): string
   /** Matches a complete acknowledgement. After a refusal, the run ends with an error. */
@@ -52,7 +52,7 @@ interface Load {
   readonly reconnects?: true
 }
 
-/** Each message ends with this text. */
+/** Every message ends with this text, by which subscribers count complete messages. */
 const ending = '"last":true'
 
 const get = (path: string, headers = ''): string => `GET ${path} HTTP/1.1\r\nHost: ${host}\r\n${headers}\r\n`
@@ -216,7 +216,10 @@ const generate = (server: Server, port: number, load: Load) => {
     sockets.add(socket.on('close', () => sockets.delete(socket)))
     return socket
   }
-  /** Each function counts one response for its publisher. */
+  /**
+   * For each publisher, a function that counts one response, and publishes again when all expected responses have
+   * arrived.
+   */
   const responded = Array.from({ length: publishers }, (_, id) => {
     let [channel, missing] = [id, 1]
     const next = (): string => {
@@ -247,7 +250,7 @@ const generate = (server: Server, port: number, load: Load) => {
       } else responded[channel % publishers]?.()
       return transport === 'poll' ? request() : ''
     })
-    // A worker with more clients than the others closes some connections.
+    // Subscribe again if the server closes the connection, as a worker with more than its share of clients does.
     socket.on('end', () => isRunning && subscribe(channel, last))
   }
   for (let i = 0; i < subscribers; i++) subscribe(i % channels)

@@ -1,4 +1,5 @@
-// The least that serves the same WebSocket clients as Carillon: ws, a token check, and the last message of each channel.
+// A minimal server for comparison, which serves the same WebSocket clients as Carillon: ws, a token check, and the last
+// message of each channel.
 import { createServer } from 'node:http'
 import { createVerifier } from 'fast-jwt'
 import { type WebSocket, WebSocketServer } from 'ws'

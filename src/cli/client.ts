@@ -1,3 +1,5 @@
+// What the commands that talk to running nodes share: creating a client, and turning its errors into messages and exit
+// codes.
 import {
   CarillonError,
   type Client,
@@ -10,7 +12,10 @@ import {
 import { type Answer, askAnyNode } from '../node/ask-node.js'
 import { Failure, say } from './terminal.js'
 
-/** Returns the token from the environment, because every user can read the arguments of a process. */
+/**
+ * Returns the token or API key in CARILLON_TOKEN. There is no flag for it, because every user can read a process's
+ * arguments.
+ */
 export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
 
 /** Creates the client for a command. */
@@ -19,17 +24,19 @@ export const clientFor = (options: ConnectOptions): Client => {
   return connect({ ...options, ...(token === undefined ? {} : { token }) })
 }
 
-/** Asks for the state of the cluster, at each server once until one answers. */
+/** Requests `/cluster` from each server in turn, and returns the first answer. */
 export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<Answer> => {
   const isAnswer = (json: unknown): boolean =>
     Array.isArray((json as { readonly members?: unknown } | undefined)?.members)
   return askAnyNode(servers, { path: '/cluster', token: tokenOfUser(), timeoutMs, isAnswer })
 }
 
-/** Returns details for the message of an error. */
+/** Returns extra advice to append to an error's message, such as which line of the input failed. */
 type Where = (error: CarillonError) => string | undefined
 
-/** Awaits a request of the client. Its errors end the command. */
+/**
+ * Awaits a call of the client library, and converts its error into a `Failure`, which ends the command with a message.
+ */
 export const outcomeOf = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
   asked.catch((error) => Promise.reject(failureFor(error, where)))
 
@@ -56,7 +63,7 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   })
 }
 
-/** Reports the server in use, and problems that last longer than one switch. */
+/** Returns a status listener that prints which server is in use, and any outage that one failover does not end. */
 export const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {
   let at = ''
   let waits = 0

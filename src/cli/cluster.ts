@@ -1,3 +1,4 @@
+// `carillon cluster`: runs a trial cluster on this machine, with one process for each node.
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,7 +22,9 @@ interface ClusterFlags extends Layout {
 const localPages = ['http://localhost:*', `http://${host}:*`, 'http://[::1]:*']
 
 const checkMs = 250
-/** How long a node that a user has stopped stays away, so that the others can be seen to continue. */
+/**
+ * How long a node that was stopped from the example page stays down, so that the user can watch the others continue.
+ */
 const stoppedMs = 8000
 
 /** Returns example commands with the options for this cluster. */
@@ -43,8 +46,9 @@ const hints = (urls: readonly string[], { auth, token: key }: Partial<Options>, 
 }
 
 /**
- * Returns the command that adds a node with the options of this cluster. The options and secrets go into a private
- * folder, because every user can read the arguments of a process. The folder is deleted when this process ends.
+ * Returns the command line with which a user can add a node to this cluster. The options and secrets are written to a
+ * private temporary folder, because every user can read a process's arguments. The folder is deleted when this process
+ * ends.
  */
 const prepareJoining = (options: Partial<Options>, name: string): string => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
@@ -92,7 +96,7 @@ const stopForExample = async ({ members }: LocalCluster, { stop: name }: StopReq
   await node.start()
 }
 
-/** Resolves with the exit status after a signal. A second signal kills the nodes at once. */
+/** Resolves with the exit status when a signal arrives. A second signal kills the nodes immediately. */
 const askedToEnd = (nodes: LocalCluster): Promise<number> =>
   new Promise((resolve) => {
     let asked = false
@@ -107,8 +111,8 @@ const askedToEnd = (nodes: LocalCluster): Promise<number> =>
   })
 
 /**
- * With access control, nodes show their state only for a key. Adds one, unless the options contain keys. Without it,
- * CARILLON_TOKEN is for the commands of this terminal, and nodes would refuse to start with it.
+ * With `--auth`, this command needs an API key to read the nodes' state, so it generates one unless the options have
+ * keys. Without `--auth`, it removes any key, because nodes would refuse to start with one.
  */
 const withKey = (options: Partial<Options>): Partial<Options> => {
   const { auth = 'none', token = '', tokenFile = '' } = options
@@ -117,7 +121,7 @@ const withKey = (options: Partial<Options>): Partial<Options> => {
   return { ...options, token: randomBytes(24).toString('base64url') }
 }
 
-/** The commands of this process send this key. */
+/** Puts the cluster's API key into CARILLON_TOKEN, so that this process's own status requests send it. */
 const useKey = async ({ token = '', tokenFile = '' }: Partial<Options>): Promise<void> => {
   const key = tokenFile === '' ? token : (await readText(tokenFile)).trim().split(/\s/)[0]
   if (key) process.env[variableOf('token')] = key
@@ -133,7 +137,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   })
   const places = await placesFor(flags)
   const plans = plansFor(places, shared)
-  // Port 0 takes a free port, so the command can be repeated with other names.
+  // The printed command uses port 0, which picks a free port, so that the user can run it several times.
   const addresses = {
     listen: `${host}:0`,
     peerListen: `${host}:0`,
@@ -143,7 +147,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
   const joining = prepareJoining(own, `node-${places.length + 1}`)
   await useKey(shared)
-  // The example page of these nodes has buttons that stop them.
+  // `--trial` makes the example page of these nodes show buttons that stop them.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
   const { cluster: nodes, failed } = runNodes(trial, (message) => void stopForExample(nodes, message as StopRequest))
   const ended = askedToEnd(nodes)

@@ -1,3 +1,4 @@
+// `carillon completion`: prints a completion script for a shell, generated from the commands' definitions.
 import { Argument, type Command } from 'commander'
 import { commandOf } from './flags.js'
 import { print } from './terminal.js'
@@ -7,11 +8,11 @@ type Shell = (typeof shells)[number]
 
 interface Words {
   readonly name: string
-  /** The name and its short forms. */
+  /** The command's name and its aliases. */
   readonly names: readonly string[]
   readonly description: string
   readonly options: readonly string[]
-  /** What its arguments may be, if they have fixed values. */
+  /** The values that the command's arguments may take, if there is a fixed list. */
   readonly choices: readonly string[]
 }
 

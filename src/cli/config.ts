@@ -1,3 +1,6 @@
+// `carillon config`: prints a default configuration file, shows the effective options with their sources, and checks
+// them for production. It also generates the tables of docs/options.md, so that they cannot differ from the code.
+// Secrets are never printed.
 import { statSync } from 'node:fs'
 import { Argument, type Command } from 'commander'
 import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../config/options.js'
@@ -198,16 +201,19 @@ const expiring = ({ tlsCert, peerCa }: Options): readonly string[] => {
   return certificateWarnings(certificateEnds({ cert, peerCa: ca }), Date.now())
 }
 
-/** Returns what the options lack for use in production, each with a remedy. */
+/** Returns a finding for each thing that the options lack for production use, together with its remedy. */
 export const missingForProduction = (options: Options): readonly string[] => [
   ...checks.filter(({ isMissing }) => isMissing(options)).map(({ problem, remedy }) => `${problem}: ${remedy}`),
   ...expiring(options),
 ]
 
-/** Variables of commands and tests that are not node options. */
+/** The `CARILLON_` variables that are not options of a node, and so must not be reported as unknown. */
 const otherVariables = ['CARILLON_SERVER', 'CARILLON_DATABASE', 'CARILLON_CONFIG']
 
-/** Warns about unknown variables. They are not an error, because users may have their own. */
+/**
+ * Warns about `CARILLON_` variables that match no option, which are probably typos. They are not errors, because users
+ * may define their own.
+ */
 const warnOfVariables = (environment: Environment): void => {
   const known = [...optionNames.map(variableOf), ...otherVariables]
   for (const name of Object.keys(environment)) {

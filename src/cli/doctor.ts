@@ -1,3 +1,6 @@
+// `carillon doctor`: examines a running cluster from outside and changes nothing. It asks every given URL, and every
+// node that an answer names, for `/cluster`, compares the answers, and tests a stream through any proxy. Each finding
+// says what is wrong and what to do. It reports what it could not check, and never calls that healthy.
 import type { Command } from 'commander'
 import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
@@ -7,7 +10,7 @@ import { askCluster, outcomeOf, tokenOfUser } from './client.js'
 import { clientCommandOf, localServers, parseServers, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
-/** What `/cluster` tells an admin. Other clients get only a few of these fields. */
+/** A node's answer to `/cluster`. Clients without admin rights get only a few of these fields. */
 export interface Report extends NodeStatus {
   readonly version?: string
   /** The id of the oldest member of the view. It is the same at all nodes of one cluster. */
@@ -23,14 +26,20 @@ interface EventsTarget {
   readonly timeoutMs: number
 }
 
-/** A node sends the first event at once, so a later one was held back on the way. */
+/**
+ * A node sends a stream's first event immediately. If the event takes longer than this, a proxy is buffering the
+ * response.
+ */
 const bufferedMs = 3000
 
-/** True for the port of `--admin-listen`, which has no streams. Proxies answer with a page of their own. */
+/**
+ * True if the response comes from a node's admin port, which serves no streams. A proxy's 404 would have a different
+ * body.
+ */
 const isAdminPort = async (response: Response): Promise<boolean> =>
   response.status === 404 && /"code":"not_found"/.test(await response.text())
 
-/** Opens an event stream. Finds proxies that hold responses back until they are complete. */
+/** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
 const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly Finding[]> => {
   const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
@@ -64,7 +73,10 @@ const withheld = new CarillonError(
   'Nodes without TLS were not asked, to keep the token secret. Name one in --server to check them, too.',
 )
 
-/** Asks a node for its report. Returns the error if there is none. A token for HTTPS never travels without it. */
+/**
+ * Requests a node's report, and returns the error if that fails. A token that was given for HTTPS is never sent to a
+ * plain HTTP URL.
+ */
 const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<Answer> => {
   if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
   try {
@@ -87,7 +99,10 @@ const remedyFor = ({ message }: CarillonError, url: string): string =>
     ? 'If its CA is your own, set NODE_EXTRA_CA_CERTS to the file of the CA.'
     : `Open the port of ${url}, or correct its --url.`
 
-/** `answer` is undefined for a node without a URL, such as an embedded one. */
+/**
+ * Returns the findings about one node. `answer` is undefined if the node has no client URL to ask, as with an embedded
+ * node.
+ */
 const checkMember = (member: Member, answer: Answer | undefined): readonly Finding[] => {
   const { name, url, state } = member
   const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
@@ -116,8 +131,8 @@ const checkMember = (member: Member, answer: Answer | undefined): readonly Findi
 }
 
 /**
- * Returns the nodes to check: without a node that has left or was restarted since, and without one that runs but is
- * refused. The reason of the refusal is another finding.
+ * Returns the nodes in a report that should be checked. It leaves out nodes that have left or restarted, and nodes that
+ * the cluster refuses, because the refusal is reported as a finding of its own.
  */
 const nodesNamedBy = ({ members, observers = [], refusals = [] }: Report): readonly Member[] => {
   const isExplained = ({ url, address }: Member): boolean =>
@@ -144,7 +159,10 @@ const checkVersions = (reports: readonly Report[]): readonly Finding[] => {
   return [wrong(`The nodes run different versions (${list}). Finish the upgrade.`)]
 }
 
-/** During a change of the secret, a node that was not reloaded still proves the old one. */
+/**
+ * Checks that all nodes use the same cluster secret. During a rotation, a node that has not been reloaded still uses
+ * the old one.
+ */
 const checkSecrets = (reports: readonly Report[]): readonly Finding[] => {
   const known = reports.filter(({ secretFingerprint }) => secretFingerprint !== undefined)
   if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
@@ -165,16 +183,18 @@ const checkMajority = ({ minMembers = 1, view }: Report): readonly Finding[] =>
       ]
     : []
 
-/** A node that is cut off by an error is not the only one. */
+/**
+ * Warns if the cluster has only one node, unless an error that keeps the node from its peers is already being reported.
+ */
 const checkCopies = ({ isAlone, refusals = [], warnings = [] }: Report): readonly Finding[] =>
   isAlone && refusals.length + warnings.length === 0
     ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
     : []
 
-/** The answers to `/cluster` by URL. A proxy gives the answers of several nodes. */
+/** The answers to `/cluster`, by URL. A URL has several answers if it is a proxy in front of several nodes. */
 type Survey = Map<string, readonly Answer[]>
 
-/** How many simultaneous requests go to each given URL. If it is a proxy, they reach several of its nodes. */
+/** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
 const probes = 8
 
 /** Asks every given URL, and every node that an answer names. */
@@ -191,7 +211,9 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Surv
   return answers
 }
 
-/** Ready nodes that do not share a view do not share their messages. */
+/**
+ * Reports ready nodes that are in different views. They form separate clusters, and do not see each other's messages.
+ */
 const checkClusters = (answers: Survey): readonly Finding[] => {
   const clusters = new Map<string, string>()
   for (const [url, own] of answers)
@@ -206,10 +228,10 @@ const checkClusters = (answers: Survey): readonly Finding[] => {
   return [wrong(`These are ${clusters.size} separate clusters, which do not share messages: ${list}. ${advice}`)]
 }
 
-/** Checks each node that some report names, by its own report if there is one. */
+/** Checks every node that any report mentions, using the node's own report where one was received. */
 const checkNodes = (reports: readonly Report[], answers: Survey): readonly Finding[] => {
-  // Several reports may describe the same node, and the first description counts. They are also matched by id, because
-  // gossip does not always carry the URL of a dead node.
+  // Several reports may describe the same node; keep the first description. Nodes are also matched by id, because
+  // gossip does not always carry a dead node's URL.
   const all = reports.flatMap(nodesNamedBy)
   const nodes = all.filter(
     (node) => node === all.find(({ id, name, url }) => id === node.id || (name === node.name && url === node.url)),
@@ -217,12 +239,13 @@ const checkNodes = (reports: readonly Report[], answers: Survey): readonly Findi
   return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
     const own = reports.find(({ id }) => id === node.id)
-    // A node may answer at its admin port while its client port cannot be reached.
+    // A failure at the node's client URL takes precedence, because its admin port may answer while clients cannot reach
+    // it.
     return checkMember(node, answer && !isReport(answer) && !isHidden(answer) ? answer : (own ?? answer))
   })
 }
 
-/** Reports given URLs that do not answer, unless the cluster knows them, and what could not be checked. */
+/** Reports the given URLs that neither answer nor belong to a known node, and lists what could not be checked. */
 const checkReach = (given: readonly string[], reports: readonly Report[], answers: Survey): readonly Finding[] => {
   const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
@@ -244,7 +267,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
   const timeoutMs = timeout * 1000
   const answers = await survey(server, timeoutMs)
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
-  // If no URL answers, this throws the usual error of all commands.
+  // If no URL answers, ask once more only to fail with the same error as the other commands.
   if (answering.length === 0) await outcomeOf(askCluster(server, timeoutMs))
   const all = [...answers.values()].flat()
   const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
@@ -258,7 +281,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),
     ...reports.flatMap(({ skew }) => (skew ? check(skew) : [])).slice(0, 1),
-    // The default URLs are a guess, and a smaller cluster does not use all of them.
+    // Silent default URLs are not reported: they are only a guess, and a smaller cluster does not use all of them.
     ...checkReach(server === localServers ? [] : server, reports, answers),
   ]
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
@@ -283,7 +306,10 @@ const examineTryton = (flags: ServerFlags, tryton: string) =>
     throw error instanceof NoAnswerError ? new Failure(3, error.message) : error
   })
 
-/** Prints one line for each finding. Exit status 1 if something needs a correction. */
+/**
+ * Runs `carillon doctor`, which prints one line for each finding, and exits with status 1 if something must be
+ * corrected.
+ */
 const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
   const findings = await (tryton === undefined ? examineCluster(flags) : examineTryton(flags, tryton))
   for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)

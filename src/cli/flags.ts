@@ -1,3 +1,5 @@
+// Building blocks for the commands: flags generated from the table of options, parsers for flag values, and the layout
+// of `--help`.
 import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } from 'commander'
 import { parseJson } from '../client/core/failure.js'
 import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
@@ -15,7 +17,7 @@ export const placeholderOf = (name: OptionName): string => {
   return choices?.join('|') ?? kinds[kind].placeholder
 }
 
-/** Formats a value for people. */
+/** Formats an option's value for `--help` and the documents, for example 67108864 as `64MiB`. */
 export const shownValue = (name: OptionName, value: string | number): string => {
   if (typeof value === 'string') return value
   return specOf(name).kind === 'bytes' ? sizeOf(value) : String(value)
@@ -27,10 +29,13 @@ const shownDefault = (name: OptionName): string => {
   return ` (${shownValue(name, value)})`
 }
 
-/** Added to errors, because these values take units. */
+/** Examples that are appended to the error for an invalid value, to show which units the flag accepts. */
 const samples: { readonly [kind: string]: string } = { seconds: ', such as 30 or 5m', bytes: ', such as 64MiB' }
 
-/** Creates the flag for an option. It has no default, because a missing flag may come from the environment. */
+/**
+ * Creates the flag for an option. The flag has no default value, because that would override the environment and the
+ * configuration file.
+ */
 const flagOf = (name: OptionName): Option => {
   const spec = specOf(name)
   const placeholder = placeholderOf(name)
@@ -46,10 +51,13 @@ const flagOf = (name: OptionName): Option => {
   })
 }
 
-/** Terms up to this length share their line with the description. */
+/** In `--help`, a flag of up to this many characters shares its line with its description. */
 const termWidth = 26
 
-/** Commander makes the first column as wide as the longest term, and stops wrapping when little room is left. */
+/**
+ * A help layout with a fixed first column. By default, Commander widens that column to the longest flag, and then stops
+ * wrapping descriptions.
+ */
 export const helpLayout: HelpConfiguration = {
   padWidth: () => termWidth,
   formatItem(term, width, description, helper) {
@@ -58,7 +66,7 @@ export const helpLayout: HelpConfiguration = {
   },
 }
 
-/** Continues a long command on further lines, so that it fits 80 columns and can still be copied into a shell. */
+/** Wraps a long example command with backslashes, so that it fits 80 columns and can still be pasted into a shell. */
 const wrapExample = (line: string): string => line.replace(/(?=.{77})(.{1,74}) (?=--|\| |carillon )/g, '$1 \\\n    ')
 
 /** Creates a command whose help begins with examples. */
@@ -70,7 +78,7 @@ export const configOption = new Option(
   'file with options (TOML or JSON); flags and variables override it',
 ).env('CARILLON_CONFIG')
 
-/** Adds a flag for each of these options. Secrets have none, and only --help-all shows advanced ones. */
+/** Adds a flag for each of these options. Secrets get no flag, and advanced options are listed only by `--help-all`. */
 export const addNodeFlags = (command: Command, wanted: readonly OptionName[] = optionNames): Command => {
   const advanced: Option[] = []
   for (const { title, names } of optionGroups) {
@@ -91,7 +99,7 @@ export const addNodeFlags = (command: Command, wanted: readonly OptionName[] = o
 export interface ServerFlags {
   readonly server: readonly string[]
   readonly database: string
-  /** Time limit in seconds. */
+  /** How long the command keeps trying, in seconds. */
   readonly timeout: number
 }
 
@@ -110,7 +118,7 @@ export const numberFrom =
     throw new InvalidArgumentError(`It must be a ${whole ? 'whole ' : ''}number from ${min} to ${max}.`)
   }
 
-/** Parses a time such as `90`, `500ms` or `5m` into seconds. */
+/** Returns a parser that converts a duration such as `90`, `500ms` or `5m` to seconds, and checks its range. */
 export const secondsFrom =
   (min: number, max: number) =>
   (text: string): number => {
@@ -119,7 +127,7 @@ export const secondsFrom =
     throw new InvalidArgumentError(`It must be a time from ${min} to ${max} seconds, such as 30 or 5m.`)
   }
 
-/** Parses a size such as `200` or `4KiB` into bytes. */
+/** Returns a parser that converts a size such as `200` or `4KiB` to bytes, and checks its range. */
 export const bytesFrom =
   (min: number, max: number) =>
   (text: string): number => {
@@ -128,13 +136,13 @@ export const bytesFrom =
     throw new InvalidArgumentError(`It must be a whole number from ${min} to ${max} bytes, such as 200 or 4KiB.`)
   }
 
-/** Parses a comma-separated list of whole numbers. */
+/** Returns a parser for a comma-separated list of integers within a range. */
 export const numbersFrom =
   (min: number, max: number) =>
   (text: string): readonly number[] =>
     text.split(',').map(numberFrom(min, max, true))
 
-/** Makes a flag repeatable. */
+/** A flag parser that collects the values of a repeated flag in a list. */
 export const collect = (text: string, earlier: readonly string[] = []): readonly string[] => [...earlier, text]
 
 export const isObject = (json: string): boolean => {
@@ -163,6 +171,6 @@ export const databaseOption = new Option('--database <name>', 'database (tenant)
   .env('CARILLON_DATABASE')
   .default('main')
 
-/** Creates a command that uses channels of running servers. */
+/** Creates a command that talks to running nodes, with the flags `--server`, `--timeout` and `--database`. */
 export const clientCommandOf = (name: string, examples: readonly string[]): Command =>
   addServerFlags(commandOf(name, examples)).addOption(databaseOption)

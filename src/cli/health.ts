@@ -1,3 +1,4 @@
+// `carillon health`: checks `/readyz`, for use as the health check of a container or a service.
 import { readFileSync } from 'node:fs'
 import { get as getPlain } from 'node:http'
 import { get as getSecure } from 'node:https'
@@ -11,11 +12,11 @@ import { Failure } from './terminal.js'
 
 interface HealthFlags {
   readonly server?: readonly string[]
-  /** Time limit in seconds. */
+  /** How long to wait for a node's answer, in seconds. */
   readonly timeout: number
 }
 
-/** In a container, the first process is the node, or starts it with its own arguments. */
+/** Returns the flags with which the container's node was started, read from the command line of process 1. */
 const flagsOfContainer = (): readonly string[] => {
   try {
     const words = readFileSync('/proc/1/cmdline', 'utf8').split('\0').slice(0, -1)
@@ -26,7 +27,10 @@ const flagsOfContainer = (): readonly string[] => {
   }
 }
 
-/** Returns the URL of the node on this machine, by the same flags, variables and file as that node. */
+/**
+ * Returns the URL of the node on this machine, derived from the same flags, variables and file that configure that
+ * node.
+ */
 const ownUrl = (): string => {
   const start = addNodeFlags(new Command().addOption(configOption)).allowUnknownOption().allowExcessArguments()
   const flags = start.parse(flagsOfContainer(), { from: 'user' }).opts()
@@ -36,7 +40,10 @@ const ownUrl = (): string => {
   return `${tlsCert === '' ? 'http' : 'https'}://${formatAddress({ host: reachable, port })}`
 }
 
-/** The certificate of the own node is not checked: it is for a public name, and the request has no secret. */
+/**
+ * Returns why the node is not ready, or undefined if it is. The local node's certificate is not verified, because it is
+ * issued for a public name and the request carries no secret.
+ */
 const problemOf = (url: string, timeoutMs: number, isOwn: boolean): Promise<string | undefined> =>
   new Promise((resolve) => {
     const options = {
@@ -51,7 +58,10 @@ const problemOf = (url: string, timeoutMs: number, isOwn: boolean): Promise<stri
     }).on('error', (error) => resolve(`${url} does not answer: ${wordsFor(url, error)}`))
   })
 
-/** Fails with status 1 unless all nodes are ready, because health checks only know 0 and 1. */
+/**
+ * Exits with status 1 unless all nodes are ready. Docker's health checks accept only 0 and 1, so no other status is
+ * used.
+ */
 const health = async ({ server, timeout }: HealthFlags): Promise<void> => {
   const problems = await Promise.all((server ?? [ownUrl()]).map((url) => problemOf(url, timeout * 1000, !server)))
   const words = problems.filter((problem) => problem !== undefined).join('; ')

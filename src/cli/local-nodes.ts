@@ -17,7 +17,9 @@ export interface Layout {
   /** Number of members. */
   readonly nodes: number
   readonly observers?: number
-  /** Port of the first node. 0 or none picks free ports. */
+  /**
+   * The client port of the first node; further nodes count up from it. If it is 0 or missing, free ports are picked.
+   */
   readonly port?: number
   readonly peerPort?: number
 }
@@ -36,7 +38,7 @@ const checkedPort = (port: number): Promise<number> =>
     throw new Failure(1, `port ${port} of ${host} ${problem}. Choose others: npm start -- --port 7410 --peer-port 7510`)
   })
 
-/** Returns the places of the members, then those of the observers. Fails unless their ports are free. */
+/** Chooses the name and ports of each member, and then of each observer. Fails if one of the ports is in use. */
 export const placesFor = async ({ nodes, observers = 0, port = 0, peerPort = 0 }: Layout): Promise<Place[]> => {
   const count = nodes + observers
   const ports = [port, peerPort].flatMap((first) => Array.from({ length: count }, (_, i) => first && first + i))
@@ -53,8 +55,8 @@ export const placesFor = async ({ nodes, observers = 0, port = 0, peerPort = 0 }
 }
 
 /**
- * Passes a new secret of the cluster and the private options in the environment, because every user can read the
- * arguments of a process.
+ * Returns the environment of the nodes, with a new cluster secret and the secret options. These are not passed as
+ * flags, because every user can read a process's arguments.
  */
 const environmentFor = (given: Partial<Options>, inherited: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
   const env: NodeJS.ProcessEnv = { ...inherited }
@@ -68,13 +70,19 @@ const startProgram = [...execArgvOfNode, fileURLToPath(new URL('../../bin/carill
 interface PlanOptions {
   /** The variables that the nodes inherit. */
   readonly env?: NodeJS.ProcessEnv
-  /** Arguments with which Node.js starts a node. Tests pass nodes with planted faults. */
+  /** The Node.js arguments that start a node. Tests replace them to start nodes with deliberate bugs. */
   readonly program?: readonly string[] | undefined
-  /** Returns the port of a proxy through which other members reach this one. */
+  /**
+   * Returns the port of a proxy through which other members must reach the named member, so that `verify` can cut
+   * links.
+   */
   readonly proxyPortOf?: ((name: string) => number) | undefined
 }
 
-/** Plans members that join each other, and observers that follow any of them. All end with this process. */
+/**
+ * Returns the command lines for members that join each other, and for observers that follow them. All exit with this
+ * process.
+ */
 export const plansFor = (
   places: readonly Place[],
   given: Partial<Options>,
@@ -106,7 +114,7 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
   const failed = new Promise<never>((_, reject) => {
     fail = reject
   })
-  // The caller may be waiting for something else at that moment.
+  // Avoid an unhandled rejection, because the caller may be awaiting something else when a node fails.
   failed.catch(() => {})
   const cluster = new LocalCluster(plans, ({ name }) => ({
     onLine: (line) => say(`${name} | ${line}`),
@@ -120,7 +128,7 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
   return { cluster, failed }
 }
 
-/** Returns the names in the view of a node. Empty if it does not respond or is not ready. */
+/** Returns the names of the members in a node's view, or an empty list if the node does not respond or is not ready. */
 export const viewOf = async (url: string): Promise<readonly string[]> => {
   try {
     const { ready, view }: Status = JSON.parse((await askCluster([url], 1000)).text)
@@ -133,7 +141,7 @@ export const viewOf = async (url: string): Promise<readonly string[]> => {
 const formMs = 60_000
 const checkMs = 100
 
-/** Starts nodes on free ports. Resolves when they are in one view. */
+/** Starts nodes on free ports, and resolves when they have formed one cluster. */
 export const startCluster = async (layout: Layout, options: Partial<Options> = {}): Promise<LocalCluster> => {
   const { cluster, failed } = runNodes(plansFor(await placesFor(layout), { logLevel: 'warn', ...options }))
   const deadline = performance.now() + formMs

@@ -4,7 +4,7 @@ import { clientFor, outcomeOf } from './client.js'
 import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
 import { Failure, print } from './terminal.js'
 
-/** Shows a notification to a user or in one client. */
+/** Runs `carillon notify`, which makes Tryton show a notification to a user, or in one particular client. */
 const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
   const { timeout, database, server: servers } = flags
   if (!flags.user === !flags.client) throw new Failure(2, 'give either --user ID or --client ID')

@@ -1,13 +1,14 @@
+// The `carillon` program: the list of commands, and the translation of their errors into messages and exit statuses.
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
 import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
 import { commandOf, helpLayout } from './flags.js'
 import { exitOnClosedOutput, Failure, say } from './terminal.js'
 
-/** Functions that load the file of a command, by its name. */
+/** For each command's name, a function that imports the command's module. */
 type Commands = { readonly [name: string]: () => Promise<{ command(): Command }> }
 
-/** All commands but `bench`, which bin/carillon.ts adds. */
+/** All commands except `bench`, which lives outside `src` and is added by bin/carillon.ts. */
 export const commands: Commands = {
   start: () => import('./start.js'),
   cluster: () => import('./cluster.js'),
@@ -27,13 +28,19 @@ export const commands: Commands = {
 
 const aliases: { readonly [alias: string]: string } = { pub: 'publish', sub: 'subscribe' }
 
-/** Returns only the command that is about to run, so that `publish` does not load a node. Help and completion need all. */
+/**
+ * Selects only the command that is about to run, so that `publish` does not load the code of a node. Help and
+ * completion need all commands.
+ */
 const neededFor = (word: string, all: Commands): Commands => {
   const entry = Object.entries(all).find(([name]) => name === (aliases[word] ?? word))
   return entry && word !== 'completion' ? Object.fromEntries([entry]) : all
 }
 
-/** Creates the command line. Parsing throws CommanderError, after printing to `output`, and the errors of commands. */
+/**
+ * Builds the Commander program. Parsing with it throws CommanderError for wrong usage, after printing to `output`, and
+ * also throws the errors of commands.
+ */
 export const program = async (wanted = commands, output: OutputConfiguration = {}): Promise<Command> => {
   const root = commandOf('carillon', ['carillon cluster', 'carillon subscribe hello', 'carillon publish hello hi'])
     .description('Live updates for web pages and services, from a cluster that needs no Redis and no broker.')
@@ -41,7 +48,7 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .helpOption('-h, --help', 'show this')
     .exitOverride()
     .configureOutput(output)
-    // The options of each command would leave no space for its description.
+    // List only the commands' names in the help, because their arguments would leave no room for the descriptions.
     .configureHelp({ ...helpLayout, subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', ') })
   for (const { command } of await Promise.all(Object.values(wanted).map((load) => load())))
     root.addCommand(command().copyInheritedSettings(root).helpOption('-h, --help', 'show this'))
@@ -50,7 +57,7 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
 
 /** Returns exit status and message for an error of a command. */
 export const exitFor = (error: unknown): { readonly exitCode: number; readonly message: string } => {
-  // Commander also throws after printing help.
+  // Commander also throws after it has printed help or the version, but then with exit code 0.
   if (error instanceof CommanderError) return { exitCode: error.exitCode === 0 ? 0 : 2, message: '' }
   if (error instanceof BusError && error.code === 'bad_option')
     return { exitCode: 2, message: `carillon: ${error.message}` }
@@ -67,7 +74,8 @@ export const main = async (all: Commands): Promise<void> => {
     const { exitCode, message } = exitFor(error)
     if (message !== '') say(message)
     process.exitCode = exitCode
-    // An open channel to the parent process would keep this process alive.
+    // Exit explicitly once the output is flushed, because an open IPC channel to the parent would keep this process
+    // alive.
     if (process.connected) process.stderr.write('', () => process.exit())
   }
 }

@@ -1,3 +1,6 @@
+// `carillon publish`: publishes one message from the arguments, or one for each line of standard input. It prints the
+// ids in the order of the input. After a failure it says which lines were published and which have an unknown outcome,
+// so that the user can resume without losing or repeating a message.
 import { setMaxListeners } from 'node:events'
 import type { TextDecoder } from 'node:util'
 import { type Command, Option } from 'commander'
@@ -10,18 +13,20 @@ import { Failure, ignoreClosedOutput, print, say } from './terminal.js'
 
 interface PublishFlags extends ServerFlags {
   readonly also?: readonly string[]
-  /** In seconds. */
+  /** The message's time to live, in seconds. */
   readonly ttl?: number
   readonly key?: string
   readonly ack: 'all' | 'local'
   readonly minCopies: number
 }
 
-/** The client sends lines in batches, so this many are published before the command waits for their ids. */
+/**
+ * The number of input lines that are published before the command waits for their ids. The client library batches them.
+ */
 const batchMax = 1000
 const lineMax = 64 * 2 ** 20
 
-/** Yields the lines of a stream as they arrive: interactive lines one by one, those of files in large batches. */
+/** Yields the lines of a stream as they arrive: typed lines one by one, and the lines of a file in large batches. */
 async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
   let rest = ''
   let decoder: TextDecoder | undefined
@@ -36,11 +41,13 @@ async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<readonly s
   if (last !== '') yield [last]
 }
 
-/** Writes numbers that rise as in `1-3, 7`. */
+/** Collects increasing line numbers, and formats them as ranges, such as `1-3, 7`. */
 class Ranges {
   readonly #all: [from: number, to: number][] = []
 
-  /** `after` is the number before it in the input, since empty lines do not count. */
+  /**
+   * Adds a line number. `after` is the number of the previous non-empty line, so that empty lines do not split a range.
+   */
   add(number: number, after: number): void {
     const last = this.#all.at(-1)
     if (last?.[1] === after) last[1] = number
@@ -54,7 +61,10 @@ class Ranges {
 
 type Send = (json: string, signal: AbortSignal) => Promise<Published>
 
-/** Publishes the lines of standard input, and prints their ids in order. After a failure it tells what became of each. */
+/**
+ * Publishes the lines of standard input, and prints their ids in order. After a failure it reports which lines were
+ * published.
+ */
 class LinePublisher {
   readonly #published = new Ranges()
   readonly #unknown: string[] = []
@@ -90,7 +100,8 @@ class LinePublisher {
 
   async #publishAll(): Promise<void> {
     for await (const lines of linesOf(process.stdin)) {
-      // Trimming also removes byte order marks, which may occur within joined files.
+      // Trimming also removes byte order marks, which appear in the middle of the input when files have been
+      // concatenated.
       for (const text of lines.map((each) => each.trim())) {
         const line = ++this.#line
         if (text === '') continue
@@ -107,7 +118,7 @@ class LinePublisher {
     }
   }
 
-  /** Waits for all lines that are sent, and throws the first failure among them. */
+  /** Waits for the results of all lines sent so far, and throws the first failure among them. */
   async #flush(): Promise<void> {
     const ids: string[] = []
     let failure: unknown
@@ -125,28 +136,35 @@ class LinePublisher {
   }
 }
 
-/** Names the idempotency key for a retry. */
+/** Returns advice that names the idempotency key with which a publish of unknown outcome can be repeated safely. */
 const keyWords = (error: Error, given: string | undefined): string | undefined => {
   const key = error instanceof UnknownOutcomeError ? (error.key ?? given) : given
   return key === undefined ? undefined : `the key is ${key}`
 }
 
-/** Shells remove double quotes, and split a text at its spaces. */
+/**
+ * The advice for a message that arrived broken, usually because the shell removed its double quotes or split it at
+ * spaces.
+ */
 const quotesHint = `Put the message in single quotes: carillon publish hello '{"text":"hi"}'
 The command line of Windows (cmd) needs double quotes: carillon publish hello "{\\"text\\":\\"hi\\"}"`
 
 /**
- * Converts the argument to a message. Text other than JSON objects becomes the field `text`. Broken JSON is an error.
+ * Converts the argument to a message. Plain text becomes `{"text": …}`, but text that looks like broken JSON is an
+ * error.
  */
 const jsonOf = (given: string): string => {
   const text = given.trim()
   if (isObject(text)) return text
-  // Windows passes single quotes on.
+  // The pattern allows a leading single quote, because Windows' cmd passes single quotes on to the program.
   if (/^'?[[{]/.test(text)) throw new Failure(2, `${text} is not a JSON object. ${quotesHint}`)
   return JSON.stringify({ text: given })
 }
 
-/** `words` is one message. If empty, messages come from standard input. Without quotes, a shell splits a message. */
+/**
+ * Runs `carillon publish`. `words` is the message, possibly split by the shell; if it is empty, messages are read from
+ * standard input.
+ */
 const publish = async (channel: string, words: readonly string[], flags: PublishFlags): Promise<void> => {
   ignoreClosedOutput()
   const [given] = words
@@ -156,7 +174,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   if (given === undefined && key !== undefined) throw new Failure(2, '--key needs a message as argument')
   const json = given === undefined ? undefined : jsonOf(given)
   const onPublishTrouble = (why: string): void => say(`carillon: not published yet, trying for ${timeout} s: ${why}`)
-  // A single message is sent before other nodes could be discovered.
+  // Skip node discovery for a single message, because the message is sent before discovery could finish.
   const client = clientFor({ servers, database, discover: json === undefined, onPublishTrouble })
   const terms = {
     ack,

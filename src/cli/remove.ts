@@ -9,7 +9,10 @@ import { Failure, print } from './terminal.js'
 const askStatus = async (servers: readonly string[], timeoutMs: number): Promise<Status> =>
   JSON.parse((await outcomeOf(askCluster(servers, timeoutMs))).text)
 
-/** To the other nodes, a node that is cut off looks like one that has crashed. But it may still answer at its URL. */
+/**
+ * Refuses to remove a node that still answers at its URL. To its peers, a node that is merely cut off looks as if it
+ * had crashed.
+ */
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
   const own = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)
   if (own?.id === id)

@@ -1,3 +1,5 @@
+// `carillon start`: runs one node, with its workers if it has any, until a signal stops it. SIGHUP reloads the
+// configuration.
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
 import type { Options } from '../config/options.js'
@@ -13,11 +15,13 @@ import { addNodeFlags, commandOf, configOption } from './flags.js'
 import { Failure, ignoreClosedOutput, say } from './terminal.js'
 
 type StartFlags = GivenFlags & {
-  /** Ends with its parent process. */
+  /** The node exits when its parent process does. */
   readonly tethered?: boolean
-  /** Passes on to the parent process which node a user wants to stop. */
+  /**
+   * The node belongs to a trial cluster, and forwards the example page's requests to stop a node to its parent process.
+   */
   readonly trial?: boolean
-  /** Serves the clients of its parent process, and gets all options from it. */
+  /** This process is a worker, and receives all its options from its parent, the node's main process. */
   readonly asWorker?: boolean
 }
 
@@ -27,7 +31,10 @@ const portWords: { readonly [code: string]: string } = {
   EACCES: 'needs more privileges: choose a port above 1023',
 }
 
-/** Converts errors that users can correct to a plain message. Other errors keep their stack. */
+/**
+ * Converts an error that the user can correct, such as a port in use, to a plain message. Other errors keep their stack
+ * trace.
+ */
 export const asFailure = (error: unknown): unknown => {
   if (error instanceof BusError) return new Failure(2, error.message, { cause: error })
   const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
@@ -38,7 +45,7 @@ export const asFailure = (error: unknown): unknown => {
   return error
 }
 
-/** Time in which the response to a request has left. */
+/** How long to wait before stopping a node on request, so that the response to that request has been sent. */
 const responseMs = 50
 
 type Make = (given: Partial<Options>) => Promise<Node>
@@ -49,9 +56,9 @@ interface Running {
 }
 
 /**
- * A node's messages lie outside the heap, so its old generation is smaller than its young one. Under load, the V8 of
- * Node.js 20 to 26 then runs a full collection about four times a second. With this flag, it waits until the old
- * generation has grown. An embedded node leaves the flags of its program alone.
+ * A V8 flag that postpones full garbage collections. A node keeps its messages outside the heap, so its old generation
+ * is smaller than its young one, and under load Node.js 20 to 26 would run a full collection about four times a second.
+ * An embedded node does not set the flag, because the process belongs to the application.
  */
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
@@ -72,7 +79,7 @@ const create = async (flags: StartFlags, make: Make): Promise<Running> => {
   }
 }
 
-/** Resolves with the exit status after a signal. A second Ctrl-C exits at once. */
+/** Resolves with the exit status when a signal asks the node to stop. A second Ctrl-C exits immediately. */
 const askedToEnd = (tethered: boolean): Promise<number> =>
   new Promise((resolve) => {
     process.on('SIGTERM', () => resolve(0))
@@ -84,7 +91,10 @@ const askedToEnd = (tethered: boolean): Promise<number> =>
     if (tethered) process.once('disconnect', () => resolve(1))
   })
 
-/** Reloads the options. Invalid options change nothing. A worker waits for its member to do it. */
+/**
+ * Reloads the options on SIGHUP; invalid options change nothing. A worker ignores the signal, because its main process
+ * reloads for it.
+ */
 const reload = async ({ node }: Running, flags: StartFlags): Promise<void> => {
   if (flags.asWorker) return
   try {
@@ -95,22 +105,23 @@ const reload = async ({ node }: Running, flags: StartFlags): Promise<void> => {
   }
 }
 
-/** Runs a node until a signal. Tests pass their own `make`. */
+/** Runs a node until a signal stops it. Tests pass their own `make` to start a modified node. */
 export const start = async (flags: StartFlags, make: Make = startNode): Promise<void> => {
   ignoreClosedOutput()
   const tethered = flags.tethered === true
-  // The parent has ended while this process was starting.
+  // Exit if the parent process has already ended while this process was starting.
   if (tethered && process.send && !process.connected) process.exit(1)
   if (tethered && !process.connected) throw new Failure(2, '--tethered is for a process started with an IPC channel')
   const ended = askedToEnd(tethered)
   const starting = create(flags, make)
-  // Signals may arrive during a long start. An error of the start is thrown below.
+  // A SIGHUP during a slow start must not kill the process, so reload once the start is done. A failed start is thrown
+  // below.
   process.on('SIGHUP', () => void starting.then((running) => reload(running, flags)).catch(() => {}))
   const first = await Promise.race([starting, ended])
-  // No client has been served yet.
+  // A signal arrived before the node had started. No client has been served yet, so exit without draining.
   if (typeof first === 'number') process.exit(first)
   const { node, workers } = first
-  // It may be this node, whose response must leave first.
+  // Delay the request, because the node to be stopped may be this one, which must send its response first.
   const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
   if (tethered && flags.trial) node.http.admin.stopNode = askForStop
   void Promise.resolve(workers?.started).then(() => process.connected && process.send?.('up'))
@@ -119,10 +130,11 @@ export const start = async (flags: StartFlags, make: Make = startNode): Promise<
     return 1
   })
   const exitCode = await Promise.race([ended, failed])
-  // A service manager sends SIGTERM, and a health check may ask any worker. Ctrl-C waits only for a known check.
+  // After SIGTERM, always give health checks time to notice the stop, because a check may have asked another worker.
+  // After Ctrl-C, wait only if a check has been seen.
   if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
-  // Their publishes need the member.
-  // After a bug in the core, the member closes first, so that the other nodes need not wait for it.
+  // Normally the workers stop first, because their pending publishes need the main process. After a bug in the engine,
+  // the main process closes first, so that other nodes need not wait for it.
   if (node.hasFailed) await node.close()
   await workers?.stop()
   await node.close()

@@ -1,3 +1,4 @@
+// `carillon status`: prints the state of a cluster as one node reports it, once or repeatedly.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { duration } from '../admin/page/format.js'
@@ -25,7 +26,10 @@ type Figures = Partial<NodeInfo> & { readonly url: string }
 
 const figureTitles = ['VERSION', 'UP', 'SUBSCRIBERS', 'IN/s', 'OUT/s', 'URL']
 
-/** Figures that this node does not know stay empty. */
+/**
+ * Returns the table cells with a node's version, uptime and rates. Figures that the answering node does not know are
+ * left empty.
+ */
 const formatFigures = (node: Figures): Cells => {
   const { version = '', uptimeSeconds = 0, subscribers = 0, publishedPerSecond, deliveredPerSecond, url } = node
   if (version === '') return ['', '', '', '', '', url]
@@ -50,7 +54,7 @@ const observersTable = ({ observers = [], name: self }: Status): readonly string
       .map((each) => [each.name, each.ready ? 'ready' : 'not ready', ...formatFigures(each)]),
   )
 
-/** The processes that serve the clients of this node. */
+/** Returns the table of the worker processes that serve this node's clients. */
 const workersTable = ({ workers = [] }: Status): readonly string[] =>
   titled(
     ['WORKER', 'STATE', 'PID', 'CONNECTIONS', 'DELIVERED'],
@@ -59,7 +63,7 @@ const workersTable = ({ workers = [] }: Status): readonly string[] =>
     }),
   )
 
-/** The Tryton databases whose notifications this node receives. */
+/** Returns the table of the Tryton databases whose notifications this node receives. */
 const feedsTable = ({ feeds = [] }: Status): readonly string[] => {
   const rows = feeds.map(({ database, state, heard, waiting, dropped, losses, lastLoss }) => {
     return [database, state, heard, waiting, dropped, `${losses}${lastLoss === undefined ? '' : ` (${lastLoss})`}`]
@@ -67,7 +71,7 @@ const feedsTable = ({ feeds = [] }: Status): readonly string[] => {
   return titled(['DATABASE', 'STATE', 'HEARD', 'WAITING', 'DROPPED', 'CONNECTIONS LOST'], rows)
 }
 
-/** The JetStream streams that this node reads. */
+/** Returns the table of the JetStream streams that this node reads. */
 const streamsTable = ({ log }: Status): readonly string[] => {
   if (log?.kind !== 'jetstream') return []
   const rows = log.streams.map(({ database, stream, state, committed, lag, messages, replicas }) => {
@@ -108,7 +112,9 @@ export const statusLines = (status: NodeStatus, server: string): readonly string
 
 interface StatusFlags extends ServerFlags {
   readonly json: boolean
-  /** Seconds between two requests; true for one second. */
+  /**
+   * The interval between refreshes in seconds, or true if `--watch` was given without a value, which means one second.
+   */
   readonly watch?: number | true
 }
 
@@ -124,7 +130,8 @@ const attemptMs = 2000
 const ask = async (servers: readonly string[]): Promise<Answer> => {
   const { server, text } = await outcomeOf(askCluster(servers, attemptMs), adminAdviceFor)
   const json: unknown = JSON.parse(text)
-  // Clients without admin rights see only where the nodes are.
+  // An answer without counters is the reduced one for clients without admin rights, which is not enough for this
+  // command.
   if ((json as Partial<NodeStatus>).counters === undefined)
     throw new Failure(
       1,
@@ -133,14 +140,17 @@ const ask = async (servers: readonly string[]): Promise<Answer> => {
   return { server, text, status: json as NodeStatus }
 }
 
-/** Writes over the previous text line by line, because a cleared screen flickers. */
+/**
+ * Returns terminal output that overwrites the previous text line by line, because clearing the screen first would
+ * flicker.
+ */
 export const redrawn = (lines: readonly string[], rows: number, columns: number): string =>
   `\u001b[H${lines
     .slice(0, rows - 1)
     .map((line) => `${fitted(line, columns)}\u001b[K\n`)
     .join('')}\u001b[J`
 
-/** On a terminal the new text replaces the previous one; elsewhere it follows. */
+/** Prints the status. On a terminal it replaces the previous output; in a pipe or file it is appended. */
 const show = async (lines: readonly string[]): Promise<void> => {
   const { isTTY, rows = 24, columns = 80 } = process.stdout
   await print(isTTY ? redrawn(lines, rows, columns) : [...lines, ''].join('\n'))
@@ -155,7 +165,7 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
       if (flags.json) await print(now.text.trim())
       else await show(lines)
     } catch (error) {
-      // Watching continues while the cluster is down.
+      // With `--watch`, show the failure and keep trying, so that the user sees the cluster come back.
       if (!(error instanceof Failure)) throw error
       if (process.stdout.isTTY && !flags.json) await show([`carillon: ${error.message}`, '', ...lines])
       else say(`carillon: ${error.message}`)

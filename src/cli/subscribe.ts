@@ -1,3 +1,4 @@
+// `carillon subscribe`: prints the messages of channels as lines of JSON, and the cursor with which to resume.
 import { type Command, Option } from 'commander'
 import type { ConnectOptions, Gap, Message, Subscription } from '../client/index.js'
 import { clientFor, outcomeOf, statusReporter } from './client.js'
@@ -12,7 +13,10 @@ interface SubscribeFlags extends ServerFlags {
   readonly quiet: boolean
 }
 
-/** Interval between checks of the node. It detects nodes that stop responding without closing connections. */
+/**
+ * How often the client checks that its node still responds. This detects a node that hangs without closing its
+ * connections.
+ */
 const checkMs = 3000
 
 const gapWords: { readonly [reason: string]: string } = {
@@ -20,7 +24,7 @@ const gapWords: { readonly [reason: string]: string } = {
   unknown_origin: 'the cursor comes from nodes that this cluster no longer knows',
 }
 
-/** Reports missing messages, even with --quiet. */
+/** Tells the user on standard error that messages were missed, even with `--quiet`. */
 const reportGap = ({ reason, oldest }: Gap): void => {
   const kept = oldest === undefined ? '' : `; the oldest kept is ${oldest}`
   say(`carillon: gap: messages are missing here: ${gapWords[reason] ?? reason}${kept}`)
@@ -39,7 +43,7 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
   for await (const event of subscription) {
     if (event.type === 'gap') reportGap(event)
     else {
-      // One line at a time: then the cursor passes only lines that the system has taken.
+      // Await each line, so that the cursor printed at exit covers only messages that were really written.
       await print(lineOf(event))
       if (++printed === count) return
     }

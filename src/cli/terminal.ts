@@ -1,9 +1,14 @@
+// Output for the commands: data on standard output, messages for people on standard error, tables, progress and exit
+// statuses.
 import { stripVTControlCharacters } from 'node:util'
 
-/** 1 failed, 2 wrong usage, 3 not reachable or not ready, 130 interrupted. */
+/**
+ * The exit status of a failed command: 1 for a failure, 2 for wrong usage, 3 if no node is reachable or ready, 130 if
+ * interrupted.
+ */
 type ExitCode = 1 | 2 | 3 | 130
 
-/** Ends the command with this exit status and one line on standard error. An empty message prints nothing. */
+/** Thrown to end a command with an exit status and a message on standard error. An empty message prints nothing. */
 export class Failure extends Error {
   override readonly name = 'Failure'
   constructor(
@@ -28,7 +33,7 @@ export const print = (text: string): Promise<void> =>
 
 const ignore = (): void => {}
 
-/** Ends the command without a message when nothing reads its data any more, as with `| head -1`. */
+/** Makes the command exit silently when its standard output is closed, as happens with `| head -1`. */
 export const exitOnClosedOutput = (): void => {
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
     if (code !== 'EPIPE') say(`carillon: standard output cannot be written: ${message}`)
@@ -37,7 +42,10 @@ export const exitOnClosedOutput = (): void => {
   process.stderr.on('error', ignore)
 }
 
-/** For servers and for commands that change something: they finish their work even if nothing reads their output. */
+/**
+ * Keeps the process running when its standard output is closed. Servers, and commands that change something, must
+ * finish their work.
+ */
 export const ignoreClosedOutput = (): void => {
   process.stdout.removeAllListeners('error').on('error', ignore)
 }
@@ -58,13 +66,13 @@ export const bold = (text: string): string => {
   return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[1m${text}\u001b[22m` : text
 }
 
-/** Cuts a line to the width of the terminal. A line that wraps cannot be redrawn. */
+/** Truncates a line to the width of the terminal, because a line that wraps cannot be redrawn in place. */
 export const fitted = (line: string, columns: number): string => {
   const text = stripVTControlCharacters(line)
   return text.length <= columns ? line : `${text.slice(0, columns - 1)}…`
 }
 
-/** Breaks a line between words, so that it fits 80 columns. The rest is indented. */
+/** Wraps a long line between words so that it fits 80 columns, and indents the continuation lines. */
 export const wrapped = (line: string): string => {
   const end = line.lastIndexOf(' ', 80)
   const indent = ' '.repeat(Math.max(2, line.search(/\S/)))
@@ -104,7 +112,7 @@ export class ProgressLine {
   readonly #live = process.stderr.isTTY === true
   #saidMs = performance.now()
 
-  /** Shows the text on a terminal only. */
+  /** Replaces the progress line with this text. Prints nothing if standard error is not a terminal. */
   show(text: string): void {
     if (this.#live) process.stderr.write(`\r\u001b[K${fitted(text, (process.stderr.columns || 80) - 1)}`)
   }
@@ -118,7 +126,7 @@ export class ProgressLine {
     }
   }
 
-  /** Removes the progress line and prints the last text, if any. */
+  /** Removes the progress line, and prints `text` in its place unless it is empty. */
   end(text = ''): void {
     if (this.#live) process.stderr.write('\r\u001b[K')
     if (text !== '') say(text)

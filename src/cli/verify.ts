@@ -1,3 +1,6 @@
+// `carillon verify`: starts a cluster or uses a given one, runs load and faults against it, and prints whether the
+// recorded history keeps Carillon's guarantees. The run and the checker are in `src/verify`; this file holds the flags
+// and the output.
 import { readFile } from 'node:fs/promises'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { RefusedError } from '../client/index.js'
@@ -14,7 +17,10 @@ import { commandOf, databaseOption, numberFrom, parseServers, secondsFrom } from
 import { placesFor, plansFor } from './local-nodes.js'
 import { bar, Failure, ProgressLine, print, say, tableOf, whole, wrapped } from './terminal.js'
 
-/** Limits so high that nothing is evicted during the run. Every missing message is then a violation. */
+/**
+ * The options of the nodes under test. Retention is so generous that nothing is evicted, so every missing message is a
+ * violation.
+ */
 const nodeOptions = {
   logLevel: 'warn',
   retentionCount: 1_000_000,
@@ -37,14 +43,16 @@ type Program = readonly string[]
 interface NodeCounts {
   readonly members: number
   readonly observers: number
-  /** True if links between members are to fail. */
+  /** True if the run will cut links between members, which requires proxies between them. */
   readonly areCut: boolean
   readonly minMembers?: number
   /** The NATS servers, if the nodes are to run on JetStream. */
   readonly jetstream?: string | undefined
 }
 
-/** Plans nodes on free ports. If links are to fail, the members connect through proxies. */
+/**
+ * Plans the nodes under test on free ports. If links are to be cut, the members connect to each other through proxies.
+ */
 export const ownNodes = async (
   { members, observers, areCut, minMembers = 1, jetstream }: NodeCounts,
   program?: Program,
@@ -121,7 +129,7 @@ const waits = (verdict: Verdict): readonly string[] =>
     verdict.waits.map(({ during, count, median, most }) => [during, whole(count), whole(median), whole(most)]),
   )
 
-/** Formats the result with the events that prove it. */
+/** Formats the verdict, including the recorded events that prove each violation. */
 export const verdictLines = (verdict: Verdict): readonly string[] => {
   const { seed, seconds, faults, excused, complete } = verdict
   const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
@@ -133,7 +141,7 @@ export const verdictLines = (verdict: Verdict): readonly string[] => {
   return [...head.map(wrapped), '', ...checks(verdict), '', ...waits(verdict), ...evidence(verdict)]
 }
 
-/** Lists the violations in a few words. */
+/** Summarizes the violations in one line, with a count for each kind. */
 const summary = ({ rows }: Verdict): string =>
   rows
     .filter(({ found }) => found > 0)
@@ -158,7 +166,7 @@ export interface VerifyFlags extends Pick<VerifyOptions, SharedOptions> {
   /** Duration in seconds. */
   readonly duration: number
   readonly seed?: string
-  /** A recorded history to check instead of a run. */
+  /** The path of a recorded history, which is checked instead of starting a new run. */
   readonly check?: string
   readonly json: boolean
 }
@@ -218,7 +226,7 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
 
 const aborting = (): AbortController => {
   const abort = new AbortController()
-  // The second signal exits without a result.
+  // The first signal ends the run early and still prints a verdict. The second exits without one.
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
     process.on(signal, () => (abort.signal.aborted ? process.exit(130) : abort.abort()))
   return abort

@@ -1,3 +1,4 @@
+// The entry point of the client library in browsers.
 import { type AnyChannels, Client } from './client.js'
 import { messageOf } from './core/failure.js'
 import type { ConnectOptions } from './core/options.js'
@@ -9,7 +10,7 @@ declare const WebSocket: new (url: string, protocols: string[]) => Socket
 
 const platform: Platform = {
   openSocket: (url, protocols) => new WebSocket(url, protocols),
-  // Browsers do not tell whether a failed request was sent.
+  // Every failure counts as in doubt, because a browser does not reveal whether a failed request reached the server.
   failureOf: (_url, error) => ({ why: messageOf(error), inDoubt: true }),
 }
 

@@ -1,4 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
+// The public `Client`, and the shell around the client's pure core. It checks the user's arguments, feeds calls and
+// network events to `Machine` as inputs, and carries out the effects with one timer and the functions of io.ts.
+// Applications create it with `connect`; an embedded node uses it over an in-process transport.
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event, Gap, Message } from './core/event.js'
 import type { Interest, PageState } from './core/feed.js'
@@ -16,28 +19,37 @@ export type AnyChannels = { readonly [channel: string]: Content }
 type NameOf<Channels> = keyof Channels & string
 type Names<Name> = Name | readonly Name[]
 
-/** The events of these channels. Checking `event.channel` narrows the type of `event.message`. */
+/**
+ * The type of the events on these channels. In TypeScript, checking `event.channel` narrows the type of
+ * `event.message`.
+ */
 export type EventOf<Channels, Name extends NameOf<Channels>> =
   | Gap
   | (Name extends unknown ? Message<Channels[Name], Name> : never)
 
-/** Channels by name and by pattern. In a pattern, `*` matches any characters. Names are always literal. */
+/**
+ * Selects channels by name and by pattern. In a pattern, `*` matches any characters; in a name, it is an ordinary
+ * character.
+ */
 export interface Selection<Name extends string = string> {
   readonly channels?: Names<Name> | undefined
   readonly patterns?: Names<string> | undefined
 }
 
 export interface HistoryOptions extends Pick<SubscribeOptions, 'text' | 'signal'> {
-  /** `earliest` (default), `last`, `last:50` or a cursor. */
+  /**
+   * Where the history starts: `earliest` (the default), `last` for each channel's newest message, `last:50` for its
+   * newest 50, or a cursor.
+   */
   readonly from?: string | undefined
   /** Time limit in milliseconds for reaching a node. Default: 30 s. */
   readonly connectMs?: number | undefined
 }
 
-/** What was kept of some channels. */
+/** The retained messages of some channels, as returned by `history`. */
 export interface History<Events = Event> {
   readonly messages: readonly Exclude<Events, Gap>[]
-  /** A subscription from here gets exactly the later messages. */
+  /** The position after these messages. A subscription from this cursor receives exactly the later messages. */
   readonly cursor: string
   /** Present if messages are missing before or between these. */
   readonly gap?: Gap
@@ -72,7 +84,9 @@ const listOf = (what: string, given: unknown): readonly string[] => {
   )
 }
 
-/** Throws TypeError for anything but names and patterns. */
+/**
+ * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if it is neither.
+ */
 const interestOf = (given: Names<string> | Selection): Interest => {
   const { channels, patterns } = (given ?? {}) as Selection
   if (channels === undefined && patterns === undefined) return { channels: listOf('channel', given) }
@@ -85,12 +99,15 @@ const interestOf = (given: Names<string> | Selection): Interest => {
 
 const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
 
-/** `crypto.randomUUID` is missing on pages loaded by plain HTTP. */
+/** Returns a random id. `crypto.randomUUID` is not used, because browsers omit it on pages loaded over plain HTTP. */
 const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(hex).join('')
 
 const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 
-/** Stands in for the page's address outside a page. A client with this address refuses to be used. */
+/**
+ * The base URL for a server given as a path, when there is no page. A client with this URL throws as soon as it is
+ * used.
+ */
 const noPage = 'http://no-page.invalid'
 
 /** Reports when a browser leaves, freezes and restores the page, until the signal aborts. */
@@ -170,7 +187,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#publish(channel, () => jsonOf(message), options)
   }
 
-  /** Publishes a message given as JSON text. Subscribers get the same bytes. */
+  /** Publishes a message that is already JSON text. Subscribers receive exactly these bytes. */
   publishText(channel: Names<NameOf<Channels>>, json: string, options: PublishOptions = {}): Promise<Published> {
     return this.#publish(channel, () => checkJson(json), options)
   }
@@ -231,8 +248,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Returns the kept messages of some channels up to now. Rejects with `RefusedError`, with `UnreachableError` after
-   * `connectMs`, with `ClosedError`, or with the reason of the signal.
+   * Returns the retained messages of some channels, up to the present. Rejects with `RefusedError`, with
+   * `UnreachableError` after `connectMs`, with `ClosedError`, or with the reason of the signal.
    */
   history<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -349,7 +366,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#wakeAt(this.#machine.wakeAt, ms)
   }
 
-  /** One timer serves all time limits. It may fire too early, so most steps leave it as it is. */
+  /**
+   * Schedules the core's next tick. One timer serves all deadlines, and it may fire too early, so most steps need not
+   * reset it.
+   */
   #wakeAt(at: number, nowMs: number): void {
     if (at <= nowMs) {
       if (!this.#isTickQueued) queueMicrotask(() => this.#tick())

@@ -1,3 +1,4 @@
+// The entry point of the client library in Node.js.
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
 import { overNetwork, type Platform, type Socket } from './io.js'
@@ -8,8 +9,8 @@ export * from './public.js'
 type SocketClass = new (url: string, protocols: string[], options: object) => Socket
 
 /**
- * `ws` is CommonJS, and cannot load in a bundle that is an ES module. Node.js 22 has a WebSocket of its own for that
- * case. Without either, the client takes another transport.
+ * Loads the WebSocket class. `ws` is CommonJS and cannot load inside an ES module bundle; the built-in WebSocket of
+ * Node.js 22 is used then. If neither exists, the client falls back to another transport.
  */
 const loadSocketClass = (): Promise<SocketClass> =>
   import('ws').then(
@@ -19,7 +20,7 @@ const loadSocketClass = (): Promise<SocketClass> =>
 
 let socketClass: Promise<SocketClass> | undefined
 
-/** Compression costs more memory than it saves. */
+/** Opens a WebSocket without compression, which would cost a lot of memory for each connection. */
 const openSocket: Platform['openSocket'] = async (url, protocols) => {
   socketClass ??= loadSocketClass()
   return new (await socketClass)(url, protocols, { perMessageDeflate: false })

@@ -1,3 +1,4 @@
+// Carries out the network effects of the client's core with `fetch` and WebSockets, in browsers and in Node.js.
 import type { Failure, HttpReply } from './core/failure.js'
 import type { Effect, NetworkInput } from './core/network.js'
 
@@ -9,7 +10,10 @@ export interface Socket {
   onerror: ((event: never) => void) | null
   send(text: string): void
   close(): void
-  /** Only `ws` has it. Its `close` would keep a process alive while the node is silent. */
+  /**
+   * Destroys the connection immediately. Only `ws` has this; its `close` would keep the process alive while waiting for
+   * a silent node.
+   */
   terminate?(): void
 }
 
@@ -29,7 +33,7 @@ export type Tell = (input: NetworkInput) => void
 export type Fetch = Extract<Effect, { type: 'fetch' }>
 export type Connect = Extract<Effect, { type: 'connect' }>
 
-/** Opens a request or a socket. It calls `tell` only after it has returned. */
+/** Opens a request or a socket, and reports its events to `tell`. It must not call `tell` before it has returned. */
 export type Open = (effect: Fetch | Connect, tell: Tell) => Io
 
 export const subprotocol = 'carillon.v1'
@@ -69,11 +73,11 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
   const begin = async (): Promise<void> => {
     socket = await platform.openSocket(url, protocolsFor(token))
     socket.onopen = () => tell({ type: 'opened', io })
-    // `ws` reports all frames of one read at once, and the core takes them in one step.
+    // Collect the frames that `ws` emits for one read, so that the core handles them in one step.
     socket.onmessage = ({ data }: { data: unknown }) => {
       if (texts.push(String(data)) === 1) queueMicrotask(flush)
     }
-    // Browsers give no reason.
+    // Only `ws` passes an error here; browsers do not say why a WebSocket failed.
     socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
     socket.onclose = ({ code, reason }: { code: number; reason: string }) =>
       code === messageTooBig ? tell({ type: 'failed', io, failure: tooLarge }) : failed(reason || `closed with ${code}`)
@@ -101,7 +105,7 @@ const responseTo = async ({ url, method, headers, body }: Fetch, signal: AbortSi
   return fetch(response.url, request)
 }
 
-/** Passes on the text of a body in the parts in which it arrives, for as long as `take` returns true. */
+/** Passes each chunk of a response's body to `take` as text, until the body ends or `take` returns false. */
 const readParts = async ({ body }: Response, take: (part: string) => boolean): Promise<void> => {
   const reader = body?.getReader()
   const decoder = new TextDecoder()
@@ -117,10 +121,13 @@ export const replyOf = (response: Response, text: string): HttpReply => ({
   redirectedTo: response.redirected ? response.url : undefined,
 })
 
-/** Maximum characters of one event. */
+/** The maximum size of one server-sent event, in characters. */
 const eventMax = 2 ** 25
 
-/** Passes on the data of the events in each chunk, until the stream ends. Nodes end lines with a line feed only. */
+/**
+ * Parses an event stream, and passes on the data of the events in each chunk. Nodes end lines with LF only, so CR is
+ * not handled.
+ */
 const readEvents = (response: Response, received: (texts: string[]) => void): Promise<void> => {
   let rest = ''
   return readParts(response, (part) => {
@@ -158,7 +165,7 @@ const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
   return { abort: () => isDone || controller.abort() }
 }
 
-/** Reaches nodes over the network. */
+/** Returns the `Open` function that reaches nodes over the network, as opposed to a node in the same process. */
 export const overNetwork =
   (platform: Platform): Open =>
   (effect, tell) =>

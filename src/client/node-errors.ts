@@ -1,10 +1,14 @@
+// Explains the connection errors of Node.js, and decides whether a failed request may have reached the server.
 import type { Failure } from './core/failure.js'
 
 const speaksHttp = 'this port speaks http, not https'
 const unknownAuthority =
   'the authority of its certificate is unknown; set NODE_EXTRA_CA_CERTS to the file of that authority'
 
-/** Errors of Node.js for failed connections, with words for those that say too little. The request was not sent. */
+/**
+ * The error codes that mean a request was never sent, each with a clearer text where the message of Node.js says too
+ * little.
+ */
 const notSent: ReadonlyMap<string, string | undefined> = new Map([
   ['ECONNREFUSED', 'connection refused'],
   ['ENOTFOUND', undefined],
@@ -30,7 +34,9 @@ const codeOf = (error: unknown): string => {
   return first instanceof Error && 'code' in first ? String(first.code) : ''
 }
 
-/** True if the server closed the connection without an answer. Ports with TLS do so on a plain request. */
+/**
+ * True if the server closed the connection without sending anything, as a TLS port does when it receives plain HTTP.
+ */
 const isClosedUnread = (cause: unknown): boolean => {
   const { message, socket } = cause as { message?: string; socket?: { bytesRead?: number } }
   return message === 'socket hang up' || socket?.bytesRead === 0

@@ -1,3 +1,6 @@
+// The public `Subscription`. It hands the events in its backlog to the application one at a time, through `for await`
+// or a handler, and advances and saves its cursor only after an event has been processed. `Client.subscribe` creates
+// it; the core's `Feed` fills its backlog.
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Event } from './core/event.js'
@@ -9,7 +12,7 @@ import type { Input } from './core/machine.js'
 export interface Store {
   /** Returns the stored cursor, or nothing. */
   load(): string | undefined | null | Promise<string | undefined | null>
-  /** Called with the latest cursor. The next call waits until this one is done. */
+  /** Saves the latest cursor. If it returns a promise, `save` is not called again until the promise has settled. */
   save(cursor: string): unknown
 }
 
@@ -20,35 +23,52 @@ export interface SubscribeOptions {
    */
   readonly from?: string | undefined
   readonly store?: Store | undefined
-  /** Closes the subscription when it aborts. */
+  /** The subscription is closed when this signal aborts. */
   readonly signal?: AbortSignal | undefined
-  /** Unread messages at which this subscription pauses. Nothing is lost, and the others go on. Default: 1,000. */
+  /**
+   * The number of unprocessed messages at which the subscription pauses. Nothing is lost, and other subscriptions
+   * continue. Default: 1,000.
+   */
   readonly backlog?: number | undefined
-  /** Adds `text` to each message: its JSON exactly as published, with numbers beyond 2^53 and repeated keys. */
+  /**
+   * If true, each message also has `text`: its JSON exactly as published, which preserves numbers beyond 2^53 and
+   * repeated keys.
+   */
   readonly text?: boolean | undefined
-  /** Time limit in milliseconds for the first connection. Default: none. */
+  /** How long the first connection may take, in milliseconds, before the subscription fails. Default: no limit. */
   readonly connectMs?: number | undefined
   /** Called when the subscription is connected, waits for a node, or has ended. */
   readonly onStatus?: ((status: Status) => unknown) | undefined
   /** Called once, after the last event from the past is processed and before the first new one is handed out. */
   readonly onCaughtUp?: (() => unknown) | undefined
-  /** Gets the error that ends the subscription, and errors of its handler and its store, after which it goes on. */
+  /**
+   * Receives the error that ends the subscription. It also receives errors thrown by the handler or the store, which do
+   * not end it.
+   */
   readonly onError?: ((error: CarillonError) => unknown) | undefined
 }
 
-/** Called for one event at a time. The next call waits for its promise. */
+/**
+ * Handles the events of a subscription, one at a time. If it returns a promise, the next event waits for that promise.
+ */
 export type Handler<Events = Event> = (event: Events) => unknown
 
 /** What a subscription needs of its client. */
 export interface Owner {
   step(input: Input): void
-  /** Passes the error to `onError`, or else to that of the client. `isHandled`: the console need not have it. */
+  /**
+   * Passes an error to `onError`, or else to the client's `onError`. If `isHandled`, the error is not logged to the
+   * console as a last resort.
+   */
   report(error: CarillonError, onError: SubscribeOptions['onError'], isHandled?: boolean): void
   /** How long `close` waits for the event that is being processed. */
   readonly closeMs: number
 }
 
-/** A promise with its two ends. A rejection that nobody awaits is fine, because `report` tells it. */
+/**
+ * Creates a promise and the function that settles it. An unawaited rejection is ignored, because the error is also
+ * reported to `onError`.
+ */
 export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
   let settle = (_error?: unknown): void => {}
   const promise = new Promise<void>((resolve, reject) => {
@@ -69,15 +89,15 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   readonly #done = deferred()
   #backlog: Backlog
   #subscriber: Subscriber | undefined
-  /** `failed`: no more events come, and those in the backlog are still handed out. */
+  /** In the state `failed`, no further events arrive, but those already in the backlog are still delivered. */
   #state: 'open' | 'failed' | 'closed' = 'open'
   #error: CarillonError | undefined
   #isRead = false
   #hasHandler = false
   #isCaughtUp = false
-  /** True while the handler runs without having awaited anything. */
+  /** True during the synchronous part of the handler, so that `close` can tell that it was called from there. */
   #isInHandler = false
-  /** Set from when an event is handed out until it is processed or given up. */
+  /** Settles when the application has finished with the current event. Undefined while no event is being processed. */
   #processing: ReturnType<typeof deferred> | undefined
   #wake = (): void => {}
   #saved: string | undefined
@@ -96,7 +116,10 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     if (handler) void this.#handle(handler)
   }
 
-  /** Resolves when the subscription misses no new message, or is closed. Rejects if it ends with an error before. */
+  /**
+   * Resolves once the subscription will miss no new message, or when it is closed. Rejects if it ends with an error
+   * first.
+   */
   get ready(): Promise<void> {
     return this.#ready.promise
   }
@@ -106,14 +129,17 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     return this.#done.promise
   }
 
-  /** A subscription from here gets exactly the events that are not processed. It is `from` until `ready`. */
+  /**
+   * The position after the last processed event. Subscribe from it to resume. Until `ready`, it equals the option
+   * `from`.
+   */
   get cursor(): string {
     return this.#backlog.cursor
   }
 
   /**
-   * Hands out no more events. Resolves when the event in the handler is processed and the cursor is saved, so `cursor`
-   * is where the work ended.
+   * Stops delivering events. Resolves when the handler has finished its current event and the cursor is saved, so that
+   * `cursor` marks exactly where processing ended.
    */
   close(): Promise<void> {
     const isOwnHandler = this.#isInHandler
@@ -126,8 +152,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   }
 
   /**
-   * Hands out the events. An event counts as processed when the loop asks for the next one. Leaving the loop closes the
-   * subscription, and its last event does not count, because the loop may have failed.
+   * Iterates over the events. An event counts as processed when the loop asks for the next one. Leaving the loop closes
+   * the subscription, and the last event then does not count as processed, because the loop may have thrown.
    */
   async *[Symbol.asyncIterator](): AsyncGenerator<Events, void, void> {
     if (this.#isRead) throw new ClosedError('this subscription is being read already')
@@ -167,7 +193,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
       if (stored) this.#backlog = this.#backlogFrom(stored)
     } catch (cause) {
       const error = new CarillonError('store_failed', `the cursor could not be loaded: ${messageOf(cause)}`, { cause })
-      // The caller may not have the subscription yet.
+      // Report the error asynchronously, because `subscribe` may not have returned the subscription to its caller yet.
       queueMicrotask(() => this.#changed({ type: 'ended', error }))
       return
     }
@@ -186,7 +212,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#hasHandler = true
     try {
       for await (const event of this) {
-        // The event takes a few microtasks to get here, in which another handler may call `close`.
+        // Check again: an event takes a few microtasks to get here, during which another handler may have called
+        // `close`.
         if (this.#state === 'closed') break
         try {
           await this.#call(handler, event)
@@ -195,7 +222,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
         }
       }
     } catch {
-      // The error that ends the subscription is reported when it happens.
+      // Nothing to do here: the error that ended the subscription was already reported to `onError` when it happened.
     }
   }
 
@@ -230,7 +257,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#state = 'failed'
     this.#error = status.error
     this.#ready.settle(status.error)
-    // A loop gets the error as an exception.
+    // A `for await` loop receives the error as an exception, so it need not also be logged.
     this.#owner.report(status.error, onError, this.#isRead && !this.#hasHandler)
     this.#wake()
     if (!this.#isRead) void this.close()
@@ -249,7 +276,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#owner.report(new CarillonError(code, `${what}: ${messageOf(cause)}`, { cause }), this.#options.onError)
   }
 
-  /** Saves the cursor until the saved one is the latest. Only one call of `save` runs at a time. */
+  /** Calls the store's `save` repeatedly until the saved cursor is the latest one. Only one call runs at a time. */
   #save(): void {
     const { store } = this.#options
     if (!store || this.#saving || this.#saved === undefined || this.#saved === this.cursor) return
@@ -276,7 +303,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     signal?.removeEventListener('abort', this.#abort)
     if (this.#subscriber) this.#owner.step({ type: 'unsubscribe', subscriber: this.#subscriber })
     this.#wake()
-    // The code that processes the event may itself await `close`, so the wait has a limit.
+    // Wait for the current event only up to a timeout, because the code that processes it may itself be awaiting
+    // `close`.
     const processing = this.#hasHandler || store ? this.#processing?.promise : undefined
     let timer: ReturnType<typeof setTimeout> | undefined
     await new Promise<void>((resolve) => {

@@ -3,28 +3,37 @@ import type { Event } from './event.js'
 interface Entry {
   readonly event: Event
   readonly size: number
-  /** The position after the event. */
+  /** The cursor from which a subscription continues once this event has been processed. */
   cursor: string
 }
 
-/** Characters of unread messages at which a subscription pauses, and at which it also drops what is on its way. */
+/**
+ * The total size of unprocessed messages, in characters, at which a subscription pauses (`pause`), and at which it also
+ * discards messages that are still arriving (`drop`), to fetch them again later.
+ */
 export const backlogSizes = { pause: 2 ** 22, drop: 2 ** 23 }
 
 /**
- * The events that a subscription has received and not processed, between two cursors.
- * 1. A subscription from `cursor` gets exactly the events that are not processed.
- * 2. A subscription from `end` gets exactly those that are not received.
+ * The events that a subscription has received but the application has not processed yet. Two cursors bound them:
+ * 1. A subscription from `cursor` would receive exactly the events that have not been processed.
+ * 2. A subscription from `end` would receive exactly the events that have not been received.
  */
 export class Backlog {
   cursor: string
   end: string
-  /** True from when it is full until half of it is processed. No further events are requested meanwhile. */
+  /**
+   * True from when the backlog fills up until half of it has been processed. Meanwhile the client requests no further
+   * events.
+   */
   isFull = false
   #entries: Entry[] = []
   /** Index of the first entry that is not processed. */
   #first = 0
   #size = 0
-  /** Events to process before the subscription has caught up. Infinity until a node says where that is. */
+  /**
+   * How many events remain to be processed before the subscription has caught up. It is Infinity until a node has
+   * marked the present.
+   */
   #behind = Number.POSITIVE_INFINITY
 
   constructor(
@@ -40,22 +49,22 @@ export class Backlog {
     return this.#entries[this.#first]?.event
   }
 
-  /** True if nothing more may be added. */
+  /** True if the backlog is so large that further events must be discarded and fetched again later. */
   get isOverfull(): boolean {
     return this.#size >= backlogSizes.drop
   }
 
-  /** True once it has received all that was kept when a node answered. */
+  /** True once the subscription has received all messages that the node had retained when it answered. */
   get hasReachedPresent(): boolean {
     return this.#behind !== Number.POSITIVE_INFINITY
   }
 
-  /** True once it has also processed all of that. */
+  /** True once the application has processed every event from before the subscription reached the present. */
   get isCaughtUp(): boolean {
     return this.#behind <= 0
   }
 
-  /** Records that `end` is the present. Only the first call counts. */
+  /** Records that the events received so far reach up to the present. Later calls have no effect. */
   reachPresent(): void {
     if (!this.hasReachedPresent) this.#behind = this.#entries.length - this.#first
   }
@@ -67,7 +76,7 @@ export class Backlog {
     this.isFull ||= this.#share >= 1
   }
 
-  /** Moves the end without an event. */
+  /** Advances the end cursor without adding an event, for example after a heartbeat. */
   advance(cursor: string): void {
     const last = this.#entries.at(-1)
     this.end = cursor
@@ -82,7 +91,7 @@ export class Backlog {
     this.cursor = entry.cursor
     this.#size -= entry.size
     this.#behind--
-    // Removing each entry from the front would be slow.
+    // Remove processed entries in bulk, because `Array.shift` for each entry would be slow.
     if (++this.#first * 2 >= this.#entries.length) {
       this.#entries = this.#entries.slice(this.#first)
       this.#first = 0

@@ -4,9 +4,12 @@ import type { Attempt, Exchange, Network } from './network.js'
 import type { Member } from './pool.js'
 import type { Tokens } from './tokens.js'
 
-/** Time limit for a response. A node that exceeds it is left. */
+/** The timeout of a request to `/cluster`. The client leaves a node that exceeds it. */
 const timeoutMs = 3000
-/** The same while the client has nothing else to do, so that it does not keep a process alive. */
+/**
+ * The much shorter timeout of that request while the client is otherwise idle, so that discovery does not keep a
+ * process alive.
+ */
 const idleTimeoutMs = 200
 
 interface Directory {
@@ -14,7 +17,10 @@ interface Directory {
   readonly observers: readonly Member[]
 }
 
-/** With access control, a node names the others only to a client that uses its own address. */
+/**
+ * Returns the path that lists the nodes. With access control, a node lists them only if `server` is that node's own
+ * URL.
+ */
 const directoryPath = (server: string): string => `/cluster?server=${encodeURIComponent(server)}`
 
 const directoryOf = (text: string): Directory => {
@@ -25,8 +31,8 @@ const directoryOf = (text: string): Directory => {
 }
 
 /**
- * Asks a node for the members of its cluster and their load: regularly while there are subscriptions, and once for a
- * client that only publishes. It also detects a dead node long before its silent stream would be noticed.
+ * Asks a node for the nodes of its cluster and their load: regularly while there are subscriptions, and once for a
+ * client that only publishes. A failed request also reveals a dead node long before the stream's silence would.
  */
 export class Discovery {
   readonly #open = new Set<Exchange>()
@@ -49,10 +55,11 @@ export class Discovery {
     if (!options.discover || !isWanted || this.#open.size > 0 || !network.isDue(this.#nextMs)) return
     const token = this.tokens.get()
     if (token === undefined) return
-    // Each interval is randomly up to half longer or shorter, so that clients do not check together.
+    // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
     this.#nextMs = now.ms + options.checkMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
-    // If every new client made the same number of requests, a round robin could send all their streams to one node.
+    // Half of the clients send one extra request. If all sent the same number, a round-robin proxy could route every
+    // client's stream to the same node.
     if (this.#checks === 0 && pool.urls.length === 1 && network.random() < 0.5)
       this.#ask({ server, token }, directoryPath(server), () => {})
     this.#check(server, token)
@@ -68,13 +75,13 @@ export class Discovery {
     this.#ask({ server, token }, directoryPath(server), (text, failure) => {
       if (failure) return this.#failed(server, failure)
       const { members, observers } = directoryOf(text)
-      // Behind a proxy, nodes name no addresses, and there is nothing to choose from.
+      // Stop asking if the node lists no addresses. The client is then behind a proxy, and has no other node to choose.
       if (members.length === 0 && pool.urls.length === 1) this.#nextMs = Number.POSITIVE_INFINITY
       this.#learn(server, [...members, ...observers])
     })
   }
 
-  /** After a failure, the text is empty. */
+  /** Sends one GET request, and calls `then` with the response's text, or with an empty text and the failure. */
   #ask(attempt: Attempt, path: string, then: (text: string, failure?: Failure) => unknown): void {
     const end = (text: string, failure?: Failure): void => {
       this.#open.delete(exchange)
@@ -87,7 +94,9 @@ export class Discovery {
     this.#open.add(exchange)
   }
 
-  /** A reported node is used once it has answered. The next check tries the others again. */
+  /**
+   * Adds the listed nodes to the pool, and probes the new ones: a node is used only after it has answered this client.
+   */
   #learn(server: string, members: readonly Member[]): void {
     const { pool, now } = this.network
     for (const url of pool.learn(members))
@@ -95,12 +104,15 @@ export class Discovery {
     if (pool.hasObserverFor(server, now.ms)) this.feed.leave(server)
   }
 
-  /** Leaves a node that did not respond, unless it is the only one: its stream may still work. */
+  /**
+   * Handles a failed request by leaving that node, unless the client knows no other, because its stream may still work.
+   */
   #failed(server: string, failure: Failure): void {
-    // A status below 500 means that a proxy hides this path, or that the token is refused. The node may be well.
+    // A status below 500 means that a proxy hides `/cluster` or that the token is refused. The node itself may be
+    // healthy.
     const isHidden = failure.status !== undefined && failure.status < 500
     if (!isHidden && !this.#isIdle && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
-    // A client that only publishes must still learn of other nodes.
+    // Repeat a failed first request, because a client that only publishes would otherwise never learn of other nodes.
     if (!isHidden && this.#checks === 1) this.#checks = 0
   }
 }

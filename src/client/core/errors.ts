@@ -19,7 +19,7 @@ export class RefusedError extends CarillonError {
   constructor(
     code: string,
     message: string,
-    /** The HTTP status of this refusal, or 0 if the client itself has refused. */
+    /** The HTTP status of the refusal, or 0 if the client library refused the call without sending it. */
     readonly status: number,
     readonly server: string,
   ) {
@@ -29,11 +29,14 @@ export class RefusedError extends CarillonError {
 
 const notDone = {
   unreachable: 'no server is reachable and ready',
-  /** Nodes were reachable, but fewer than `minCopies`. */
+  /** Nodes were reachable, but the cluster had fewer of them than the publish's `minCopies` requires. */
   too_few_copies: 'there are too few nodes',
 } as const
 
-/** Not done within the time limit: no node was reachable and ready, or fewer than `minCopies`. */
+/**
+ * The request was not executed within its time limit, because no node was reachable and ready, or fewer than
+ * `minCopies` were.
+ */
 export class UnreachableError extends CarillonError {
   override readonly name = 'UnreachableError'
   constructor(

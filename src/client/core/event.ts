@@ -1,6 +1,6 @@
 import { parseJson } from './failure.js'
 
-/** A message whose type the program has not named. */
+/** The type of a message for which the application has not declared a type: any JSON object. */
 export interface Content {
   // biome-ignore lint/suspicious/noExplicitAny: like the result of JSON.parse
   readonly [name: string]: any
@@ -8,17 +8,23 @@ export interface Content {
 
 export interface Message<Body = Content, Channel extends string = string> {
   readonly type: 'message'
-  /** Of a message on several channels: the first in alphabetical order that this subscription includes. */
+  /**
+   * The message's channel. If it was published to several, this is the alphabetically first one that the subscription
+   * includes.
+   */
   readonly channel: Channel
-  /** Present if the subscription includes several channels of this message. */
+  /** All of the message's channels that this subscription includes. Present only if there is more than one. */
   readonly channels?: readonly string[]
   /** The published object, with the id that the node added. */
   readonly message: Body & { readonly message_id: string }
   /** Id of the message. It is also a cursor: reading from it returns the messages after this one. */
   readonly id: string
-  /** True if the message belongs before earlier ones. It comes from the other side of a network split. */
+  /**
+   * True if the message arrives out of order, because it was published on the other side of a network split that has
+   * now healed.
+   */
   readonly late: boolean
-  /** Trace of the publisher (W3C Trace Context). */
+  /** The publisher's `traceparent` header (W3C Trace Context), if the publisher sent one. */
   readonly traceparent?: string
   /** The verified `sub` of the publisher's token. Present only if that token has the claim `"sender": true`. */
   readonly sender?: string
@@ -26,17 +32,18 @@ export interface Message<Body = Content, Channel extends string = string> {
   readonly text?: string
 }
 
-/** Reports that messages are missing at this position. */
+/** An event that tells the subscriber that messages are missing at this point, so that it can reload its state. */
 export interface Gap {
   readonly type: 'gap'
   /**
-   * `evicted`: no longer kept. `unknown_origin`: the cursor comes from nodes that this cluster does not know.
-   * `other_log`: the cursor comes from another log.
+   * Why messages are missing. `evicted`: they are no longer retained. `unknown_origin`: the cursor comes from nodes
+   * that this cluster does not know. `other_log`: the cursor comes from another cluster or stream.
    */
   readonly reason: string
-  /** Id of the oldest message that is still kept. */
+  /** The id of the oldest message that is still retained. */
   readonly oldest?: string
-  // These let a handler destructure any event.
+  // A gap has no `channel`, `message` or `id`. They are declared so that a handler can destructure any event in
+  // TypeScript.
   readonly channel?: undefined
   readonly message?: undefined
   readonly id?: undefined
@@ -45,7 +52,7 @@ export interface Gap {
 /** An event of a subscription. */
 export type Event<Body = Content> = Message<Body> | Gap
 
-/** What a node sends on any transport. Each type has some of these members. */
+/** A frame that a node sends on any transport. Which of these fields it has depends on its `type`. */
 export interface Frame
   extends Partial<
     Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent' | 'sender'> &
@@ -53,23 +60,29 @@ export interface Frame
   > {
   readonly type?: string
   readonly subscription?: number
-  /** Of the request that this frame answers. */
+  /** The id of the client's request that this frame answers. */
   readonly id?: unknown
   readonly cursor?: string
-  /** In the heartbeat of a poll: true if its cursor is not the present. */
+  /** In the heartbeat that ends a poll's response: true if more messages are waiting after its cursor. */
   readonly more?: boolean
   readonly error?: { readonly code?: string; readonly message?: string }
   readonly retry_after?: number
 }
 
-/** Returns undefined for text that no node sends. A subscription must not take its cursor from such text. */
+/**
+ * Parses a frame. Returns undefined if the text cannot come from a node, so that a proxy's page never supplies a
+ * cursor.
+ */
 export const frameOf = (text: string): Frame | undefined => {
   const frame = parseJson(text) as Frame | null | undefined
   const cursor = frame?.type === 'message' ? frame.message?.message_id : (frame?.cursor ?? '')
   return (typeof frame?.type === 'string' || frame?.error) && typeof cursor === 'string' ? frame : undefined
 }
 
-/** Returns the event in a frame, if it has one. With the `text` of the frame, a message gets its own text. */
+/**
+ * Returns the message or gap in a frame, if it has one. If the frame's `text` is given, the message's raw JSON is
+ * extracted from it.
+ */
 export const eventOf = (frame: Frame, text: string | undefined): Event | undefined => {
   const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
@@ -84,7 +97,7 @@ export const eventOf = (frame: Frame, text: string | undefined): Event | undefin
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.
 // Parsing and serializing would change numbers beyond 2^53 and drop repeated keys.
 
-/** Returns the texts between the commas and colons of an array or object: its elements, or names and values in turn. */
+/** Splits the text of a JSON array into its elements, or the text of an object into alternating names and values. */
 const partsOf = (text: string): readonly string[] => {
   const parts: string[] = []
   let depth = 0

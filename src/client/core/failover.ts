@@ -3,25 +3,25 @@ import { type Failure, tooFast } from './failure.js'
 import type { Attempt, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
-/** Shortest time that is worth another attempt. */
+/** If less time than this is left before a request's deadline, no further attempt is made. */
 const attemptMinMs = 50
 
 /**
- * Decides where and when the next attempt goes, and which failures are final. Publishes and the connection of the
- * subscriptions both follow these rules.
- * 1. After a failure, the other nodes are tried at once. When all have failed, the delay doubles.
- * 2. A refusal by a node is final. One by a proxy is final when all servers give it.
- * 3. An invalid token is replaced once before its refusal is final. A token that only lacks a right stays in use.
+ * Decides to which node and when the next attempt goes, and which failures are final. Publishes and subscriptions both
+ * follow these rules:
+ * 1. After a failure, the other nodes are tried immediately. When all have failed, the delay doubles.
+ * 2. A refusal by a node is final. A refusal by a proxy is final only when all servers return it.
+ * 3. An invalid token is replaced once before its refusal is final. A token that merely lacks a right stays in use.
  */
 export class Failover {
   /** When the next attempt may begin. */
   retryMs = 0
-  /** How often all nodes have failed. */
+  /** The number of rounds in which every known node has failed. It determines the back-off. */
   rounds = 0
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
   #hasRenewed = false
-  /** The call of the token function that the next attempt waits for. See `Tokens.askForNewer`. */
+  /** The number of the call to the application's token function whose result the next attempt must wait for. */
   #awaitedCall = 0
 
   constructor(
@@ -29,7 +29,9 @@ export class Failover {
     private readonly tokens: Tokens,
   ) {}
 
-  /** Returns the next attempt, or undefined while it waits for its time or for a token. */
+  /**
+   * Returns the node and token for the next attempt, or undefined while the back-off lasts or a token is being fetched.
+   */
   next(): Attempt | undefined {
     const { network } = this
     const token = network.isDue(this.retryMs) ? this.tokens.get() : undefined
@@ -38,8 +40,8 @@ export class Failover {
   }
 
   /**
-   * Returns true if a refusal may be due to a token that is older than a right of its user. The next attempt then waits
-   * for a newer token. That happens once for each of these publishes or subscriptions.
+   * Returns true if the refused publishes or subscriptions should be retried with a fresh token, because the user may
+   * have gained the right after the current token was issued. Each of them is retried only once.
    */
   retriesWithNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): boolean {
     if (code !== 'forbidden' || !this.tokens.canRenew || refused.every(({ hasRenewed }) => hasRenewed)) return false
@@ -56,7 +58,10 @@ export class Failover {
     this.#hasRenewed = false
   }
 
-  /** Records a failure, and returns the refusal if it is final. `endMs` is the time limit over all attempts. */
+  /**
+   * Records a failed attempt and schedules the next. Returns an error if the failure is final. `endMs` is the request's
+   * deadline.
+   */
   failed({ server, token }: Attempt, failure: Failure, endMs = Number.POSITIVE_INFINITY): RefusedError | undefined {
     const { network, tokens } = this
     const { pool, now } = network
@@ -72,7 +77,8 @@ export class Failover {
       const needsToken = why.startsWith('a token is needed') && network.options.token === undefined
       return new RefusedError(code, needsToken ? 'a token is needed: pass `token` to connect()' : why, status, server)
     }
-    // The node works, and the others would refuse, too.
+    // The client is being rate-limited. The node is healthy and other nodes would refuse, too, so wait here instead of
+    // failing over.
     if (code === tooFast && hintMs > 0) {
       this.rounds++
       this.retryMs = now.ms + hintMs + network.backoffMs(0)
@@ -83,7 +89,8 @@ export class Failover {
     const isRound = pool.urls.every((url) => this.#tried.has(url))
     if (isRound) this.#tried.clear()
     const waitMs = isRound ? network.backoffMs(this.rounds++, hintMs) : network.backoffMs(0)
-    // Attempts come closer towards the time limit. One that is cut off by it would leave the outcome unknown.
+    // Shorten the delay near the deadline, so that an attempt can still finish. An attempt that the deadline cuts off
+    // leaves the outcome unknown.
     const leftMs = endMs - now.ms
     this.retryMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
     return undefined
@@ -94,7 +101,10 @@ export class Failover {
     return [...reasons, this.tokens.why].filter(Boolean).join('; ')
   }
 
-  /** Returns the error for a request whose time is over. */
+  /**
+   * Returns the error for a request whose deadline has passed: UnknownOutcomeError if it may have been executed, else
+   * UnreachableError.
+   */
   timedOut(inDoubt: boolean, key?: string): CarillonError {
     const why = this.why || (inDoubt ? 'no answer in time' : 'it could not be sent in time')
     if (inDoubt) return new UnknownOutcomeError(why, key)

@@ -1,3 +1,6 @@
+// Classifies what went wrong in one attempt: whether a node or a proxy answered, whether a retry can help, and whether
+// the request may have been executed.
+
 /** Why one attempt has failed. Another server, or the same one later, may succeed unless `isRefusal` is set. */
 export interface Failure {
   readonly why: string
@@ -5,13 +8,13 @@ export interface Failure {
   readonly inDoubt?: boolean
   /** True if a node itself gave the error, and not a proxy or the network. */
   readonly isFromNode?: boolean
-  /** True if the server refuses the request itself. */
+  /** True if the server rejects the request as invalid or forbidden, so that repeating it cannot help. */
   readonly isRefusal?: boolean
   /** True if nothing has arrived within the time limit. */
   readonly isTimeout?: boolean
   readonly code?: string
   readonly status?: number
-  /** The delay that the server asked for. */
+  /** How long the server asked the client to wait before retrying (`Retry-After`), in milliseconds. */
   readonly hintMs?: number
 }
 
@@ -35,25 +38,31 @@ export const parseJson = (text: string): unknown => {
   }
 }
 
-/** Gateways of clouds have errors of the same shape, but their codes are numbers or have capitals. */
+/**
+ * True if an error code looks like Carillon's. Cloud gateways return errors of the same shape, but with numeric or
+ * capitalized codes.
+ */
 const isNodeCode = (code: unknown): code is string => typeof code === 'string' && /^[a-z_]+$/.test(code)
 
 export const tooFast = 'too_many_requests'
 
-/** Longest accepted delay. */
+/** The longest `Retry-After` delay that the client obeys. Longer delays are capped at this. */
 const hintMaxMs = 3_600_000
 
 interface ErrorBody {
   readonly error?: { readonly code?: unknown; readonly message?: string }
   readonly outcome?: string
-  /** Delay in seconds. Browsers may hide the header, so the body contains it, too. */
+  /**
+   * How many seconds to wait before retrying. The body repeats the `Retry-After` header, which browsers may hide from
+   * scripts.
+   */
   readonly retry_after?: number
 }
 
 const hintOf = ({ retry_after: seconds }: ErrorBody, header?: string | null): number =>
   Math.min(hintMaxMs, Math.max(0, Number(header) || Number(seconds) || 0) * 1000)
 
-/** Errors that have nothing to do with the request. */
+/** The error codes of temporary conditions at a node. The request itself is fine, and can be retried. */
 const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_requests|timeout|internal)$/
 
 /** Describes an error that a node has sent in a frame. */
@@ -64,7 +73,7 @@ export const failureOfFrame = (frame: ErrorBody): Failure => {
   return { why, code, ...status, isFromNode: true, isRefusal: !passingCodes.test(code), hintMs: hintOf(frame) }
 }
 
-/** Error statuses of nodes that are worth a retry. */
+/** The 4xx statuses after which a request is retried, because they describe a temporary condition. */
 const passingStatuses = new Set([408, 425, 429])
 
 /**
@@ -73,7 +82,7 @@ const passingStatuses = new Set([408, 425, 429])
  */
 const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 
-/** Describes a response that is not the expected answer: an error, or a page of something else than a node. */
+/** Classifies an unexpected HTTP response: an error from a node, or a page from something else, such as a proxy. */
 export const failureOfReply = (
   path: string,
   { status, text, retryAfter, upgrade, redirectedTo: url }: HttpReply,
@@ -82,7 +91,8 @@ export const failureOfReply = (
   const code = body.error?.code
   const hintMs = hintOf(body, retryAfter)
   const moved = url && `redirected to ${url.endsWith(path) ? url.slice(0, -path.length) : url}, use that URL`
-  // The redirect probably changed POST to GET or dropped the token.
+  // A 401 or 405 after a redirect means that the redirect dropped the token or changed POST to GET, so report the
+  // redirect.
   if (moved && isNodeCode(code) && (status === 401 || status === 405))
     return { why: moved, code: 'redirected', status, isRefusal: true }
   if (isNodeCode(code) && status >= 400) {
@@ -100,7 +110,8 @@ export const failureOfReply = (
     ...(status === 429 && { code: tooFast }),
     status,
     hintMs,
-    // Envoy and Varnish also return 503 if the node fails after receiving the request.
+    // A proxy's 5xx leaves the outcome unknown: Envoy and Varnish return even 503 when the node fails after receiving
+    // the request.
     inDoubt: status < 400 || status >= 500,
     isRefusal: requestRefused.has(status) || isPeerPort,
   }

@@ -1,3 +1,6 @@
+// The part of the client's core that keeps all subscriptions supplied from one connection: a WebSocket, an event stream
+// or a series of long polls. `Machine` calls it on each step. It reconnects, fails over, renews tokens and changes
+// transports, and always resumes each subscription from its own cursor, so that no message is lost or delivered twice.
 import type { Backlog } from './backlog.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { elementsOf, eventOf, type Frame, frameOf, type Gap } from './event.js'
@@ -9,18 +12,18 @@ import type { Tokens } from './tokens.js'
 
 /** The state of a subscription. */
 export type Status =
-  /** No message is missed from now on. */
+  /** The subscription is established at `server`, and will miss no message from now on. */
   | { readonly type: 'connected'; readonly server: string; readonly transport: TransportName }
   /** The node or the token function has failed. The client tries again after `ms` milliseconds. */
   | { readonly type: 'waiting'; readonly server: string; readonly why: string; readonly ms: number }
-  /** No more messages come. Without `error`, it was closed. */
+  /** The subscription has ended and delivers no more messages. If there is no `error`, the application closed it. */
   | { readonly type: 'ended'; readonly error?: CarillonError }
 
 /** What a subscription asks a node for. */
 export interface Interest {
   readonly channels: readonly string[]
   readonly patterns?: readonly string[] | undefined
-  /** Who is present on the presence channels while the subscription is requested. */
+  /** The id under which the client is a member of the subscribed rooms, for as long as the subscription is active. */
   readonly member?: string | undefined
   readonly session?: string | undefined
   readonly info?: unknown
@@ -37,35 +40,40 @@ export type PageState = 'active' | 'frozen' | 'left'
 /** A subscription as the shell hands it over. */
 export interface Subscriber extends Interest {
   readonly backlog: Backlog
-  /** Adds the JSON text to each message. */
+  /** True if each message should also carry its raw JSON text. */
   readonly withText: boolean
-  /** Time limit for the first connection. */
+  /**
+   * How long the first connection may take, in milliseconds, before the subscription fails. Undefined means no limit.
+   */
   readonly connectMs: number | undefined
-  /** The backlog has new events or a new cursor. */
+  /** Called when the backlog has received new events or a new cursor. */
   received(): void
   changed(status: Status): void
 }
 
 interface Entry {
   readonly subscriber: Subscriber
-  /** Infinity once it has been connected. */
+  /** The deadline for the subscription's first connection. It becomes Infinity once the subscription has connected. */
   connectByMs: number
-  /** The server at which it was last told to be connected, until a failure. */
+  /** The server named in the last `connected` status of this subscription. A failure clears it. */
   server: string | undefined
-  /** Why it was last told to wait. Empty once it is connected. */
+  /** The reason given in the last `waiting` status, so that the same status is not repeated. Empty once connected. */
   why: string
-  /** Its number on the current connection, while frames with that number count. */
+  /** The subscription's number on the current connection. Only frames that carry this number are accepted. */
   number: number | undefined
-  /** `pending`: requested, and not answered yet. */
+  /**
+   * Whether the subscription is not requested (`off`), requested but not yet answered (`pending`), or accepted by the
+   * node (`on`).
+   */
   state: 'off' | 'pending' | 'on'
-  /** Set after a node had no room for it. */
+  /** When to request the subscription again, after a node has refused it for lack of capacity. */
   retryMs: number
   failures: number
-  /** True if it was refused for a missing right, and is being tried once more with newer credentials. */
+  /** True if the subscription was refused for a missing right, and is being tried once more with newer credentials. */
   hasRenewed: boolean
-  /** How often the token function had been called when it was added. */
+  /** How many times the token function had been called when the subscription was created. */
   readonly callsBefore: number
-  /** The call of the token function that it waits for. See `Tokens.askForNewer`. */
+  /** The number of the call to the token function that must finish before this subscription is requested again. */
   awaitedCall: number
   /** Only for a state: when it was last requested from `last`, and whether the answer to that is still to come. */
   stateMs?: number
@@ -79,20 +87,26 @@ interface Connection extends Attempt {
   readonly entries: Map<number, Entry>
   token: string
   numbers: number
-  /** True once a socket can send. */
+  /** True once the WebSocket has opened and can send frames. */
   isOpen?: true
-  /** True once a node has sent a frame on it. */
+  /** True once a node has sent a frame on this connection, which proves that the transport works. */
   isLive?: true
 }
 
 export const feedLimits = {
   /** Messages for each subscription in the response to a poll. */
   pollLimit: 500,
-  /** How often a transport that has worked, or that the user chose, may fail to open before the next one is tried. */
+  /**
+   * How many times a transport that has worked before, or that the user chose, may fail to open before the client falls
+   * back to the next.
+   */
   trust: 2,
-  /** When a better transport is tried again. The time doubles with each try. */
+  /**
+   * How long the client stays on a fallback transport before it tries a better one again. The time doubles with each
+   * try.
+   */
   upgrade: { firstMs: 30_000, maxMs: 600_000 },
-  /** After working for this long, a connection's failure counts as the first. */
+  /** When a connection has worked for this long, the back-off is reset, so that its failure is retried immediately. */
   steadyMs: 1000,
   /** The largest factor by which time limits are extended on a slow line. See `Feed.patience`. */
   patienceMax: 16,
@@ -107,11 +121,11 @@ const showsPresent = ({ type, more }: Frame, transport: TransportName, from: str
   from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)
 
 /**
- * Feeds all subscriptions from one connection. Each has a cursor of its own, the end of its backlog, and is always
- * requested from there. So the connection may be replaced at any moment, and nothing is lost or repeated.
- * 1. A subscription is requested while its backlog has room. A full one is left out, and the others go on.
- * 2. A socket changes its subscriptions and its token by frames. An event stream or a poll is replaced instead.
- * 3. A transport that does not open, with no word from a node, gives way to the next one at the same server.
+ * Feeds all subscriptions from one connection. Each subscription is always requested from its own cursor, the end of
+ * its backlog, so the connection may be replaced at any moment without losing or repeating a message.
+ * 1. A subscription is requested only while its backlog has room. A full one is left out, and the others continue.
+ * 2. A WebSocket changes its subscriptions and its token with frames. An event stream or a poll is replaced instead.
+ * 3. If a transport fails to open without any answer from a node, the next transport is tried at the same server.
  */
 export class Feed {
   /**
@@ -127,19 +141,25 @@ export class Feed {
   /** The server of the last connection, unless that failed. */
   #server: string | undefined
   #steadyFromMs = Number.POSITIVE_INFINITY
-  /** When bytes last arrived for any subscription. */
+  /** When bytes last arrived on the connection, for any subscription. */
   #heardMs = Number.NEGATIVE_INFINITY
-  /** Indexes of the transport to try, and of the one that worked last. */
+  /** The positions in `#transports` of the transport to try next, and of the transport that worked last. */
   #level = 0
   #workingLevel = 0
   #trust: number
   #upgrades = 0
   #upgradeMs = Number.POSITIVE_INFINITY
-  /** When the subscriptions need another look. Most steps only pass messages on. */
+  /**
+   * When the set of requested subscriptions must next be recomputed. Most steps only pass messages on, and skip that
+   * work.
+   */
   #reviewMs = 0
   #token: string | undefined
   #settledCall = 0
-  /** How many subscriptions may be requested before a node has accepted them. See `#endRefused`. */
+  /**
+   * How many subscriptions that no node has accepted yet may be requested together. It is lowered to isolate one that
+   * causes refusals.
+   */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
   #page: PageState = 'active'
@@ -187,7 +207,7 @@ export class Feed {
     this.review()
   }
 
-  /** Call it when a backlog has room again. */
+  /** Makes the next step recompute which subscriptions to request. Call it when a full backlog has room again. */
   review(): void {
     this.#reviewMs = 0
   }
@@ -206,18 +226,21 @@ export class Feed {
   /** Leaves this server if it is in use: for an observer, or because of a failure. */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
-    // On a slow line, other requests wait behind the messages that are still arriving.
+    // Ignore a timeout while messages are still arriving: on a slow line, other requests wait behind those messages.
     if (failure?.isTimeout && this.#heardMs > this.network.now.ms - feedLimits.steadyMs) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
   }
 
-  /** Continues at a node that the pool chooses. Nothing has failed, so the subscriptions are not told to wait. */
+  /**
+   * Moves to another node because this one has asked for it. Nothing has failed, so the subscriptions get no `waiting`
+   * status.
+   */
   #move(server: string): void {
     const { network } = this
     network.pool.release(server)
     this.#disconnect(undefined)
-    // A node moves many clients in the same moment.
+    // Wait for a random time, because a node moves many clients at the same moment.
     this.#failover.retryMs = network.now.ms + network.backoffMs(0)
   }
 
@@ -236,7 +259,10 @@ export class Feed {
     if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
   }
 
-  /** Makes the connection carry the subscriptions that have room, with the current token. */
+  /**
+   * Updates or replaces the connection so that it carries exactly the subscriptions that have room, with the current
+   * token.
+   */
   #requestWanted(token: string | undefined): void {
     const wanted = this.#wanted()
     const connection = this.#connection
@@ -279,7 +305,8 @@ export class Feed {
     }
     for (const [subscription, entry] of entries) {
       if (entry.state !== 'off' && !wanted.has(entry)) {
-        // Frames that are on their way still count, so a slow subscriber does not fetch them twice.
+        // Keep accepting frames that are already on their way, so that a slow subscriber does not fetch those messages
+        // twice.
         entry.state = 'off'
         network.send(exchange, { type: 'unsubscribe', subscription })
       }
@@ -293,17 +320,23 @@ export class Feed {
     this.#limitSilence(connection)
   }
 
-  /** True if an event stream or poll must be replaced. Requested subscriptions get their answer first. */
+  /**
+   * True if an event stream or poll must be replaced because the subscriptions or the token have changed. Pending
+   * subscriptions get their answer first.
+   */
   #isOutdated({ entries, transport, token: used }: Connection, wanted: ReadonlySet<Entry>, token: string): boolean {
     const requested = [...entries.values()].filter(({ state }) => state !== 'off')
     if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
     if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
-    // A waiting poll would keep a member present that has left.
+    // Replace the request when a member has left a room, because a waiting poll would keep that member present.
     if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
     return transport === 'sse' && (token !== used || requested.length > wanted.size)
   }
 
-  /** Gives a subscription a new number, so that frames from an earlier position no longer count. */
+  /**
+   * Returns the request for one subscription, under a new number, so that frames sent for an earlier request are
+   * ignored.
+   */
   #request(connection: Pick<Connection, 'entries' | 'numbers'>, entry: Entry): object {
     const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
     const { now, options } = this.network
@@ -319,7 +352,9 @@ export class Feed {
     return { subscription, channels, patterns, member, session, info, from: entry.awaitsState ? 'last' : backlog.end }
   }
 
-  /** A node answers a request at once, and then sends heartbeats. */
+  /**
+   * Sets how long the connection may be silent: briefly while a request is unanswered, and longer between heartbeats.
+   */
   #limitSilence({ exchange, entries, transport }: Connection): void {
     const { attemptMs, silenceMs } = this.network.options
     const states = [...entries.values()].map(({ state }) => state)
@@ -350,7 +385,8 @@ export class Feed {
       const path = `${network.path}/${transport === 'sse' ? 'events?resumes=1' : 'poll'}`
       if (transport === 'sse')
         return network.fetch(attempt, { path, body: JSON.stringify({ subscriptions }) }, attemptMs, { frames, failed })
-      // A poll with a new subscription returns at once. Its cursor ensures that later messages are not missed.
+      // A poll with a subscription that is new at this server returns immediately, so that the subscription gets a
+      // cursor and misses nothing.
       const isKnown = [...wanted].every(({ server }) => server === attempt.server)
       if (isKnown) for (const entry of wanted) entry.state = 'on'
       // A poll that waits would not tell a subscription that it has caught up.
@@ -377,7 +413,8 @@ export class Feed {
     }
     this.#receive(connection, elementsOf(reply.text, 'frames'))
     if (this.#connection !== connection) return
-    // A large response leaves the last subscriptions out. They come first in the next poll.
+    // Move the subscriptions that were served to the back of the queue, so that those left out of a full response come
+    // first next time.
     for (const { subscription = -1 } of frames as readonly Frame[]) {
       const entry = connection.entries.get(subscription)
       if (entry && this.#entries.get(entry.subscriber) === entry && this.#entries.delete(entry.subscriber))
@@ -404,7 +441,10 @@ export class Feed {
     for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
   }
 
-  /** Returns false if the frame is dropped. */
+  /**
+   * Adds a frame's event or cursor to a subscription's backlog. Returns false if the frame was dropped because the
+   * backlog is overfull.
+   */
   #feed(connection: Connection, entry: Entry, frame: Frame, text: string): boolean {
     const { backlog, withText } = entry.subscriber
     const isPresent = showsPresent(frame, connection.transport, backlog.end)
@@ -412,7 +452,8 @@ export class Feed {
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
-      // Later frames must not count either. The subscription is requested again when it has room.
+      // Ignore the subscription's later frames, too, or it would skip the dropped message. It is requested again when
+      // it has room.
       connection.entries.delete(frame.subscription ?? -1)
       if (connection.transport === 'ws')
         this.network.send(connection.exchange, { type: 'unsubscribe', subscription: entry.number })
@@ -437,7 +478,8 @@ export class Feed {
     connection.isLive = true
     pool.worked(connection.server)
     this.#failover.reset()
-    // A node that accepts and then fails at once must not be tried without a pause.
+    // Keep the back-off until the connection has proved steady, or a node that accepts and then fails immediately would
+    // be retried without a pause.
     this.#failover.rounds = rounds
     this.#steadyFromMs = Math.min(this.#steadyFromMs, now.ms + feedLimits.steadyMs)
     this.#hasReported = false
@@ -455,7 +497,9 @@ export class Feed {
     this.review()
   }
 
-  /** Tries the best transport again. The subscriptions hear which one it becomes. */
+  /**
+   * Tries the best transport again. Each subscription gets a new `connected` status that names the resulting transport.
+   */
   #upgrade(): void {
     this.#upgrades++
     this.#upgradeMs = Number.POSITIVE_INFINITY
@@ -465,7 +509,7 @@ export class Feed {
     for (const entry of this.#entries.values()) entry.server = undefined
   }
 
-  /** A node has refused one subscription. */
+  /** Handles a node's refusal of one subscription: retries it later, retries it with newer credentials, or ends it. */
   #refused(connection: Connection, entry: Entry, failure: Failure): void {
     const { network, tokens } = this
     const { why, code = '', hintMs } = failure
@@ -489,13 +533,14 @@ export class Feed {
     } else this.#failOver(connection, failure)
   }
 
-  /** The node ends the stream, or has refused a new token on a socket. */
+  /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
   #endedByNode(connection: Connection, frame: Frame): void {
     const failure = failureOfFrame(frame)
     const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)
     else if (isAboutToken) {
-      // The next request shows whether the client may continue. It may have a newer token or cookie.
+      // Just reconnect: the new request may carry a newer token or cookie, and its answer shows whether the client may
+      // continue.
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)
     } else if (!failure.isRefusal && this.#mayBeRoutineEnd(connection)) {
@@ -505,7 +550,10 @@ export class Feed {
     } else this.#failOver(connection, failure)
   }
 
-  /** A node ends the event stream of a member regularly, to learn whether its client is still there. */
+  /**
+   * True if the end of the event stream may be routine. A node regularly ends a room member's stream, to learn whether
+   * the client is still there.
+   */
   #mayBeRoutineEnd({ transport, isLive, entries }: Connection): boolean {
     const isSteady = isLive === true && this.network.now.ms >= this.#steadyFromMs
     return transport === 'sse' && isSteady && [...entries.values()].some(isMember)
@@ -538,7 +586,8 @@ export class Feed {
       return
     }
     if (refusal) {
-      // The issuer may use a key that the nodes do not know yet.
+      // Keep retrying, and report the refusal only once: the token may be signed with a key that the nodes do not know
+      // yet.
       if (!this.#hasReported) network.effects.push({ type: 'report', error: refusal })
       this.#hasReported = true
       tokens.refuse(token)
@@ -549,8 +598,9 @@ export class Feed {
   }
 
   /**
-   * Ends the subscriptions that a refusal of their whole connection concerns. A request that is too large or malformed
-   * is the fault of one that no node has accepted yet. To find it, ever fewer of those are requested together.
+   * Ends the subscriptions that caused the node to refuse the whole connection. If the request was too large or
+   * malformed, the cause is a subscription that no node has accepted yet; to find it, fewer and fewer of those are
+   * requested together.
    */
   #endRefused({ entries }: Connection, refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)

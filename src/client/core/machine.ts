@@ -6,7 +6,10 @@ import type { ClientOptions } from './options.js'
 import { Outbox, type Publish } from './outbox.js'
 import { Tokens } from './tokens.js'
 
-/** What the user does takes effect with the next `tick`, so that the calls of one moment share their requests. */
+/**
+ * The inputs that come from the application. They take effect at the next `tick`, so that calls made together share one
+ * request.
+ */
 type UserInput =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: Subscriber }
   /** A backlog that was full has room again. */
@@ -14,7 +17,7 @@ type UserInput =
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: Publish }
   | { readonly type: 'cancel'; readonly publish: Publish; readonly reason: unknown }
-  /** Ends all publishes. The shell ends the subscriptions first. */
+  /** Rejects all unfinished publishes. The shell closes the subscriptions before it sends this input. */
   | { readonly type: 'close' }
 
 export type Input =
@@ -25,8 +28,8 @@ export type Input =
   | { readonly type: 'tick' }
 
 /**
- * The client as a state machine without clock, timer, socket or promise: `step(input, now)` returns effects.
- * Inputs record facts. Then each part compares what it has with what it needs, and acts on the difference.
+ * The client as a pure state machine, without clock, timer, socket or promise: `step(input, now)` returns effects. An
+ * input only records a fact. Each part then compares its state with the desired one, and acts on the difference.
  */
 export class Machine {
   readonly #network: Network
@@ -37,7 +40,10 @@ export class Machine {
   readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery
 
-  /** `random` returns a number in [0, 1), and `createId` a text that is unique in the world. Throws TypeError for invalid servers or an invalid token. */
+  /**
+   * Creates the core. `random` returns a number in [0, 1), and `createId` a globally unique string. Throws TypeError
+   * for invalid servers or an invalid token.
+   */
   constructor(
     options: ClientOptions,
     random: () => number,

@@ -1,9 +1,11 @@
+// The boundary between the client's pure core and its shell: the effects that the core emits, the inputs that it
+// receives about requests and sockets, and the timeouts of those.
 import type { CarillonError } from './errors.js'
 import { type Failure, failureOfReply, type HttpReply } from './failure.js'
 import type { ClientOptions } from './options.js'
 import { Pool } from './pool.js'
 
-/** What the shell does for the core. `io` numbers a request or a socket. */
+/** An action that the core asks the shell to perform. `io` is the id of a request or a socket. */
 export type Effect =
   | {
       readonly type: 'fetch'
@@ -17,21 +19,24 @@ export type Effect =
     }
   | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
   | { readonly type: 'send'; readonly io: number; readonly text: string }
-  /** Ends a request or socket, if it is still open. Each gets this effect once. */
+  /** Ends a request or socket if it is still open. The core emits this exactly once for each of them. */
   | { readonly type: 'abort'; readonly io: number }
   | { readonly type: 'getToken'; readonly call: number; readonly isRefused: boolean }
-  /** An error that no call of the user returns. */
+  /** Reports an error that no call of the application would otherwise receive, by way of `onError`. */
   | { readonly type: 'report'; readonly error: CarillonError }
-  /** Calls a function that came with an input. So the user's code never runs inside a step. */
+  /**
+   * Calls one of the application's callbacks. This is an effect so that the application's code never runs inside a
+   * step.
+   */
   | { readonly type: 'notify'; readonly notify: () => void }
 
-/** What the shell tells about a request or socket. */
+/** An event on a request or socket, which the shell reports to the core. */
 export type NetworkInput = { readonly io: number } & (
   | { readonly type: 'response'; readonly reply: HttpReply }
   | { readonly type: 'opened' }
   /** A further part of a successful response has arrived. */
   | { readonly type: 'progress' }
-  /** JSON texts from a socket or an event stream. None is a sign of life. */
+  /** JSON frames have arrived on a socket or event stream. An empty list only shows that the connection is alive. */
   | { readonly type: 'frames'; readonly texts: readonly string[] }
   | { readonly type: 'failed'; readonly failure: Failure }
 )
@@ -39,24 +44,24 @@ export type NetworkInput = { readonly io: number } & (
 export interface Now {
   /** Monotonic time in milliseconds. */
   readonly ms: number
-  /** Calendar time in milliseconds, only to read the expiry of tokens. */
+  /** Wall-clock time in milliseconds. It is used only to compute when a token expires. */
   readonly wall: number
 }
 
-/** A POST if it has a body, and otherwise a GET. */
+/** An HTTP request to a node: a POST if it has a body, and a GET otherwise. */
 interface Request {
   readonly path: string
   readonly body?: string
 }
 
-/** Where an attempt goes. An empty token is none. */
+/** The server and the token of one attempt. An empty string means that no token is sent. */
 export interface Attempt {
   readonly server: string
   readonly token: string
 }
 
 export interface Listener {
-  /** A response with status 2xx. */
+  /** Called with the response if its status is 2xx. */
   answered?(reply: HttpReply): void
   opened?(): void
   progress?(): void
@@ -69,7 +74,7 @@ export interface Exchange {
   readonly io: number
   readonly path: string
   readonly listener: Listener
-  /** It fails when nothing has arrived for `limitMs` after `sinceMs`. */
+  /** The exchange times out if nothing arrives within `limitMs` after `sinceMs`. */
   sinceMs: number
   limitMs: number
   /** Characters in the body of the request. */
@@ -86,12 +91,12 @@ export const assumedUploadRate = 50
 export class Network {
   now: Now = { ms: 0, wall: 0 }
   effects: Effect[] = []
-  /** The earliest time that `isDue` was asked about, and that has not come. */
+  /** The earliest future time that was passed to `isDue`. The shell must step the core again at that time. */
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated speed of the uplink, in characters for each millisecond. */
   uploadRate = assumedUploadRate
   readonly pool: Pool
-  /** The path `/{database}/bus`. */
+  /** The URL path of the bus in the client's database: `/{database}/bus`. */
   readonly path: string
   readonly #open = new Map<number, Exchange>()
   #lastIo = 0
@@ -104,14 +109,16 @@ export class Network {
     this.path = `/${encodeURIComponent(options.database)}/bus`
   }
 
-  /** True if this time has come. Otherwise the core will get a step then. All time limits work this way. */
+  /** True if the time `ms` has come. If not, schedules a step for that time. All timeouts in the core work this way. */
   isDue(ms: number): boolean {
     if (ms <= this.now.ms) return true
     this.wakeAt = Math.min(this.wakeAt, ms)
     return false
   }
 
-  /** Returns a random delay whose limit doubles with each failure, so that clients do not all return at once. */
+  /**
+   * Returns a random delay whose upper limit doubles with each failure, so that clients do not all reconnect together.
+   */
   backoffMs(failures: number, hintMs = 0): number {
     const { firstMs, maxMs } = this.options.backoff
     return this.random() * Math.min(maxMs, Math.max(hintMs, firstMs * 2 ** Math.min(failures, 30)))
@@ -125,7 +132,7 @@ export class Network {
     const { path, body } = request
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
-    // Half of `attemptMs` is meant for sending. A body that needs longer extends the limit.
+    // Half of `attemptMs` is meant for the upload. Extend the timeout if the body needs longer at the estimated speed.
     const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptMs / 2)
     const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
@@ -153,7 +160,7 @@ export class Network {
     this.effects.push({ type: 'send', io, text: JSON.stringify(frame) })
   }
 
-  /** Its listener hears nothing more. */
+  /** Aborts a request or socket. Its listener is not called again. */
   abort(exchange: Exchange | undefined): void {
     if (exchange && this.#open.delete(exchange.io)) this.effects.push({ type: 'abort', io: exchange.io })
   }
@@ -174,7 +181,10 @@ export class Network {
     }
   }
 
-  /** Learns from a request that was answered within this time. A short request proves little, but resets the estimate. */
+  /**
+   * Updates the estimated upload speed from a request that was answered in `elapsedMs`. A small request proves little,
+   * and only moves the estimate back towards the default.
+   */
   measureUpload({ size }: Exchange, elapsedMs: number): void {
     this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
   }
@@ -191,7 +201,7 @@ export class Network {
     }
   }
 
-  /** Asks for a step at the next time limit of an exchange. */
+  /** Schedules a step for the earliest timeout of any open request or socket. */
   watch(): void {
     for (const { sinceMs, limitMs } of this.#open.values()) this.wakeAt = Math.min(this.wakeAt, sinceMs + limitMs)
   }

@@ -18,35 +18,44 @@ export interface ConnectOptions {
   readonly servers: readonly string[]
   /** The database whose channels are used. Default: `main`. */
   readonly database?: string | undefined
-  /** `auto` (default) takes WebSocket, else an event stream, else long polls. `ws` and `sse` fall back to long polls. */
+  /**
+   * How messages are received. `auto` (the default) tries a WebSocket, then an event stream, then long polls. `ws` and
+   * `sse` fall back to long polls.
+   */
   readonly transport?: 'auto' | TransportName | undefined
   /**
-   * A function is called when the client needs its first token, shortly before that expires, and after a refusal. If
-   * it fails or hangs, it is called again.
+   * The token, or a function that fetches one. The function is called for the first token, shortly before a token
+   * expires, and after a refusal. If it fails or hangs, it is called again.
    */
   readonly token?: Token | undefined
-  /** Finds the other nodes, to fail over to them and to move to them for an even load. Nodes behind a proxy name none. Default: true. */
+  /**
+   * Whether the client discovers the cluster's other nodes, for failover and balancing. Nodes behind a proxy reveal
+   * none. Default: true.
+   */
   readonly discover?: boolean | undefined
   /**
    * How long a node may be silent before another is tried, and the time limit of the token function. A large request
    * gets additional time for its upload. Default: 5 s.
    */
   readonly attemptMs?: number | undefined
-  /** Time limit for a publish over all nodes. Default: 30 s. */
+  /** How long a publish is retried, over all nodes, before it is rejected. Default: 30 s. */
   readonly publishMs?: number | undefined
   /** How long a poll waits for messages. Default: 25 s. */
   readonly waitMs?: number | undefined
   /** A stream that is silent for this long is replaced. Default: 40 s. */
   readonly silenceMs?: number | undefined
-  /** Approximate interval between checks of the cluster. Default: 10 s. */
+  /** The approximate interval at which the client refreshes its list of nodes. Default: 10 s. */
   readonly checkMs?: number | undefined
-  /** Default: 250 ms to 10 s. */
+  /** The range of the random delay between retries. Default: from 250 ms up to 10 s. */
   readonly backoff?: BackoffOptions | undefined
-  /** Gets errors that no call returns, unless a subscription has its own `onError`. Default: the console. */
+  /**
+   * Receives errors that no call can return, unless the subscription has its own `onError`. Default: they are logged to
+   * the console.
+   */
   readonly onError?: ((error: CarillonError) => void) | undefined
   /** Called once when all nodes have failed to accept a message, and the client will try again. */
   readonly onPublishTrouble?: ((why: string) => void) | undefined
-  /** Closes the client when it aborts. */
+  /** The client is closed when this signal aborts. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -73,8 +82,8 @@ export const transportsFor: { readonly [choice in ClientOptions['transport']]: r
 }
 
 /**
- * Throws TypeError for an option that the function `what` does not have, which would otherwise be ignored without a word.
- * An option whose name ends with `Ms` must be a time, because `NaN` would switch a time limit off.
+ * Throws TypeError if `given` has an option that the function `what` does not know, so that a typo is not silently
+ * ignored. Options ending in `Ms` must be valid times, because `NaN` would turn a timeout off.
  */
 export const checkOptions = (what: string, given: object, known: readonly string[]): void => {
   if (typeof given !== 'object') throw new TypeError(`the options of ${what} must be an object`)

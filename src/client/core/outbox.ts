@@ -1,3 +1,6 @@
+// The publishing side of the client's core. It batches messages, keeps their order, and retries them at other nodes
+// until they are confirmed or time out. Retries never duplicate a message, because the client numbers its messages like
+// Kafka's idempotent producer (KIP-98). `Machine` calls it on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { Failover } from './failover.js'
 import { type Failure, failureOfReply, type HttpReply, messageOf, parseJson } from './failure.js'
@@ -10,20 +13,28 @@ export interface PublishOptions {
    * retries need no key. Give one if your program may publish the same message again, for instance after a restart.
    */
   readonly key?: string | undefined
-  /** Trace of the message (W3C Trace Context), which subscribers receive. Ignored if malformed. */
+  /** A `traceparent` header (W3C Trace Context) that is passed on to subscribers. It is ignored if malformed. */
   readonly traceparent?: string | undefined
   /**
    * `all` (default) waits until every member of the view holds the message. `local` does not wait: the message may be
    * lost with its node.
    */
   readonly ack?: 'all' | 'local' | undefined
-  /** Refuses the message if the cluster has fewer nodes. */
+  /**
+   * The minimum number of nodes that must store the message. While the cluster has fewer, the message is not accepted.
+   */
   readonly minCopies?: number | undefined
-  /** Milliseconds after which nobody receives the message any more, from when a node accepts it. That is no gap. */
+  /**
+   * The message's time to live in milliseconds, counted from when a node accepts it. An expired message is skipped, and
+   * no gap is reported.
+   */
   readonly ttlMs?: number | undefined
-  /** Time limit in milliseconds, from the call on. */
+  /** How long the publish is retried, in milliseconds from the call. Default: the client's `publishMs`. */
   readonly timeoutMs?: number | undefined
-  /** Ends the publish with the reason of the signal, or with `UnknownOutcomeError` if it may be stored. */
+  /**
+   * Aborts the publish. It is then rejected with the signal's reason, or with `UnknownOutcomeError` if the message may
+   * have been stored.
+   */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -50,16 +61,16 @@ interface Item {
   readonly publish: Publish
   /** The application's idempotency key, or the key that `#retireProducer` has made of the message's sequence number. */
   key: string | undefined
-  /** Its number among the messages of the current producer, once it was sent. */
+  /** The message's sequence number under the current producer id. It is assigned when the message is first sent. */
   number: number | undefined
   /** The members of the message's JSON object without its key, up to the colon before its content. */
   readonly text: string
   /** JSON members that apply to a whole request. Only messages with equal ones share a request. */
   readonly terms: string
   readonly endMs: number
-  /** True if an earlier attempt may have stored it. */
+  /** True if an earlier attempt may have stored the message. */
   inDoubt: boolean
-  /** True if it was refused for a missing right, and a newer token was asked for. */
+  /** True if the message was refused for a missing right, and is being retried once with a newer token. */
   hasRenewed: boolean
 }
 
@@ -76,13 +87,13 @@ const toMembers = (fields: { readonly [name: string]: unknown }): string => {
 }
 
 export const outboxLimits = {
-  /** Messages in one request. Nodes accept 1,000. */
+  /** The maximum number of messages in one request, which is also the most that a node accepts. */
   batchCount: 1000,
-  /** Characters in one request. A longer message is sent alone. */
+  /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
   /** A request also holds no more than the uplink is expected to carry in this time. */
   batchMs: 1000,
-  /** Waiting messages. */
+  /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
   queueCount: 100_000,
 }
 
@@ -97,12 +108,12 @@ interface PublishResponse {
 interface Request {
   readonly attempt: Attempt
   readonly batch: readonly Item[]
-  /** Those of its messages that have no result yet. */
+  /** The messages of this request that have not been resolved or rejected yet. */
   readonly open: Set<Item>
   readonly exchange: Exchange
 }
 
-/** Statuses that one invalid message of a batch can cause. */
+/** The HTTP statuses that a single invalid message can cause for its whole batch. */
 const causedByOne = new Set([400, 403, 409, 413])
 
 /**
@@ -113,18 +124,24 @@ const causedByOne = new Set([400, 403, 409, 413])
  * holds it back until the one before is stored.
  */
 export class Outbox {
-  /** Messages without a result, in order. */
+  /** The messages that have not been resolved or rejected yet, in the order in which they were published. */
   readonly #items = new Map<Publish, Item>()
-  /** At most two requests, in their order. */
+  /** The requests in flight, oldest first. There are at most two. */
   #requests: Request[] = []
-  /** The id is empty until the first message needs it. */
+  /** This client's producer id, and its next sequence number. The id is empty until the first message is sent. */
   #producer = { id: '', next: 0 }
-  /** False after a failure, until a request has succeeded and the batches have their full size again. */
+  /**
+   * Whether a second request may be sent before the first is answered. It is false after a failure, until a full-size
+   * batch has succeeded.
+   */
   #mayOverlap = true
   readonly #failover: Failover
-  /** Lowered while the client looks for the message that has caused the refusal of a batch. */
+  /**
+   * The current limit on messages per request. It is lowered while the client searches for the message that got a batch
+   * refused.
+   */
   #batchCount = outboxLimits.batchCount
-  /** No message has an earlier time limit. */
+  /** A lower bound on the deadlines of all waiting messages, so that most steps need not scan them. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
 
@@ -160,7 +177,10 @@ export class Outbox {
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
 
-  /** Ends one publish, or all, with this error unless they may be stored. */
+  /**
+   * Rejects one publish, or all of them, with this error. A message that may have been stored gets UnknownOutcomeError
+   * instead.
+   */
   cancel(error: unknown, publish?: Publish): void {
     for (const item of publish ? [this.#items.get(publish)] : this.#items.values()) if (item) this.#reject(item, error)
   }
@@ -178,7 +198,8 @@ export class Outbox {
     const attempt = this.#requests.length > 0 ? undefined : failover.next()
     if (attempt) this.#send(attempt, this.#nextBatch(0))
     const [first, second] = this.#requests
-    // The node recognizes the previous request by the number of its last message.
+    // Send a second request only if the first ends with a numbered message, because the node orders the two by that
+    // number.
     if (!first || second || !this.#mayOverlap || first.batch.at(-1)?.number === undefined) return
     const batch = this.#items.size - first.open.size < first.batch.length ? [] : this.#nextBatch(first.open.size)
     if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
@@ -212,7 +233,7 @@ export class Outbox {
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
       network.measureUpload(exchange, network.now.ms - sentMs)
-      // A proxy may answer with a page of its own.
+      // Check the response's shape, because a proxy may answer 200 with a page of its own.
       if (typeof response?.message_ids?.[batch.length - 1] === 'string') this.#resolve(request, response)
       else failed(failureOfReply(path, reply))
     }
@@ -229,7 +250,7 @@ export class Outbox {
     }
   }
 
-  /** Returns the messages for a request, without the first `skip` ones. */
+  /** Returns the next batch of messages to send, after the first `skip` messages, which are already in flight. */
   #nextBatch(skip: number): readonly Item[] {
     const batch: Item[] = []
     const sizeMax = Math.min(outboxLimits.batchSize, this.network.uploadRate * outboxLimits.batchMs)
@@ -241,7 +262,8 @@ export class Outbox {
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
       if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
-      // Numbers are consecutive within a request. A later request may have been confirmed before an earlier one.
+      // End the batch at a jump in sequence numbers, which must be consecutive in a request. Jumps occur when a later
+      // request was confirmed before an earlier one.
       if (item.key === undefined) {
         const number = item.number ?? Math.max(this.#producer.next, expected ?? 0)
         if (number !== (expected ?? number)) break
@@ -263,7 +285,8 @@ export class Outbox {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
-    // It may have failed only because the request before it did. It is repeated when its turn has come.
+    // Only the oldest request's failure counts. A later request may have failed just because of it, and is repeated in
+    // its turn.
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
     const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
@@ -298,7 +321,10 @@ export class Outbox {
     if (this.isEmpty) this.#hasReported = false
   }
 
-  /** A message that may be stored is never called refused. Without `reason`, its time is over. */
+  /**
+   * Rejects a message with `reason`, or with a timeout if there is none. A message that may have been stored gets
+   * UnknownOutcomeError instead.
+   */
   #reject(item: Item, reason?: unknown): void {
     if (item.number !== undefined) this.#retireProducer()
     const { publish, key } = item
@@ -312,8 +338,10 @@ export class Outbox {
   }
 
   /**
-   * A numbered message has ended without confirmation, and may be published again much later. The cluster must remember
-   * its id until then, so this producer never settles another number. Its open messages go on with keys that name theirs.
+   * Switches to a new producer id, after a numbered message has been rejected with an unknown outcome. The application
+   * may retry that message much later, so the cluster must keep its number, and the old producer may never report a
+   * later number as settled. The other unfinished messages continue with idempotency keys that encode their old
+   * numbers.
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {
@@ -327,10 +355,14 @@ export class Outbox {
 const notJson = (what: string): RefusedError =>
   new RefusedError('bad_message', `a message must be a JSON object, and this one ${what}`, 0, '')
 
-/** Refuses values that `JSON.stringify` would drop or change beyond recognition. A date becomes its ISO text. */
+/**
+ * A `JSON.stringify` replacer that refuses values that JSON would drop or distort, such as a Map. A Date becomes its
+ * ISO string.
+ */
 function unchanged(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
   const original = this[name]
-  // A Buffer has `toJSON`, but subscribers would get a list of numbers. An invalid date would become null.
+  // Judge the original value where `toJSON` would hide a problem: a Buffer would become a list of numbers, and an
+  // invalid Date null.
   const judged = ArrayBuffer.isView(original) || original instanceof Error || value === null ? original : value
   const kind = Object.prototype.toString.call(judged).slice(8, -1)
   const isFine = /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind) || Number.isFinite(judged)
@@ -341,7 +373,10 @@ function unchanged(this: { readonly [name: string]: unknown }, name: string, val
   )
 }
 
-/** True if the value needs no closer look. `JSON.stringify` is three times as fast without a replacer. */
+/**
+ * True if the value consists only of plain JSON types, so that it can skip the replacer, which makes `JSON.stringify`
+ * three times slower.
+ */
 const isPlain = (value: unknown, depth: number): boolean => {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return true
   if (typeof value !== 'object') return Number.isFinite(value)
@@ -349,7 +384,10 @@ const isPlain = (value: unknown, depth: number): boolean => {
   return Object.values(value).every((each) => isPlain(each, depth - 1))
 }
 
-/** Returns the message as JSON text. Throws RefusedError if it is not an object, or would not arrive as it is. */
+/**
+ * Serializes a message to JSON. Throws RefusedError if the message is not an object, or contains values that JSON
+ * cannot carry.
+ */
 export const jsonOf = (message: unknown): string => {
   let json: string | undefined
   try {
@@ -361,11 +399,14 @@ export const jsonOf = (message: unknown): string => {
   return json
 }
 
-/** Returns the text if it is one JSON object. Otherwise it could change the request around it. */
+/**
+ * Returns the text if it is exactly one JSON object, and throws otherwise, because other text could alter the request
+ * around it.
+ */
 export const checkJson = (json: unknown): string => {
   const isObject = typeof json === 'string' && /^\s*\{/.test(json) && parseJson(json) !== undefined
   if (!isObject) throw notJson('is not the JSON text of an object')
-  // Encoding as UTF-8 would replace half of a surrogate pair.
+  // Refuse a lone surrogate, because encoding it as UTF-8 would silently replace it.
   if (/\p{Cs}/u.test(json)) throw notJson('is not valid Unicode')
   return json
 }

@@ -1,13 +1,16 @@
 /** A node in the response of `/cluster`. */
 export interface Member {
   readonly url: string
-  /** `alive`, `suspect`, `down`, `left` or `apart`. */
+  /** The node's state as its peers see it: `alive`, `suspect`, `down`, `left` or `apart`. */
   readonly state?: string
   readonly ready?: boolean
   readonly subscribers?: number
-  /** Processes that serve clients. The load of a node is its subscribers for each of them. */
+  /** The number of the node's processes that serve clients. A node's load is its subscribers divided by this weight. */
   readonly weight?: number
-  /** True if it only follows the members. Subscribers go there, so that members have time for publishes. */
+  /**
+   * True if the node is an observer. Subscribers prefer observers, so that the cluster's members have time for
+   * publishes.
+   */
   readonly observes?: boolean
 }
 
@@ -19,7 +22,7 @@ export const poolSettings = {
 
 interface Node {
   readonly url: string
-  /** True if the user named this node. It is never removed. */
+  /** True if the application listed this node in `servers`. Such a node is never removed from the pool. */
   readonly given: boolean
   /** True if the client has reached this node. Nodes that were only reported may be unreachable from here. */
   proven: boolean
@@ -43,19 +46,20 @@ export const normal = (url: string): string | undefined => {
   }
 }
 
-/** The observers, if there are any. */
+/** Returns only the observers among these nodes, or all nodes if none is an observer. */
 const preferred = (nodes: readonly Node[]): readonly Node[] => {
   const observers = nodes.filter(({ observes }) => observes)
   return observers.length > 0 ? observers : nodes
 }
 
 /**
- * The nodes that a client knows, and the one it uses.
- * 1. Nodes named by the user are never removed. Others are used only after they responded once.
- * 2. There is always a node to try. If all fail, it is the one with the shortest remaining pause.
- * 3. The client stays at its node until that fails, or asks it to move because other nodes have fewer subscribers.
- * 4. Nodes are chosen partly at random. Loads are slightly outdated, and otherwise all clients would move to the same
- * node.
+ * The nodes that a client knows, and the one that it uses.
+ * 1. Nodes that the application listed are never removed. Discovered nodes are used only after they have responded
+ *    once.
+ * 2. There is always a node to try. If all have failed, it is the one with the shortest remaining back-off.
+ * 3. The client stays at its node until the node fails, or asks it to move because other nodes have fewer subscribers.
+ * 4. Nodes are chosen partly at random. Reported loads are slightly stale, and all clients would otherwise pick the
+ *    same node.
  */
 export class Pool {
   readonly #nodes = new Map<string, Node>()
@@ -88,7 +92,10 @@ export class Pool {
     return this.#home
   }
 
-  /** Leaves this node, although it works. It stays a candidate, because another of its workers may have room. */
+  /**
+   * Makes the client choose a node anew, although this one works. It stays a candidate, because another of its workers
+   * may have room.
+   */
   release(url: string): void {
     if (this.#home === url) this.#home = undefined
   }
@@ -144,11 +151,11 @@ export class Pool {
     return [...this.#nodes.values()].filter((node) => !node.proven && node.available).map(({ url }) => url)
   }
 
-  /** True if this is a member, and the client could use an observer instead. */
+  /** True if the node at this URL is a cluster member, and the client could move to an observer instead. */
   hasObserverFor(url: string, nowMs: number): boolean {
     const isUsable = (node: Node): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
     const nodes = [...this.#nodes.values()].filter(isUsable)
-    // A URL without a load is not a node of the cluster, but a proxy.
+    // A URL without a reported load is a proxy rather than a node, and the client must not bypass it.
     return nodes.some((node) => node.url === url && node.load !== undefined && !preferred(nodes).includes(node))
   }
 
@@ -160,14 +167,14 @@ export class Pool {
     return node
   }
 
-  /** Refuses URLs that a server should not send clients to: their own machine, or from HTTPS to plain HTTP. */
+  /** False for a discovered URL that the client must not follow: to its own machine, or from HTTPS to plain HTTP. */
   #isAllowed(url: string): boolean {
     const given = [...this.#nodes.values()].filter((node) => node.given)
     if (loopback.test(url) && !given.some((node) => loopback.test(node.url))) return false
     return url.startsWith('https:') || given.some((node) => node.url.startsWith('http:'))
   }
 
-  /** Picks two random nodes and prefers the one with less load. */
+  /** Picks two random nodes and prefers the one with less load ("the power of two choices", Mitzenmacher, 2001). */
   #twoChoices(nodes: readonly Node[]): Node {
     const first = Math.floor(this.#random() * nodes.length)
     const second = (first + 1 + Math.floor(this.#random() * (nodes.length - 1))) % nodes.length

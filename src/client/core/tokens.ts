@@ -2,14 +2,17 @@ import { CarillonError } from './errors.js'
 import { messageOf, parseJson } from './failure.js'
 import type { Network } from './network.js'
 
-/** A token is replaced when a quarter of its time is left, or this much if that is less. */
+/** A token is renewed when a quarter of its lifetime is left, but no earlier than this long before it expires. */
 const marginMaxMs = 30_000
-/** A function may return the same token again. Then it is called no more often than this. */
+/**
+ * The minimum interval between calls of the token function, in case the function keeps returning a token that is about
+ * to expire.
+ */
 const refreshMinMs = 500
 
 const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
 
-/** Returns the claims of a JSON Web Token, or none for another token. */
+/** Decodes the claims of a JSON Web Token without verifying it. Returns an empty object for any other kind of token. */
 const claimsOf = (token: string): { readonly exp?: unknown; readonly iat?: unknown } => {
   try {
     return parseJson(atob((token.split('.')[1] ?? '').replace(/-/g, '+').replace(/_/g, '/'))) ?? {}
@@ -19,8 +22,8 @@ const claimsOf = (token: string): { readonly exp?: unknown; readonly iat?: unkno
 }
 
 /**
- * Returns how long a token lasts. The clock of a user's device may be wrong, so the whole lifetime is the limit, and
- * replaces a time that has passed. Infinity means until a node refuses it.
+ * Returns how long a token remains valid, or Infinity if it has no expiry. The device's clock may be wrong, so the
+ * result is capped at the token's whole lifetime, which is also used if the token seems to have expired.
  */
 const lifeMsOf = (token: string, wallMs: number): number => {
   const { exp, iat } = claimsOf(token)
@@ -31,9 +34,12 @@ const lifeMsOf = (token: string, wallMs: number): number => {
 
 /** Keeps one token for all requests, and gets the next one from the user's function. */
 export class Tokens {
-  /** Why there is no token, if the function has failed. */
+  /** Why no token is available, if the application's token function has failed. */
   why = ''
-  /** The numbers of the last call of the token function, and of the last one that has returned or failed. */
+  /**
+   * Calls of the token function are numbered: `calls` is the last one started, and `settled` the last one that returned
+   * or failed.
+   */
   calls = 0
   settled = 0
   /** True if a function can replace a refused token. */
@@ -42,11 +48,11 @@ export class Tokens {
   #refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
   #isRefused = false
-  /** The number of the call that gave the token. */
+  /** The number of the call of the token function that returned the current token. */
   #givenBy = 0
-  /** The number of the call that `askForNewer` has promised. */
+  /** The number of the call that `askForNewer` has told its callers to wait for. */
   #promised = 0
-  /** Set while the last call has not returned. */
+  /** The deadline of the call of the token function that is in progress, if there is one. */
   #returnByMs: number | undefined
   #failures = 0
   #retryMs = 0
@@ -59,7 +65,10 @@ export class Tokens {
     if (!isValid(this.#token)) throw new TypeError('token must be text without spaces, or a function that returns it')
   }
 
-  /** Returns the token to use now, or undefined while there is none. It asks for the next one when that is due. */
+  /**
+   * Returns the token to use now, or undefined while there is none. Also starts fetching the next token when that is
+   * due.
+   */
   get(): string | undefined {
     const { network } = this
     if (this.#token === undefined || this.calls < this.#promised || network.isDue(this.#refreshMs)) this.#call()
@@ -72,7 +81,10 @@ export class Tokens {
     return token === this.#token && this.network.now.ms < this.#expiresMs
   }
 
-  /** Many requests may have used the same token. Only the first refusal counts. */
+  /**
+   * Discards a token that a node has refused. If several requests used the same token, only the first refusal has an
+   * effect.
+   */
   refuse(token: string): void {
     if (!this.canRenew || token !== this.#token) return
     this.#token = undefined
@@ -80,8 +92,9 @@ export class Tokens {
   }
 
   /**
-   * Asks for a token from a later call than `after`, because the user may have been given a right since the current one was.
-   * The current token stays in use meanwhile. Returns the number that `settled` will reach, or 0 without a token function.
+   * Requests a token from a call later than `after`, because the user may have gained a right since the current token
+   * was issued. The current token stays in use meanwhile. Returns the call number to wait for, or 0 if there is no
+   * token function.
    */
   askForNewer(after = this.calls): number {
     if (!this.canRenew || this.#promised > Math.max(after, this.settled)) return this.#promised
@@ -107,7 +120,7 @@ export class Tokens {
     network.effects.push({ type: 'getToken', call: ++this.calls, isRefused: this.#isRefused })
   }
 
-  /** Takes the result of a call, also of one that was too slow. */
+  /** Accepts the result of a call of the token function, even if that call has already timed out. */
   received(call: number, value: unknown): void {
     const { ms, wall } = this.network.now
     const token = typeof value === 'string' ? value.trim() : value
@@ -128,7 +141,10 @@ export class Tokens {
     this.why = ''
   }
 
-  /** Reports the first failure of a series. */
+  /**
+   * Records a failed call of the token function, and schedules a retry. Only the first failure in a row is reported to
+   * the application.
+   */
   failed(call: number, cause: unknown): void {
     const { network } = this
     if (call !== this.calls || this.#returnByMs === undefined) return
