@@ -1,3 +1,6 @@
+// What all publishing protocols share: parsing a message from a request, checking its channels, time to live and
+// idempotency key, and converting it to the engine's `NewMessage`. The native and Tryton routes call it. A message's
+// bytes reach subscribers unchanged, except for the field `message_id`.
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
@@ -24,7 +27,9 @@ import type { JsonReader } from '../json/reader.js'
 import { channelsOf } from './subscribing.js'
 import { traceparentOf } from './traceparent.js'
 
-/** A message, and the id that its publisher gave it. */
+/**
+ * A parsed message. `ownId` is the `message_id` that the publisher put into it, which serves as its idempotency key.
+ */
 export interface Message extends Pick<NewMessage, 'head' | 'tail'> {
   readonly ownId: string | undefined
 }
@@ -37,8 +42,8 @@ const ownIdOf = (reader: JsonReader): string | undefined => {
 }
 
 /**
- * Reads a message. Its bytes stay unchanged, except for the member `message_id`. The bytes are valid during the
- * current step only; `detachMessage` copies them.
+ * Reads a message, and keeps its bytes unchanged except for the field `message_id`. The result points into the read
+ * buffer, and is valid only during the current step; `detachMessage` makes a copy.
  */
 export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
@@ -86,10 +91,16 @@ export const sourceOf = ({ context, database, identity }: BusRequest): Source =>
   sender: identity.isSender ? `,"sender":${bodyOf(JSON.stringify(identity.subject))}` : undefined,
 })
 
-/** Names up to these lengths are kept as they are. A subject appears in the log when its keys are evicted. */
+/**
+ * Idempotency keys and subjects up to these lengths are stored as they are, and longer ones are hashed. A readable
+ * subject helps in the log.
+ */
 const literalMax = { key: 16, subject: 64 }
 
-/** Returns a name that takes little memory. No client can send a name with the control character that marks a hash. */
+/**
+ * Returns a short name as it is, and a long one as a hash. A control character marks the hash, so that no client can
+ * send a colliding name.
+ */
 const shorten = (name: string, lengthMax: number): string =>
   detachString(
     name.length <= lengthMax && /^[ -~]+$/.test(name)
@@ -97,7 +108,10 @@ const shorten = (name: string, lengthMax: number): string =>
       : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
   )
 
-/** Each subject has keys of its own. Otherwise a client could block the messages of others, or find out about them. */
+/**
+ * Creates the claim that makes a publish idempotent. Keys are scoped to the subject, or one client could suppress or
+ * detect the messages of another.
+ */
 export const createClaim = (
   { subject }: Pick<Source, 'subject'>,
   key: string,
@@ -110,13 +124,19 @@ export const createClaim = (
   settled,
 })
 
-/** The key of one message of a producer, as an `UnknownOutcomeError` of the libraries gives it. */
+/**
+ * Matches the idempotency key that names one message of a producer. The client libraries return such a key in an
+ * `UnknownOutcomeError`.
+ */
 const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
 
-/** What the request as a whole says about its messages. */
+/** The values that a publish request sets for all of its messages. */
 export interface Defaults {
   readonly traceparent?: string | undefined
-  /** For messages without a key. `number` is that of the next one. */
+  /**
+   * The producer that numbers the messages without an idempotency key. `number` is the sequence number of the next such
+   * message.
+   */
   readonly producer?: { readonly claim: Claim; number: number } | undefined
 }
 
@@ -124,10 +144,10 @@ export interface Item {
   channel?: string | undefined
   channels?: readonly string[] | undefined
   message?: Message | undefined
-  /** Has priority over the id in the message. */
+  /** The idempotency key. It takes precedence over a `message_id` inside the message. */
   key?: string | undefined
   traceparent?: string | undefined
-  /** In seconds. */
+  /** The message's time to live, in seconds. */
   ttl?: number | undefined
 }
 
@@ -144,7 +164,7 @@ const channelOf = ({ channel, channels }: Item): string | undefined => {
     : refuse('channels must name at least one channel')
 }
 
-/** A day: no node keeps a message longer. */
+/** The longest time to live, one day, which is also the longest that a node retains a message. */
 const ttlMaxSeconds = 86_400
 
 const ttlOf = (reader: JsonReader): number | undefined => {
@@ -184,7 +204,7 @@ export const itemReaders = {
   channel: (reader: JsonReader, { options }: Source) => checkChannel(textOf(reader, 'channel'), options),
   message: (reader: JsonReader, { options }: Source) => readMessage(reader, options.bodyBytes),
   key: (reader: JsonReader): string | undefined => textOf(reader, 'key'),
-  // An invalid value is ignored, as in a header.
+  // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
   traceparent: (reader: JsonReader) => traceparentOf(textOrNone(reader)),
   channels: (reader: JsonReader, { options }: Source): readonly string[] | undefined => channelsOf(reader, options),
   ttl: ttlOf,
@@ -201,7 +221,7 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
   return bytes.toString()
 }
 
-/** The response to a publish of one message. Ids are ASCII, so its characters are bytes. */
+/** Formats the JSON response to a publish of one message. It is pure ASCII, and so needs no encoding. */
 export const publishedOne: PublishFormat = ({ ids, copies, duplicates }) =>
   `{"message_id":"${ids[0]}","copies":${copies}${duplicates[0] ? ',"duplicate":true' : ''}}`
 

@@ -1,3 +1,5 @@
+// What all subscribing protocols share: parsing and authorizing channels, patterns and room membership, and formatting
+// delivered messages.
 import { isPresenceName, patternName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { DeliveredMessage, Membership } from '../core/protocol.js'
@@ -13,7 +15,7 @@ export const channelsOf = (reader: JsonReader, options: HttpOptions): readonly s
   if (reader.kind !== 'array') wrongType(reader, 'channels must be a list of strings')
   reader.open()
   if (!reader.nextItem()) return []
-  // Nearly always there is only one.
+  // Start with a one-element array, because nearly all requests name a single channel.
   const channels = [checkChannel(textOf(reader, 'a channel'), options)]
   while (reader.nextItem()) {
     if (channels.length === options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
@@ -29,7 +31,10 @@ export const listOf = <Item>(reader: JsonReader, name: string, readItem: () => I
   return items
 }
 
-/** What a subscriber asks for. The names in `channels` are checked, the rest is not. */
+/**
+ * What a subscriber asks for. The names in `channels` have been validated; the other fields are validated by
+ * `authorize`.
+ */
 export interface Interest {
   readonly channels?: readonly string[] | undefined
   readonly patterns?: readonly string[] | undefined
@@ -111,22 +116,25 @@ export const authorize = (request: BusRequest, interest: Interest): Authorized =
   return { channels: request.authorizeChannels(namesOf(interest, request.context.options), memberships), memberships }
 }
 
-/** Ends the poll no later than the client's session or token. */
+/** Limits a poll's waiting time, so that the poll ends no later than the client's token or session. */
 export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number =>
   Math.min(waitMs, waitMaxMs, untilMs === undefined ? waitMs : Math.max(0, untilMs - performance.now()))
 
-/** Matches text that JSON writes unchanged. */
+/** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
 const unescaped = /^[ !#-[\]-~]*$/
 
 const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : bodyOf(JSON.stringify(text)))
 
-/** Returns the channel and the beginning of a message, as members of an object. The tail follows as it was published. */
+/**
+ * Returns the JSON of a delivered message up to and including its id. The rest of the message, its tail, follows as it
+ * was published.
+ */
 export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
   const all = channels ? `"channels":[${channels.map(quoted)}],` : ''
   const name = `"channel":${quoted(channel)},${all}"message":`
   return head === '' ? `${name}{"message_id":"${id}",` : `${name}${head}"${id}"`
 }
 
-/** Returns what follows the tail: the other members, and the end of the object. */
+/** Returns the JSON that follows a delivered message's payload: fields such as `late`, and the closing brace. */
 export const endText = ({ late, attributes = '' }: DeliveredMessage): string =>
   late ? `,"late":true${attributes}}` : `${attributes}}`

@@ -1,11 +1,11 @@
-/** Version, trace, parent and flags (W3C Trace Context). Version ff and ids of only zeros are invalid. */
+/**
+ * Matches a `traceparent` header (W3C Trace Context): version, trace id, parent id and flags. Version ff and all-zero
+ * ids are invalid.
+ */
 const form = /^(?!ff)([0-9a-f]{2})-((?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
 const sampled = 1
 
-/**
- * Returns the trace of a message, as 55 characters of version 00. A malformed trace is ignored. Of
- * later versions, only the part that version 00 defines is used.
- */
+/** Normalizes a `traceparent` value to the 55 characters of version 00. Returns undefined if the value is malformed. */
 export const traceparentOf = (text: unknown): string | undefined => {
   if (typeof text !== 'string' || text.length < 55) return undefined
   const [, version, ids, flags = '', more] = form.exec(text) ?? []

@@ -12,7 +12,7 @@ export class Recorder {
   readonly #startMs = performance.now()
   readonly #file: WriteStream | undefined
 
-  /** Throws if `path` cannot be opened. Later write errors reject `close`. */
+  /** Opens the history file at `path`, if given, and throws if that fails. A later write error makes `close` reject. */
   constructor(path?: string) {
     this.#file = path === undefined ? undefined : createWriteStream(path, { fd: openSync(path, 'w') })
     this.#file?.on('error', () => {})
@@ -44,11 +44,11 @@ export interface Target {
   readonly url: string
   /** URL for the full status of the node, if it differs from `url`. */
   readonly adminUrl?: string
-  /** True for an observer, which is in no view. */
+  /** True if the node is an observer, which follows the cluster without being a member. */
   readonly observes?: boolean
 }
 
-/** A node is unreachable or not ready, or the nodes did not form a cluster. */
+/** Thrown when a node is unreachable or not ready, or when the nodes did not form a cluster. */
 export class UnavailableError extends Error {
   override readonly name = 'UnavailableError'
 }
@@ -56,14 +56,14 @@ export class UnavailableError extends Error {
 /** Data shared by publishers and subscribers. */
 export interface RunContext {
   readonly targets: readonly Target[]
-  /** The name of each channel is this text, a hyphen and a number. */
+  /** The prefix of this run's channels. Each channel is named with this prefix, a hyphen and a number. */
   readonly room: string
   readonly channels: readonly string[]
-  /** The path `/{database}/bus`. */
+  /** The URL path of the bus in the database under test: `/{database}/bus`. */
   readonly path: string
   readonly token: string | undefined
   readonly recorder: Recorder
-  /** Published texts by message name. */
+  /** The JSON text of each published message, by message name, to compare deliveries with. */
   readonly texts: Map<string, string>
 }
 
@@ -76,5 +76,8 @@ export const sumOf = (text: string): string => createHash('sha256').update(text)
 export const sleep = (ms: number, signal?: AbortSignal): Promise<void> =>
   setTimeout(ms, undefined, { signal }).catch(() => {})
 
-/** Returns the name of the last message of a channel. A subscriber that received it is done. */
+/**
+ * Returns the name of the final message that a run publishes to a channel. A subscriber is done with the channel once
+ * it has that message.
+ */
 export const lastOf = (channel: string): string => `last of ${channel}`

@@ -1,20 +1,26 @@
+// Network faults for `carillon verify`, without root rights. Each member is reached through a TCP proxy in this
+// process, which can reset, hold back or delay the traffic of chosen links in either direction. `Faults` in faults.ts
+// calls it. Data is never dropped or reordered within a connection, just as with real TCP.
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { userAgentOf } from '../backend/mesh/dial.js'
 import { sleep } from './context.js'
 
 const host = '127.0.0.1'
-/** Maximum bytes of a request head without the name of the node, and of data held in one direction. */
+/**
+ * How many bytes of a request the proxy reads to find the dialling node's name, and how many it buffers in one
+ * direction.
+ */
 const headMax = 4096
 const queueMax = 4 * 2 ** 20
 const openTries = 50
 const openAgainMs = 100
 
-/** Faults of the links between nodes, by way. */
+/** The current faults of the links between nodes, for each direction of a link. */
 interface LinkFaults {
-  /** Ways on which data is held back. It is delivered after the fault, as TCP would do. */
+  /** The directions in which data is held back. The data is delivered when the fault ends, as TCP would do. */
   readonly held: ReadonlySet<string>
-  /** Delays in milliseconds. */
+  /** The added latency of each delayed direction, in milliseconds. */
   readonly delays: ReadonlyMap<string, number>
 }
 
@@ -55,7 +61,10 @@ class Pipe {
     })
   }
 
-  /** Sends the data that is due. The connection closes after its data. */
+  /**
+   * Forwards the buffered data whose delay has passed. If the source has closed, the destination is closed after the
+   * last data.
+   */
   flush(): void {
     clearTimeout(this.#timer)
     if (this.#faults.held.has(this.#way)) return
@@ -118,7 +127,7 @@ class FaultProxy {
     for (const connection of this.#connections) this.#cut(connection)
   }
 
-  /** Disconnects these nodes and refuses them. */
+  /** Resets the connections from these nodes, and refuses their new connections. */
   refuse(from: ReadonlySet<string>): void {
     this.#refused = from
     for (const connection of this.#connections) if (from.has(connection.from)) this.#cut(connection)
@@ -169,14 +178,17 @@ class FaultProxy {
   }
 }
 
-/** `refuse` resets connections. `hold` stops all data, `one way` data in one direction. `delay` slows data down. */
+/**
+ * The kinds of link faults: `refuse` resets connections, `hold` stops all data, `one way` stops one direction, and
+ * `delay` adds latency.
+ */
 const cutKinds = ['refuse', 'hold', 'one way', 'delay'] as const
 export type CutKind = (typeof cutKinds)[number]
 
 export interface Cut {
   readonly kind: CutKind
   readonly node: string
-  /** The nodes that it is cut off from. */
+  /** The nodes from which the cut separates the affected node. */
   readonly others: readonly string[]
   /** Length of a delay, in milliseconds. */
   readonly ms: number
@@ -187,7 +199,7 @@ export interface FaultyNetwork {
   /** The supported kinds of cuts. */
   readonly kinds: readonly CutKind[]
   cut(cut: Cut): void
-  /** True if it can also cut the links of observers, besides one cut between members. */
+  /** True if this network can also cut observers' links, in addition to one cut between members. */
   readonly cutsObservers?: boolean
   mend(cut: Cut): Promise<void>
   /** Called before the process of this node is killed. */

@@ -1,3 +1,4 @@
+// Plans and injects the faults of a `carillon verify` run. The plan depends only on the seed.
 import type { SupervisedProcess } from '../runtime/supervised-process.js'
 import { type Recorder, sleep } from './context.js'
 import type { Cut, CutKind, FaultyNetwork } from './fault-network.js'
@@ -18,7 +19,7 @@ export interface PlannedFault<Node> {
   readonly lastsMs: number
 }
 
-/** By default, the cluster excludes a node after this silence. */
+/** The nodes' default suspicion timeout: the cluster excludes a member that has been silent for this long. */
 const suspectMs = 3000
 /** Durations of pauses and cuts as multiples of the suspicion timeout: from unnoticed ones to splits. */
 const shares = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
@@ -80,7 +81,7 @@ const pauseMs = { least: 200, most: 1200 }
 export class Faults {
   readonly #options: FaultsOptions
   readonly #stop = new AbortController()
-  /** Why the cluster did not recover. */
+  /** Why the cluster did not recover from the last fault in time, if it did not. */
   stuck: string | undefined
   injected = 0
 
@@ -99,7 +100,10 @@ export class Faults {
     }
   }
 
-  /** Observers fail besides members. They may all fail, because members keep the messages. */
+  /**
+   * Plans faults for observers, in addition to those of members. All observers may fail together, because the members
+   * keep the messages.
+   */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
     const { observers, random, network } = this.#options
     const kinds = this.#options.kinds.filter((kind) => kind !== 'cut' || network?.cutsObservers)
@@ -108,7 +112,7 @@ export class Faults {
       .flatMap((observer) => planFaults([observer], { ...this.#options, kinds }))
   }
 
-  /** Injects no more faults. The current one still ends in its time. */
+  /** Stops injecting new faults. A fault in progress still runs for its planned duration. */
   stop(): void {
     this.#stop.abort()
   }

@@ -12,7 +12,10 @@ interface LoadOptions {
   readonly messages?: number
 }
 
-/** A subscriber that receives nothing new for this time is stuck. After a long run there is much to read. */
+/**
+ * At the end of a run, a subscriber counts as stuck after this long without progress. There is no total limit, because
+ * there may be much to read.
+ */
 const silenceMs = 30_000
 
 /** Replaces all channels by one pattern, or adds a pattern to some channels. Names and pattern may overlap. */
@@ -38,12 +41,15 @@ export class Load {
     this.#publishers = Array.from({ length: options.publishers }, (_, i) => this.#publisher(`p${i + 1}`))
   }
 
-  /** Aborts when the requested number of messages was published. */
+  /** A signal that aborts once the requested number of messages has been published. */
   get enough(): AbortSignal {
     return this.#allPublished.signal
   }
 
-  /** Resolves when every subscriber has a cursor and the publishers have started. `hasPatterns`: the nodes allow them. */
+  /**
+   * Starts the subscribers, and then the publishers once every subscriber has a cursor. `hasPatterns` says whether the
+   * nodes allow patterns.
+   */
   async start(signal: AbortSignal, hasPatterns: boolean): Promise<void> {
     const { subscribers, context, random } = this.#options
     const { channels: names } = context
@@ -89,7 +95,7 @@ export class Load {
     return undefined
   }
 
-  /** Stops all publishers and subscribers at once. */
+  /** Stops all publishers and subscribers immediately, without waiting for results. */
   halt(): void {
     for (const publisher of this.#publishers) publisher.halt()
     for (const subscriber of this.#subscribers) subscriber.stop()

@@ -43,7 +43,7 @@ export class Prng {
     return (sum >>> 0) / 2 ** 32
   }
 
-  /** Returns a whole number in [0, end). */
+  /** Returns a random integer in [0, end). */
   below(end: number): number {
     return Math.floor(this.next() * end)
   }
@@ -53,12 +53,15 @@ export class Prng {
     return least + this.next() * (most - least)
   }
 
-  /** Like `between`, but every order of magnitude is equally likely. */
+  /**
+   * Returns a random number between `least` and `most` on a logarithmic scale, so that every order of magnitude is
+   * equally likely.
+   */
   scaled(least: number, most: number): number {
     return least * (most / least) ** this.next()
   }
 
-  /** Returns a whole number from `least` to `most`, including both. */
+  /** Returns a random integer from `least` to `most`, including both. */
   whole(least: number, most: number): number {
     return least + this.below(most - least + 1)
   }
@@ -86,7 +89,7 @@ export class Prng {
       .map(({ item }) => item)
   }
 
-  /** Returns a random interval between events with this average distance. */
+  /** Returns an exponentially distributed waiting time with this mean, as between the events of a Poisson process. */
   wait(meanMs: number): number {
     return -Math.log(1 - this.next()) * meanMs
   }

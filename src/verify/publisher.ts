@@ -88,7 +88,7 @@ interface PublishMode {
   /** True to retry until it is acknowledged. False for a single attempt. */
   readonly retry: boolean
   readonly minCopies: number
-  /** True to publish it again after the acknowledgement. The node must then report a duplicate. */
+  /** True to publish the message again after it has been acknowledged. The node must then report a duplicate. */
   readonly repeat: boolean
   /** A second channel of the message. */
   readonly also?: string
@@ -124,7 +124,8 @@ export class Publisher {
     const { name, context, random, everyMs, onMessage } = this.#options
     let dueMs = performance.now() + random.between(0, everyMs)
     while (!this.#stopped) {
-      // Limit the backlog after a stall.
+      // After a stall, catch up on at most one second of missed messages, so that the publisher does not flood the
+      // nodes.
       dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
       const [channel, also] = [random.pick(context.channels), random.pick(context.channels)]
@@ -138,13 +139,13 @@ export class Publisher {
     this.#stopped = true
   }
 
-  /** Also gives up the current message. */
+  /** Stops immediately, and also abandons the retries of the current message. */
   halt(): void {
     this.#stopped = true
     this.#halted = true
   }
 
-  /** Returns false if the message was not acknowledged. */
+  /** Publishes one message and records each attempt. Resolves with false if the message was never acknowledged. */
   async publish(message: string, channel: string, mode: PublishMode): Promise<boolean> {
     const text = textOf(message, this.#options.random)
     this.#options.context.texts.set(message, text)
@@ -180,13 +181,13 @@ export class Publisher {
     const node: Target = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
     const place = this.#tries++
-    // The channel makes the key unique, because other runs on the same nodes use the same message names.
+    // Put the channel into the idempotency key, because other runs on the same nodes use the same message names.
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const least = minCopies > 1 ? { minCopies } : {}
     const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum: sumOf(text) } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...keyed, ...least })
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
-    // The order of the channels must not matter to a key.
+    // Shuffle the channels, to test that a retry is recognized whatever their order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
     const body = `${JSON.stringify({ ...target, ...keyed }).slice(0, -1)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)

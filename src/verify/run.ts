@@ -1,3 +1,6 @@
+// One run of `carillon verify`: it starts or finds the nodes, runs publishers, subscribers and room members against
+// them while injecting faults, records everything that the clients see, and hands that history to the checker. The
+// command and the tests call `verify`.
 import { randomBytes } from 'node:crypto'
 import { RefusedError } from '../client/core/errors.js'
 import type { Status } from '../core/protocol.js'
@@ -36,9 +39,9 @@ export interface VerifyOptions {
   readonly publishers: number
   /** Faults to inject. Only possible for nodes that this run started. */
   readonly faults: readonly FaultKind[]
-  /** The nodes' `--min-members`. */
+  /** The value of `--min-members` with which the nodes run. */
   readonly minMembers?: number
-  /** File for the history. */
+  /** The path of a file to which the history is written. */
   readonly history?: string
   /** Interrupts the run. The result then covers the events until that time. */
   readonly signal: AbortSignal
@@ -68,7 +71,10 @@ class Verification {
   readonly #network: FaultyNetwork | undefined
   readonly #viewMonitor: ViewMonitor
   readonly #load: Load
-  /** Only for nodes that this run starts, because the promises of presence depend on their options. */
+  /**
+   * The presence workload. It runs only on nodes that this run starts, because the time limits of presence depend on
+   * their options.
+   */
   readonly #room: Room | undefined
   readonly #random: Prng
   #phase: Progress['phase'] = 'starting'
@@ -151,7 +157,7 @@ class Verification {
         output = `${output}${line}\n`.slice(-outputMax)
       },
       onCrash: (ending) => {
-        // Ctrl-C reaches the nodes, too.
+        // Ctrl-C also reaches the nodes, so an exit after an interrupt is not a crash.
         if (this.#options.signal.aborted) return
         const how = `${ending}: ${output.trim()}`
         this.#crash ??= `${node} crashed ${how}`
@@ -208,7 +214,9 @@ class Verification {
     return this.#faults?.stuck ?? apart ?? unread
   }
 
-  /** A token may lack the claim `patterns`. */
+  /**
+   * Tests whether the nodes let this run subscribe to patterns, which a token allows only with the claim `patterns`.
+   */
   async #allowsPatterns(): Promise<boolean> {
     const { targets, room, path, token } = this.#context
     if (token === undefined) return true
@@ -247,7 +255,7 @@ export const verify = (options: VerifyOptions): Promise<Verdict> => new Verifica
 const nameOf = async (url: string, token: string | undefined): Promise<string> => {
   try {
     const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptMs })
-    // A token of a client shows only where the nodes are.
+    // Without admin rights, the answer has no node name, so fall back to the host.
     const { name }: Partial<Status> = JSON.parse(text)
     return name ?? new URL(url).host
   } catch (error) {

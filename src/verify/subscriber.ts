@@ -10,10 +10,13 @@ interface SubscriberOptions {
   readonly name: string
   readonly context: RunContext
   readonly channels: readonly string[]
-  /** It also reads the channels whose names end with this text, by a pattern. */
+  /** If set, the subscriber also uses a pattern that matches the channels whose names end with this text. */
   readonly ending: string | undefined
   readonly random: Prng
-  /** Reads everything from this node. Otherwise, it reads new messages from nodes that are chosen at random. */
+  /**
+   * If set, the subscriber reads all retained messages from this node. Otherwise it reads new messages from randomly
+   * chosen nodes.
+   */
   readonly onlyNode: Target | undefined
   readonly onMessage: () => void
 }
@@ -119,8 +122,8 @@ export class Subscriber {
   }
 
   /**
-   * Sometimes handles only part of a response, like an interrupted client. The rest must arrive again. Returns false
-   * in that case.
+   * Records the entries of one response. Sometimes it stops partway, like an interrupted client, and returns false; the
+   * rest must then be delivered again.
    */
   #handle(entries: readonly Entry[], at: At): boolean {
     const { random } = this.#options

@@ -7,8 +7,8 @@ import { subprotocol } from '../client/io.js'
 import { askNode, headersFor } from '../node/ask-node.js'
 import { attemptMs, type RunContext } from './context.js'
 
-// These read as plain clients do: one cursor for a request, at one node, without retries. So every response of a node
-// is recorded as it is, and the client library hides nothing.
+// Minimal clients for the three transports. Each reads from one cursor at one node and never retries, so that every
+// response of a node is recorded as it is. The client library would hide faults by recovering from them.
 
 /** An event and the cursor after it. Without an event, it only moves the cursor. */
 export interface Entry {
@@ -23,7 +23,7 @@ export interface Reading extends Pick<RunContext, 'path' | 'token'> {
   readonly from: string
   /** Maximum messages in the response to a poll. */
   readonly limit: number
-  /** Ends the reading, also at a node that is silent. */
+  /** Aborts the reading, even if the node never answers. */
   readonly signal: AbortSignal
 }
 
@@ -38,7 +38,7 @@ const entryOf = (type: string | undefined, text: string, cursor?: string): Entry
 
 const poll: Transport = async function* ({ server, path, token, channels, patterns, from, limit, signal }) {
   let cursor = from
-  // The first request returns at once, and gives a position.
+  // The first poll does not wait, so that the subscriber gets a cursor immediately.
   for (let timeout = 0; ; timeout = 1) {
     const body = JSON.stringify({ channels, patterns, cursor, limit, timeout })
     const timeoutMs = timeout * 1000 + attemptMs

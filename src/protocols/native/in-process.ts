@@ -14,10 +14,13 @@ import { Frames, readWanted, Subscriptions } from './subscriptions.js'
 // Requests wait for the next turn of the event loop, so that a loop of publishes does not block timers and sockets.
 // Results wait for a microtask, so that the client never runs inside a step of the core.
 
-/** The host of this URL is never resolved. It appears in the statuses and errors of the client. */
+/**
+ * The server URL that the client of an embedded node uses. It is never resolved, and only appears in statuses and
+ * errors.
+ */
 export const inProcessUrl = 'http://in-process'
 
-/** JSON text never contains it. */
+/** Separates frames on the in-process connection. A NUL character never occurs in JSON text. */
 const separator = '\0'
 
 const frames = new Frames({
@@ -37,7 +40,10 @@ const noInput: Protocol = {
   closed() {},
 }
 
-/** Returns a connection whose socket passes on all bytes at once. The client itself pauses slow subscriptions. */
+/**
+ * Returns a connection whose socket delivers every write immediately. It needs no back-pressure, because the client
+ * pauses slow subscriptions itself.
+ */
 const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => void): Connection => {
   const socket = new Writable({
     highWaterMark: Number.MAX_SAFE_INTEGER,
@@ -49,7 +55,10 @@ const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => 
   return new Connection(socket as Socket, '127.0.0.1', connections, () => noInput)
 }
 
-/** A request whose response goes to the client as it is. */
+/**
+ * A request from the client in the same process. Its response is handed to the client directly, without being written
+ * as HTTP.
+ */
 class InProcessRequest extends HttpRequest {
   readonly #body: Buffer
 
@@ -88,7 +97,7 @@ class InProcessRequest extends HttpRequest {
   }
 }
 
-/** Takes the place of a WebSocket. The client sends only frames that add and remove subscriptions. */
+/** Opens the in-process counterpart of a WebSocket. The client uses it only to add and remove subscriptions. */
 const openSocket = (server: HttpServer, context: RequestContext, effect: Connect, tell: Tell): Io => {
   const { io, url } = effect
   const connection = connectionTo(server, (bytes) =>
@@ -119,7 +128,10 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
   return { send: (text) => void setImmediate(take, text), abort: () => stream.close() }
 }
 
-/** The program is trusted: it needs no token, and has no limit for its rate or the number of its subscriptions. */
+/**
+ * Returns the function with which an embedded node's client reaches the node. The program is trusted: it needs no
+ * token, and has no limits on its rate or subscriptions.
+ */
 export const inProcess = (server: HttpServer): Open => {
   const unlimited = Number.POSITIVE_INFINITY
   const limits = { publishRate: 0, subscriptionsPerConnection: unlimited, channelsPerConnection: unlimited }

@@ -1,3 +1,5 @@
+// Long polls: the body of `POST /{database}/bus/poll`, and the query parameters that event streams and WebSockets
+// share.
 import type { Answer, From } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
@@ -43,7 +45,7 @@ const pageBody = ({ messages, cursor, gap, more }: Answer): Body => {
   return body.end()
 }
 
-/** `POST /{database}/bus/poll` */
+/** Handles the long poll at `POST /{database}/bus/poll`, for one list of channels or for many subscriptions. */
 export const poll: Route['handle'] = (request, body) => {
   const { context, headers, identity } = request
   const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
@@ -63,12 +65,12 @@ export const poll: Route['handle'] = (request, body) => {
   new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, pageBody).begin()
 }
 
-/** What a stream asks for in its query. */
+/** The channels, patterns, membership and start position in the query string of an event stream or WebSocket. */
 export interface StreamQuery extends Interest {
   readonly from: From | undefined
 }
 
-/** Decodes a value as forms encode it. A space may be written as `+`. */
+/** Decodes one value of a query string, in which a space may be written as `+`. */
 const textOf = (part: string): string => decoded(part.replaceAll('+', '%20'))
 
 /**
@@ -97,7 +99,7 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
       once[name] = textOf(value)
     } else if (value !== '' && isLastEventId(name)) {
-      // The last one counts, because clients append theirs to the URL.
+      // If the id is given several times, the last one counts, because clients append theirs to the original URL.
       lastEventId = textOf(value)
     }
   }

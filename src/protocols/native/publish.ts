@@ -69,7 +69,9 @@ const readItems = (reader: JsonReader, source: Source): readonly NativeItem[] =>
   return items.length > 0 ? items : refuse('messages must hold at least one message')
 }
 
-/** Numbers stay within the 15 digits of a producer's key. */
+/**
+ * The range of a producer's sequence numbers. They must fit the 15 digits that a retry's idempotency key has for them.
+ */
 const numbers = { min: 0, max: 1e14 }
 
 const readProducer = (reader: JsonReader): string => {
@@ -98,7 +100,10 @@ const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
   return `{${known},"duplicates":[${duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))}]}`
 }
 
-/** `POST /{database}/bus/publish`, and `publish` on a WebSocket. The response follows when the core has an outcome. */
+/**
+ * Handles `POST /{database}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the
+ * engine reports the outcome.
+ */
 export const publish = (
   request: BusRequest,
   body: JsonReader,

@@ -7,7 +7,7 @@ import { publish } from './publish.js'
 import { eventsRoute } from './sse.js'
 import { socketRoute } from './websocket.js'
 
-/** Exchanges the token of the request for a ticket, which may go into a URL. */
+/** Exchanges the request's token for a short-lived ticket, which is safe to put into a URL. */
 const issueTicket = async (request: HttpRequest): Promise<void> => {
   const { authenticator } = request.context
   if (!authenticator?.ticketFor) throw new BusError('not_found', 'this node takes no tokens, so it has no tickets')
@@ -19,7 +19,7 @@ const issueTicket = async (request: HttpRequest): Promise<void> => {
 
 const methods = ['POST']
 
-/** Carillon's own front end: publish, long poll, event stream and WebSocket. */
+/** Returns the routes of Carillon's own protocol: publish, long poll, event stream and WebSocket. */
 export const nativeRoutes = (streams: Streams): readonly Route[] => [
   { path: '/{database}/bus/publish', methods, right: 'publish', bodyLimit: 'batchBytes', handle: publish },
   { path: '/{database}/bus/poll', methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: poll },

@@ -1,3 +1,5 @@
+// Server-sent events (HTML Standard, section 9.2) at `/{database}/bus/events`. Each event's id is a cursor, so a plain
+// `EventSource` resumes at any node without losing a message.
 import type { Answer } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
@@ -12,22 +14,31 @@ import { Frames, promisesToResume, Subscriptions, subscriptionsOf } from './subs
 
 const newline = /\r\n|\r|\n/g
 
-/** A JSON message may contain line ends between its parts. Each line of an event needs its own `data:` field. */
+/**
+ * Prefixes each further line of a message with `data: `, as event streams require. Published JSON may contain line
+ * breaks.
+ */
 const dataOf = (text: string): string => text.replace(newline, '\ndata: ')
 
 /**
- * The id is the last field. Some clients remember an id as soon as they read its line. If the connection breaks off
- * before the rest of the event, they would never get that event.
+ * Returns the end of an event, with the id as its last field. Some clients remember an id as soon as they read its
+ * line, and would skip the event if the connection broke before its data.
  */
 const endOf = (id: string | undefined): string => (id === undefined ? '\n\n' : `\nid: ${id}\n\n`)
 
 const event = (type: string, id: string | undefined, data: object): string =>
   `event: ${type}\ndata: ${JSON.stringify(data)}${endOf(id)}`
 
-/** Says when a client should reconnect. It is random, so the clients of a stopping node do not all reconnect at once. */
+/**
+ * Returns the `retry:` line that sets the client's reconnection delay. The delay is random, so that the clients of a
+ * stopping node do not all reconnect together.
+ */
 const retryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(retryMs * (1 + Math.random()))}\n`
 
-/** The events of a response. A gap before messages has no id, so a client that loses the connection there hears of it again. */
+/**
+ * Formats an answer as events. A gap that precedes messages has no id, so that a client that disconnects right after it
+ * receives the gap again.
+ */
 const eventsOf = ({ messages, cursor, gap }: Answer): Body => {
   const builder = new RopeBuilder()
   if (gap) builder.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
@@ -40,12 +51,12 @@ const eventsOf = ({ messages, cursor, gap }: Answer): Body => {
 }
 
 /**
- * A cursor that moved comes with an event, since some clients ignore an id without data. Otherwise a comment shows that the
- * stream is alive. No empty line follows it: several clients take that for an empty message.
+ * Formats a heartbeat. If the cursor has moved, it is an event, because some clients ignore an id without data.
+ * Otherwise it is a comment line, without the blank line that several clients would take for an empty message.
  */
 const heartbeatOf = (cursor: string, moved: boolean): Body => (moved ? event('heartbeat', cursor, { cursor }) : ':\n')
 
-/** Tells proxies to pass on each event at once. */
+/** The response headers of an event stream. They tell proxies not to buffer or compress it. */
 const eventHeaders = headerList({
   'Content-Type': 'text/event-stream; charset=utf-8',
   'Cache-Control': 'no-cache, no-transform',
@@ -53,13 +64,13 @@ const eventHeaders = headerList({
 })
 
 interface EventFormat extends ResponseFormat {
-  /** For many subscriptions: each frame is the data of one event. */
+  /** The format for a stream with numbered subscriptions, in which each JSON frame is the data of one event. */
   readonly frames: Frames
 }
 
 const events = new LastResult(eventsOf)
 
-/** `wrap` frames one or more events for sending. */
+/** Creates an event format from the headers that announce its framing, and a function that frames a group of events. */
 const formatWith = (framing: readonly string[], wrap: (events: Body) => Body): EventFormat => {
   const wrapped = new LastResult((answer: Answer) => wrap(events.of(answer)))
   const frames = new Frames({
@@ -81,21 +92,27 @@ const formatWith = (framing: readonly string[], wrap: (events: Body) => Body): E
   }
 }
 
-/** The stream ends with the connection. */
+/** The format without chunked encoding, in which the response ends when the connection closes. */
 const plainEvents = formatWith(['Connection', 'close'], (body) => body)
 
 /**
- * For HTTP/1.1, in chunks. The last chunk never comes: a client must know that the stream was broken off. Some clients
- * do not reconnect after a complete answer. With `Connection: close`, the `fetch` of Node.js 20 would take it for one.
+ * The format with chunked encoding. The final chunk is never sent, because some clients do not reconnect after a
+ * response that looks complete, as one with `Connection: close` does to the `fetch` of Node.js 20.
  */
 const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
   framed(`${body.length.toString(16)}\r\n`, body, '\r\n'),
 )
 
-/** HTTP/1.0 has no chunks. PHP asks for a closed connection, and holds back events that come in chunks. */
+/**
+ * Chooses chunked encoding unless the client uses HTTP/1.0 or asks for `Connection: close`, as PHP does, which buffers
+ * chunked events.
+ */
 const formatFor = ({ head }: HttpRequest): EventFormat => (head.isHttp10 || head.isLast ? plainEvents : chunkedEvents)
 
-/** An `EventSource` says so by its header `Accept`, and reconnects by itself. A program such as curl does neither. */
+/**
+ * True if the request seems to come from an `EventSource`, which sends `Accept: text/event-stream` and reconnects by
+ * itself, unlike curl.
+ */
 const isEventSource = ({ head, headers }: HttpRequest): boolean =>
   head.method === 'GET' && /\btext\/event-stream\b/i.test(headers.accept ?? '')
 
@@ -112,7 +129,10 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
 
 export const eventsFields = new Fields({ subscriptions: subscriptionsOf })
 
-/** A GET follows the channels in its query, as `EventSource` needs it. A POST has many subscriptions in its body. */
+/**
+ * Returns the route of event streams. A GET follows the channels in its query, as `EventSource` needs; a POST lists
+ * subscriptions in its body.
+ */
 export const eventsRoute = (streams: Streams): Route => {
   const counts = streams.countsOf('sse')
   const handle: Route['handle'] = (request, body) => {
@@ -133,7 +153,8 @@ export const eventsRoute = (streams: Streams): Route => {
       response.resumes = promisesToResume(request)
       response.begin('')
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
-      // They start one at a time, because each may have messages to read.
+      // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
+      // read.
       for (const wanted of all) request.context.workQueue.later(() => subscriptions.add(wanted), request.client)
     }
   }

@@ -13,8 +13,9 @@ import type { JsonReader } from '../../json/reader.js'
 import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText, type Interest, interestReaders, listOf } from '../subscribing.js'
 
-// One connection may carry many subscriptions, each with channels and a cursor of its own. Their frames are the same
-// JSON objects on a WebSocket, in an event stream and in the response to a poll.
+// Numbered subscriptions: one connection carries many, each with its own channels and cursor. This is what the client
+// library uses. The WebSocket, the event stream and the long poll all call this file, so their frames are the same JSON
+// objects. A refusal concerns only its own subscription, and the others continue.
 
 export const fromOf = (reader: JsonReader): From => {
   if (isNull(reader)) return 'now'
@@ -31,10 +32,10 @@ export const subscriptionIdOf = (reader: JsonReader): number =>
 
 export interface Wanted extends Interest {
   readonly subscription: number
-  /** Not checked yet, so that an invalid name refuses only its own subscription. */
+  /** The requested channel names. They are validated later, so that an invalid name refuses only this subscription. */
   readonly channels: readonly string[]
   readonly from: From
-  /** Why its fields could not be read. Only this subscription is refused for that. */
+  /** The error that occurred while this subscription's fields were parsed. It refuses only this subscription. */
   readonly fault?: unknown
 }
 
@@ -65,22 +66,25 @@ const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: cha
     `a connection takes at most ${count} subscriptions with ${channels} channels in all: use a second client`,
   )
 
-/** Reads the member `subscriptions` of a poll or an event stream. */
+/** Reads the list `subscriptions` in the body of a poll or an event stream. */
 export const subscriptionsOf = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
   const all = listOf(reader, 'subscriptions', () => readWanted(reader))
-  // A few more get an error each, so that the others go on.
+  // Refuse the whole request only far above the limit. Slightly above it, only the excess subscriptions get an error.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must hold at least one')
 }
 
-/** Counts the subscriptions of one connection and their channels. */
+/** Enforces the limits on the number of subscriptions and channels of one connection. */
 class Allowance {
   #subscriptions = 0
   #channels = 0
 
   constructor(private readonly request: HttpRequest) {}
 
-  /** Returns the channels that the client gets. Throws BusError if it may not have them, or has too many. */
+  /**
+   * Counts a subscription against the limits, and returns what the client may read. Throws BusError if the client lacks
+   * a right or exceeds a limit.
+   */
   take(wanted: Wanted): Authorized {
     const { channels: names, patterns = [] } = wanted
     const { options } = this.request.context
@@ -102,25 +106,28 @@ class Allowance {
   }
 }
 
-/** How a transport separates frames. All texts have one character for each byte. */
+/** How a transport delimits JSON frames. All strings are latin1, with one character for each byte. */
 export interface Framing {
-  /** Adds one frame, whose JSON consists of these three texts. */
+  /** Appends one frame, whose JSON is the concatenation of `before`, `middle` and `after`. */
   add(builder: RopeBuilder, before: string, middle: string, after: string): void
-  /** Prepares some frames for the socket. */
+  /** Wraps a group of frames for sending, for example in an HTTP chunk. */
   wrap(frames: Body): Body
 }
 
-/** Returns the beginning of a frame. Frames of a socket's own channels name no subscription. */
+/** Returns the opening of a frame's JSON. Frames for the channels in a WebSocket's URL carry no subscription number. */
 const frameStart = (type: string, subscription: number | undefined): string =>
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
 
-/** Adds a frame with the members of a JSON object. */
+/** Appends a frame that begins with `start` and continues with the members of the JSON object `object`. */
 const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
   framing.add(builder, start, '', object.slice(1))
 
 const textOfJson = (members: object): string => bodyOf(JSON.stringify(members))
 
-/** `at` is the cursor before the answer. A gap before messages carries it, so a client that stops there hears of it again. */
+/**
+ * Appends the frames of an answer. A gap that precedes messages carries the old cursor `at`, so that a client that
+ * disconnects after it receives the gap again.
+ */
 const addAnswer = (
   framing: Framing,
   builder: RopeBuilder,
@@ -137,10 +144,15 @@ const addAnswer = (
   for (const message of messages) framing.add(builder, start + headText(message), message.tail, endText(message))
 }
 
-/** Most clients number their subscriptions alike, so the frames of one answer are built for a few numbers only. */
+/**
+ * How many encodings of one answer are cached, one for each subscription number. Most clients use the same few numbers.
+ */
 const cachedMax = 64
 
-/** Builds the frames of one transport. */
+/**
+ * Encodes answers as the frames of one transport. The last answer's frames are cached, because it often goes to many
+ * subscribers.
+ */
 export class Frames {
   #answer: Answer | undefined
   readonly #cached = new Map<number | undefined, Body>()
@@ -174,7 +186,10 @@ export class Frames {
   }
 }
 
-/** The subscriptions of a WebSocket or an event stream. Each is a stream of its own on the socket of `parent`. */
+/**
+ * The numbered subscriptions of one WebSocket or event stream. Each is a `Stream` that writes to the socket of
+ * `parent`.
+ */
 export class Subscriptions {
   readonly #all = new Map<number, Stream>()
   readonly #allowance: Allowance
@@ -188,8 +203,8 @@ export class Subscriptions {
   }
 
   /**
-   * Starts a subscription, in place of an earlier one with its number. A refusal becomes a frame, except that a missing
-   * right calls `onForbidden` if that is given.
+   * Starts a subscription, replacing any earlier one with the same number. A refusal is sent as an error frame, except
+   * that a missing right calls `onForbidden` if that is given.
    */
   add(wanted: Wanted, onForbidden?: () => void): void {
     const { streams, parent } = this
@@ -217,7 +232,10 @@ export class Subscriptions {
     stream.close()
   }
 
-  /** Ends the subscriptions for which a new token has no right. Other work runs in between: there may be 10,000 channels. */
+  /**
+   * Ends the subscriptions that the connection's new token does not permit. It yields to other work, because there may
+   * be 10,000 channels to check.
+   */
   async authorize(): Promise<void> {
     const { request } = this.parent
     for (const [subscription, stream] of this.#all) {
@@ -251,7 +269,10 @@ export class Subscriptions {
   }
 }
 
-/** A response takes no further subscriptions beyond this size. Those keep their cursor. */
+/**
+ * Once a poll's response has this size, the remaining subscriptions are left out. They keep their cursors for the next
+ * poll.
+ */
 const responseBytes = 2 ** 20
 
 /** A poll for many subscriptions. Its response is a list of frames. */

@@ -1,3 +1,6 @@
+// WebSocket framing (RFC 6455). Outgoing frames are built here, so that one encoding serves all subscribers. Incoming
+// frames are parsed by `ws`, but fed to it one at a time, so that a connection can be paused between frames and its
+// incomplete messages count towards the client's memory budget. websocket.ts uses both directions.
 import { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { BusError } from '../../core/errors.js'
@@ -19,13 +22,13 @@ const headOf = (bytes: number): string => {
   return head.toString('latin1')
 }
 
-/** Returns a text frame. `text` is latin1. */
+/** Wraps latin1 text, with one character for each byte, in a WebSocket text frame. */
 export const frameOf = (text: string): string => headOf(text.length) + text
 
 /** Returns a frame with this object as JSON. */
 export const jsonFrame = (members: object): string => frameOf(bodyOf(JSON.stringify(members)))
 
-/** WebSocket frames. */
+/** Encodes answers as WebSocket text frames. */
 export const frames = new Frames({
   add(builder, before, middle, after) {
     builder.add(headOf(before.length + middle.length + after.length) + before)
@@ -35,12 +38,21 @@ export const frames = new Frames({
   wrap: (body) => body,
 })
 
-/** Heap of one Buffer, whatever its length. `ws` keeps one for each part of an incomplete message. */
+/**
+ * The heap memory that one Buffer object takes, whatever its length. `ws` keeps a Buffer for each part of an incomplete
+ * message.
+ */
 const bufferBytes = 256
-/** The limit for streams covers this many on each WebSocket. */
+/**
+ * This many buffered parts per WebSocket are not charged to the client, because the memory reserved for a stream covers
+ * them.
+ */
 const freeBuffers = 4
 
-/** Returns the bytes of a frame that follow its length (RFC 6455, section 5.2), or undefined if that is incomplete. */
+/**
+ * Returns how many bytes of a frame follow its length field (RFC 6455, section 5.2), or undefined if that field is
+ * incomplete.
+ */
 const restOf = (head: readonly number[]): number | undefined => {
   const [, second] = head
   if (second === undefined) return undefined
@@ -54,15 +66,16 @@ const restOf = (head: readonly number[]): number | undefined => {
 /** What a frame reader passes to its WebSocket session. */
 export interface FrameListener {
   received(data: Buffer, isBinary: boolean): void
-  /** The client has exceeded a limit. The connection ends after this call. */
+  /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
   drained(): void
   closed(): void
 }
 
 /**
- * The socket as `ws` sees it. The library gets one frame at a time, so a connection can pause between any two, and the
- * memory of an incomplete message is known. Its writes go straight to the real socket, in order with those of the stream.
+ * The stream that `ws` is given in place of the real socket. `ws` receives one frame at a time, so that the connection
+ * can pause between frames and the memory of an incomplete message is known. What `ws` writes goes straight to the real
+ * socket, in order with our own frames.
  */
 export class WebSocketLink extends Duplex {
   readonly #request: HttpRequest
@@ -74,7 +87,10 @@ export class WebSocketLink extends Duplex {
 
   override _read(): void {}
 
-  /** Input waits until these bytes are sent. Otherwise thousands of tiny pongs could pile up, each in its own Buffer. */
+  /**
+   * Writes for `ws`, and pauses input until the bytes have been sent. Otherwise a flood of pings could pile up
+   * thousands of pongs in memory.
+   */
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
     const { connection } = this.#request
     if (!connection.ended) {
@@ -96,23 +112,26 @@ export class WebSocketLink extends Duplex {
   }
 }
 
-/** Reads the frames of a WebSocket, and passes its messages on when it is the turn of its client. */
+/**
+ * Splits a WebSocket's input into frames, and passes each complete message on when the work queue gives its client a
+ * turn.
+ */
 export class FrameReader implements Protocol {
   readonly isBusy = false
   readonly isIdle = false
-  /** When the incomplete message must have arrived. */
+  /** The deadline by which the incomplete message must have arrived in full. */
   deadlineMs: number | undefined
-  /** The beginning of the current frame, up to its length. */
+  /** The header bytes of the current frame, collected until its length is known. */
   #head: number[] = []
-  /** Bytes of the current frame that are still to come. Undefined while its length is incomplete. */
+  /** How many bytes of the current frame are still to come. Undefined until its length is known. */
   #missing: number | undefined
   /** True between the first and the last fragment of a message. */
   #isFragmented = false
-  /** Size and number of the parts that `ws` keeps. */
+  /** The total size and the number of the parts of the incomplete message that `ws` is holding. */
   #keptBytes = 0
   #keptParts = 0
   #hold: ((bytes: number) => void) | undefined
-  /** Bytes of a complete message that waits for its turn. */
+  /** The size of the complete message that is waiting in the work queue, or 0 if there is none. */
   #waitingBytes = 0
 
   constructor(
@@ -162,7 +181,7 @@ export class FrameReader implements Protocol {
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     context.workQueue.later(() => {
-      // A message that has exceeded a limit is dropped.
+      // `#waitingBytes` is 0 if the client has exceeded a limit meanwhile, and the message is then dropped.
       if (this.#waitingBytes > 0) this.listener.received(data, isBinary)
       this.#waitingBytes = 0
       this.#count()
@@ -190,7 +209,10 @@ export class FrameReader implements Protocol {
     this.#stop(new BusError('timeout', 'a message did not arrive in time'))
   }
 
-  /** Frees the memory at once: `ws` would keep it until the client answers the close frame. */
+  /**
+   * Ends the connection immediately to free the memory. With a normal close, `ws` would hold it until the client
+   * answered.
+   */
   #stop(error: unknown): void {
     this.#waitingBytes = 0
     this.listener.overrun(error)

@@ -1,3 +1,6 @@
+// The WebSocket protocol at `/{database}/bus/ws`: the upgrade, and one session for each socket. A session carries
+// subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order in which they
+// arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import type { IncomingMessage } from 'node:http'
 import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
 import { isPatternName, plainName } from '../../core/channels/names.js'
@@ -20,7 +23,8 @@ import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketL
 export const subprotocol = 'carillon.v1'
 
 /**
- * Close codes of WebSockets. After 4400 to 4403 a client should not reconnect unchanged. After the others it should.
+ * The close codes that a node sends. After 4400 to 4403, reconnecting with the same request is pointless; after the
+ * others, the client should reconnect.
  */
 export const closeCodes = {
   goingAway: 1001,
@@ -51,7 +55,7 @@ const closeCodeOf = (code: string): number => codes[code as Code] ?? closeCodes.
 
 const idMax = 256
 
-/** Chosen by the client. The response carries the same id. */
+/** The id that a client gives a request. The node's response carries the same id. */
 type RequestId = string | number
 
 const idOf = (reader: JsonReader): RequestId => {
@@ -70,12 +74,12 @@ const typeOf = (reader: JsonReader): (typeof types)[number] => {
   return types.find((type) => type === text) ?? refuse(`type must be one of ${types.join(', ')}`)
 }
 
-/** The fields of every request. Further ones depend on the type. */
+/** The fields that every request frame may have. Further fields depend on the request's type. */
 export const requestFields = new Fields({ id: idOf, type: typeOf, subscription: subscriptionIdOf })
 
 export const tokenFields = new Fields({ token: (reader: JsonReader) => textOf(reader, 'token') })
 
-/** Returns the names of the core as the members `channels` and `patterns` of a frame. */
+/** Splits the engine's list of names into the `channels` and `patterns` fields of a frame. */
 const membersFor = (names: readonly string[]): object => {
   const patterns = names.filter(isPatternName).map(plainName)
   return patterns.length === 0
@@ -83,12 +87,15 @@ const membersFor = (names: readonly string[]): object => {
     : { channels: names.filter((name) => !isPatternName(name)), patterns }
 }
 
-/** Returns a frame with these members before those of the body. */
+/** Returns a WebSocket frame with the JSON object `body`, with the fields in `head` inserted at its start. */
 const withHead = (head: string, body: string): string => frameOf(`{${head},${body.slice(1)}`)
 
 const idText = (id: RequestId | undefined): string => (id === undefined ? '' : `,"id":${bodyOf(JSON.stringify(id))}`)
 
-/** A reason has at most 123 bytes (RFC 6455, section 5.5). The error frame before it has the whole message. */
+/**
+ * Returns an error's message, cut to the 123 bytes that a close reason may have (RFC 6455, section 5.5). The preceding
+ * error frame has the full text.
+ */
 const closeReasonOf = (body: ErrorResponse['body']): string =>
   (JSON.parse(String(body) || '{}').error?.message ?? '').replace(/[^ -~]/g, '?').slice(0, 100)
 
@@ -104,7 +111,8 @@ class WebSocketPublish extends BusRequest {
 
   begin(data: Buffer): void {
     const { counters, options } = this.context
-    // The headers of the upgrade do not apply. An idempotency key there would make all later messages duplicates.
+    // Pass no headers: an `Idempotency-Key` in the upgrade request would make every later message on the socket a
+    // duplicate.
     const handle = (): void => publish(this, new JsonReader(data, options), {})
     counters.requests++
     try {
@@ -127,7 +135,7 @@ class WebSocketPublish extends BusRequest {
 
 const sessionChanged = errorResponseOf('unauthorized', 'the rights of the session have changed')
 
-/** The format of the channels in the URL of a socket. */
+/** The frame format for the channels named in a WebSocket's URL, which have no subscription number. */
 const ownFormat = frames.formatOf(undefined)
 
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
@@ -135,12 +143,12 @@ class WebSocketSession implements StreamTransport, FrameListener {
   readonly format = ownFormat
   readonly #stream: Stream
   #subscriptions: Subscriptions | undefined
-  /** Publishes without a response. */
+  /** The number of publishes on this socket that have not been answered yet. */
   #publishing = 0
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
 
-  /** `request` has opened the WebSocket. */
+  /** Creates the session of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(
     readonly request: HttpRequest,
     private readonly ws: WebSocket,
@@ -148,14 +156,17 @@ class WebSocketSession implements StreamTransport, FrameListener {
     readonly counts: TransportCounts,
   ) {
     this.#stream = new Stream(streams, request, this)
-    // After an error, the library has sent its close frame. No other frame may follow it.
+    // On an error, `ws` has already sent its close frame, so stop the stream: no frame may follow a close frame.
     ws.on('error', () => this.#stream.close())
     ws.on('pong', () => {
       this.#isResponsive = true
     })
   }
 
-  /** The outcome of a publish would be lost with the connection. */
+  /**
+   * True if the balancer may close this socket. It must not while a publish is pending, because the outcome would be
+   * lost.
+   */
   get resumes(): boolean {
     return promisesToResume(this.request) && this.#publishing === 0
   }
@@ -203,7 +214,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
     if (!this.#isResponsive) this.ws.terminate()
     this.#isResponsive = false
     this.ws.ping()
-    // A stream without channels writes no heartbeat, so its next check would follow within a second.
+    // Count the ping as a write. A socket without channels sends no heartbeats, and would otherwise be checked again
+    // within a second.
     this.#stream.writtenMs = this.streams.nowMs
   }
 
@@ -217,7 +229,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
     this.#refuse(response, id)
   }
 
-  /** A message may have waited for its turn while its client closed the WebSocket. A publish then still counts. */
+  /**
+   * Handles one message from the client. A publish is executed even if the client closed the socket while the message
+   * was queued.
+   */
   received(data: Buffer, isBinary: boolean): void {
     if (isBinary) {
       this.#stream.close()
@@ -232,7 +247,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       const needed = type.endsWith('subscribe') ? 'subscription' : 'id'
       if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
     } catch (error) {
-      // A client that sends malformed requests would repeat them.
+      // Close the socket on a malformed request, because such a client would only send more of them.
       this.#endWith(this.request.refusalOf(error), fields.id, closeCodes.malformed)
       return
     }
@@ -266,7 +281,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       this.#subscriptions?.add(wanted)
       await this.#subscriptions?.authorize()
     } catch (error) {
-      // If the session now belongs to another user, the client must connect again, and must not give up.
+      // If the session now belongs to another user, send an error that makes the client reconnect rather than give up.
       const refusal = request.refusalOf(error)
       if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal)
     } finally {
@@ -279,7 +294,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
     this.#stream.write(jsonFrame({ type: 'unsubscribed', subscription }))
   }
 
-  /** Replaces the token. Later frames wait for the result. A refused token changes nothing. */
+  /**
+   * Replaces the connection's token. Later frames wait for the result. If the new token is refused, the old one stays
+   * in effect.
+   */
   async #authenticate(id: RequestId, data: Buffer): Promise<void> {
     const { request } = this
     request.connection.pause()
@@ -339,8 +357,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
 }
 
 /**
- * True if the client asks for a WebSocket. A list of protocols counts with a WebSocket key only: a client that would
- * also take plain HTTP sends none.
+ * True if the request asks for a WebSocket. If `Upgrade` lists several protocols, the request must also have a
+ * WebSocket key.
  */
 const asksForWebSocket = ({ headers }: HttpRequest): boolean => {
   const protocols = (headers.upgrade ?? '').toLowerCase().split(/[\t ]*,[\t ]*/)
@@ -348,7 +366,10 @@ const asksForWebSocket = ({ headers }: HttpRequest): boolean => {
   return protocols.length === 1 || headers['sec-websocket-key'] !== undefined
 }
 
-/** Refuses pages of other origins. Browsers send no preflight before they open a WebSocket. */
+/**
+ * Refuses pages of origins that are not allowed. The node must check this itself, because browsers do not apply CORS to
+ * WebSockets.
+ */
 const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
   const { origin } = headers
   if (origin === undefined || context.cors.allows(origin)) return
@@ -357,10 +378,13 @@ const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
   throw new BusError('forbidden', `pages of this origin may not connect here: ${advice}`)
 }
 
-/** How long a client may take to confirm that the WebSocket closes. */
+/** How long the node waits for a client to answer a close frame, before it destroys the socket. */
 const closeMs = 2000
 
-/** Compression is never used, because it takes memory for each client and time for each message. */
+/**
+ * Returns the WebSocket route. Compression is turned off, because it would cost memory for each client and time for
+ * each message.
+ */
 export const socketRoute = (streams: Streams): Route => {
   const counts = streams.countsOf('ws')
   const options: ServerOptions & { readonly closeTimeout: number } = {
@@ -372,7 +396,8 @@ export const socketRoute = (streams: Streams): Route => {
     closeTimeout: closeMs,
     handleProtocols: (offered) => (offered.has(subprotocol) ? subprotocol : false),
   }
-  // The library emits this during `handleUpgrade`, so an invalid upgrade is refused like any other request.
+  // `ws` emits `wsClientError` synchronously in `handleUpgrade`, so throwing here refuses an invalid upgrade like any
+  // other request.
   const server = new WebSocketServer(options).on('wsClientError', ({ message }) => refuse(message))
 
   const handle = (request: HttpRequest): void => {
@@ -380,11 +405,11 @@ export const socketRoute = (streams: Streams): Route => {
     checkOrigin(request)
     streams.checkRoom(request)
     const query = readQuery(request.query, streams.options)
-    // The library does not accept a list of protocols, although RFC 6455, section 4.2.1, allows one.
+    // Normalize the header, because `ws` rejects a list of protocols, although RFC 6455, section 4.2.1, allows one.
     request.headers.upgrade = 'websocket'
     const link = new WebSocketLink(request)
     const { socket } = request.connection
-    // The response and the first frame leave in one packet.
+    // Cork the socket, so that the upgrade response and the first frame are sent in one packet.
     socket.cork()
     try {
       server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {

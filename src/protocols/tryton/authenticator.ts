@@ -1,3 +1,4 @@
+// Authentication with `--auth trytond=URL`: a client is admitted if trytond, Tryton's server, confirms its session.
 import { createHash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
@@ -15,7 +16,7 @@ import { type Credentials, type Question, readCredentials, Trytond } from './try
 /** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
 export const trytondOf = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
 
-/** `src/config` documents these options. Times are in seconds. */
+/** The node's options for checking Tryton sessions. Times are in seconds; `src/config` describes each option. */
 export interface TrytondOptions {
   readonly authCache: number
   readonly authTimeout: number
@@ -26,7 +27,7 @@ export interface TrytondOptions {
 const invalidMs = 5000
 const entriesMax = 10_000
 const reportedProxiesMax = 16
-/** Maximum running and waiting checks. One database or client uses at most half. */
+/** The maximum number of session checks that are running or queued. One database or one client may use at most half. */
 const checksMax = 16_384
 
 /** Returns a short cache key that contains no secret. */
@@ -37,20 +38,23 @@ const keyOf = ({ database, credentials, address }: Question): string => {
     .digest('base64')
 }
 
-/** Removes channels of other users without an error, and always adds the user's own, like trytond. */
+/**
+ * Returns the identity of a Tryton user. Like trytond, it silently drops other users' channels, and always adds the
+ * user's own channel.
+ */
 const identityOf = (database: string, user: number): Identity => {
   const own = `user:${user}`
   const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
   return { reads, payer: `${database}\0${user}` }
 }
 
-/** After this time without a failure, a response about any database ends the outage. */
+/** After this long without a failure, an answer from trytond about any database ends the outage. */
 const quietMs = 60_000
 
 /** Reports the start and the end of an outage of trytond once each, however many clients are affected. */
 class Outage {
   failures = 0
-  /** The database of the first failure, and the time of the last one. */
+  /** During an outage, the database whose check failed first, and the time of the latest failure. */
   #since: { readonly database: string; lastMs: number } | undefined
 
   constructor(private readonly report: (report: Report) => void) {}
@@ -67,7 +71,10 @@ class Outage {
     this.report({ event: 'trytond_unavailable', detail: { why, database } })
   }
 
-  /** Ends the outage, unless only another database answered. */
+  /**
+   * Records an answer from trytond. It ends the outage unless it concerns another database, while the failing one has
+   * failed recently.
+   */
   answered(database: string): void {
     if (!this.#since) return
     if (database !== this.#since.database && performance.now() - this.#since.lastMs < quietMs) return
@@ -76,18 +83,20 @@ class Outage {
   }
 }
 
-/** Accepts clients with a session of trytond. They may only subscribe. */
+/** Admits clients that have a valid trytond session. Such clients may subscribe, but never publish. */
 export class TrytondAuthenticator implements Authenticator {
   readonly validMs: number
   readonly #trytond: Trytond
   readonly #sessions: SessionCheck
   readonly #queue: FairQueue
   readonly #verdicts = new LRUCache<string, Verdict>({ max: entriesMax })
-  /** Requests with the same session share one check. */
+  /**
+   * The session checks in progress, by cache key, so that concurrent requests with the same session share one check.
+   */
   readonly #running = new Map<string, Promise<Verdict>>()
   #checks = 0
   readonly #outage: Outage
-  /** Addresses that sent X-Forwarded-For but are no trusted proxies. Each is reported once. */
+  /** The addresses that have sent `X-Forwarded-For` without being trusted proxies. Each is logged only once. */
   readonly #reportedProxies = new Set<string>()
 
   constructor(
@@ -109,7 +118,7 @@ export class TrytondAuthenticator implements Authenticator {
     const headers = withOwnCookies(caller, this.isTls)
     if (right === 'admin') throw tokenNeeded()
     const credentials = readCredentials(headers)
-    // A slash in the name would change the path of the request to trytond.
+    // Refuse a database name with a slash, because it would change the path of our request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
     if (right !== 'subscribe' && right !== 'connect')
       throw new BusError('forbidden', 'a session of trytond may only read')
@@ -129,7 +138,10 @@ export class TrytondAuthenticator implements Authenticator {
     this.#trytond.close()
   }
 
-  /** Queues a check by database and client, so that slow ones leave connections for others. A failure is not cached. */
+  /**
+   * Queues a session check, grouped by database and client, so that a slow group cannot use up all connections to
+   * trytond. Failures are not cached.
+   */
   #check(key: string, question: Question): Promise<Verdict> {
     const groups = [`database ${question.database}`, `address ${question.address}`]
     const signal = AbortSignal.timeout(this.options.authTimeout * 1000)
@@ -162,7 +174,10 @@ export class TrytondAuthenticator implements Authenticator {
     return this.#identityFor(verdict, credentials, caller)
   }
 
-  /** Reports an untrusted proxy: trytond refuses valid sessions if it gets the proxy's address. */
+  /**
+   * Logs a hint if the request came through an untrusted proxy. trytond would then see the proxy's address, and refuse
+   * a valid session.
+   */
   #adviseOnProxy({ address, clientAddress, headers }: AuthRequest): void {
     const named = bareAddress(String(headers['x-forwarded-for'] ?? address).replace(/.*,/, ''))
     const isBelieved = clientAddress !== bareAddress(address) || named === clientAddress
@@ -178,7 +193,7 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   #unauthorized({ path, headers }: AuthRequest): BusError {
-    // Without this exception, a browser would ask its user for a password, which does not help here.
+    // Send no Basic challenge to scripts, or the browser would show a password dialog that cannot help.
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
     const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
     return new ErrorWithHeaders('unauthorized', 'a session of trytond is needed', own, path === busPath)

@@ -28,18 +28,17 @@ export interface DatabaseBridgeDependencies {
 /** Returns the database name from the URL. Clients use the same name in their path. */
 const databaseOf = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
 
-/** Reads one message and its channel, without a request. */
+/** Parses a notification's JSON payload, which has the form of a publish with one channel and one message. */
 export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
   const source = { options, database }
   return toNewMessage(itemFields.readBody(new JsonReader(body, options), source), source)
 }
 
 /**
- * Publishes the notifications of one trytond database, which trytond sends by NOTIFY at COMMIT.
- * The payload has the form of a publish: `{"channel":…,"message":{…,"message_id":…}}`. The message id is the
- * idempotency key, so a message is published once, however many nodes listen.
- * A lost connection is replaced without limit of tries. Only the other nodes receive the notifications sent
- * meanwhile.
+ * Publishes the notifications of one Tryton database, which trytond sends with PostgreSQL's NOTIFY when a transaction
+ * commits. The payload has the form of a publish: `{"channel":…,"message":{…,"message_id":…}}`. The message id is the
+ * idempotency key, so a message is published once, however many nodes listen. A lost connection is retried forever;
+ * notifications sent meanwhile reach only the other nodes.
  */
 export class DatabaseBridge {
   readonly database: string
@@ -101,7 +100,7 @@ export class DatabaseBridge {
       this.#queue.add(detachMessage(readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)))
     } catch (error) {
       if (!(error instanceof BusError)) throw error
-      // Report only the first one: every user of the database can send invalid notifications.
+      // Log only the first invalid notification, because any user of the database could flood the log with them.
       if (this.#refused++ > 0) return
       this.#dependencies.report({ event: 'tryton_refused', detail: { database: this.database, why: error.message } })
     }

@@ -1,7 +1,11 @@
+// `carillon doctor --tryton`: checks from outside that a Tryton site routes its bus to Carillon correctly.
 import { parseJson } from '../../client/core/failure.js'
 import { Trytond } from './trytond-client.js'
 
-/** `missing` and `wrong` need a correction. `check` is something that cannot be seen from outside. */
+/**
+ * One result of the doctor. `missing` and `wrong` need a correction; `check` asks the operator to verify something that
+ * is not visible from outside.
+ */
 export interface Finding {
   readonly state: 'ok' | 'missing' | 'wrong' | 'check'
   readonly text: string
@@ -11,7 +15,7 @@ export const ok = (text: string): Finding => ({ state: 'ok', text })
 const missing = (text: string): Finding => ({ state: 'missing', text })
 export const check = (text: string): Finding => ({ state: 'check', text })
 
-/** Nothing answers at the URL of the site. */
+/** Thrown when nothing answers at the URL of the Tryton site. */
 export class NoAnswerError extends Error {
   override readonly name = 'NoAnswerError'
 }
@@ -20,7 +24,7 @@ export interface TrytonFlags {
   /** URL that Tryton clients use. */
   readonly tryton: string
   readonly database: string
-  /** Time limit in seconds. */
+  /** The timeout of each request, in seconds. */
   readonly timeout: number
 }
 
@@ -38,7 +42,7 @@ type Ask = (
   headers?: Readonly<Record<string, string>>,
 ) => Promise<Answer>
 
-/** Sends requests to one URL. None needs a session or changes anything. */
+/** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
 const askAt =
   (url: string, timeoutMs: number): Ask =>
   async (method, path, body, headers) => {
@@ -60,7 +64,7 @@ const askAt =
 
 interface Server {
   readonly version: string
-  /** Path for calls: empty before version 8, `/rpc` since. */
+  /** The path prefix of JSON-RPC calls: empty before Tryton 8, and `/rpc` from then on. */
   readonly calls: '' | '/rpc'
 }
 
@@ -74,13 +78,19 @@ const findServer = async (ask: Ask): Promise<Server | undefined> => {
   return undefined
 }
 
-/** True since version 7.8: the login then names the bus, and sessions are bound to addresses. */
+/**
+ * True for Tryton 7.8 and later, whose login response names the bus URL, and whose sessions are bound to the client's
+ * address.
+ */
 const namesBus = ({ version }: Server): boolean => {
   const [major = 0, minor = 0] = version.split('.').map(Number)
   return major > 7 || (major === 7 && minor >= 8)
 }
 
-/** Checks the proxy. A node refuses GET with a JSON error, trytond with a page. */
+/**
+ * Checks that the proxy routes the bus path to a node. A node refuses a GET there with a JSON error, while trytond
+ * returns HTML.
+ */
 const checkBus = async (ask: Ask, path: string): Promise<Finding> => {
   const { status, json } = await ask('GET', path)
   const code = json?.error?.code
@@ -95,7 +105,10 @@ const checkBus = async (ask: Ask, path: string): Promise<Finding> => {
   )
 }
 
-/** Checks the access control. A node reads the body only after it has checked the session. */
+/**
+ * Checks that the node requires a session. The test sends invalid JSON, which a node reports only after it has accepted
+ * the client.
+ */
 const checkAccess = async (ask: Ask, path: string): Promise<Finding> => {
   const { status } = await ask('POST', path, '{')
   if (status === 401) return ok('The nodes ask for a session.')
@@ -103,10 +116,16 @@ const checkAccess = async (ask: Ask, path: string): Promise<Finding> => {
   return missing(`The nodes answer ${status} to a client without a session, in place of 401. See their logs.`)
 }
 
-/** With `num_proxies = N`, trytond uses the Nth entry from the right. */
+/**
+ * Sixteen numbered host names for `X-Forwarded-Host`. trytond picks the Nth from the right, which reveals its
+ * `num_proxies` setting.
+ */
 const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
 
-/** Checks the proxy headers. trytond redirects a path without its last slash to its own public address. */
+/**
+ * Checks how trytond reads the proxy's headers. It redirects a path without a trailing slash to what it believes is its
+ * public address.
+ */
 const checkProxies = async (ask: Ask, url: string, path: string): Promise<readonly Finding[]> => {
   const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
   const { location } = await ask('POST', path, '{}')
@@ -129,7 +148,10 @@ const checkProxies = async (ask: Ask, url: string, path: string): Promise<readon
 
 const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
 
-/** Checks the database. If trytond does not list its databases, a missing avatar shows whether it can open one. */
+/**
+ * Checks that the database exists. If trytond does not list its databases, requesting a missing avatar shows whether it
+ * can open this one.
+ */
 const checkDatabase = async (
   ask: Ask,
   { calls }: Server,
@@ -143,7 +165,7 @@ const checkDatabase = async (
     const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
     return canUse ? ok(`trytond can use the database ${database}.`) : unusable
   } catch {
-    // Version 8 tries for 30 s to connect to an unusable database.
+    // A timeout also means that the database is unusable, because Tryton 8 keeps trying to connect to it for 30 s.
     return unusable
   } finally {
     trytond.close()

@@ -1,6 +1,9 @@
 import { BusError } from '../../core/errors.js'
 
-/** Counts free places for tasks. One group never holds more places than are free, so at most half of them. */
+/**
+ * A pool of slots for tasks. A group can take a slot only while it holds fewer than are free, so no group gets more
+ * than half.
+ */
 class Places {
   #free: number
   readonly #taken = new Map<string, number>()
@@ -9,7 +12,10 @@ class Places {
     this.#free = count
   }
 
-  /** Takes one place for a task that belongs to all these groups. Returns false if one of them has no place left. */
+  /**
+   * Takes one slot for a task that belongs to all of these groups. Returns false if any of the groups has used up its
+   * share.
+   */
   take(groups: readonly string[]): boolean {
     if (this.#free === 0 || groups.some((group) => this.#takenBy(group) >= this.#free)) return false
     this.#free--
@@ -46,13 +52,19 @@ export class FairQueue {
   readonly #all: Places
   readonly #waiting = new Set<Waiting>()
 
-  /** `tasksMax` limits running and waiting tasks together. */
+  /**
+   * Creates a queue that runs at most `runningMax` tasks at a time, and holds at most `tasksMax` running and waiting
+   * tasks.
+   */
   constructor(runningMax: number, tasksMax: number) {
     this.#running = new Places(runningMax)
     this.#all = new Places(tasksMax)
   }
 
-  /** Rejects with a BusError if too many tasks wait, and with the signal's reason if it aborts. */
+  /**
+   * Runs a task when a slot is free. Rejects with BusError if the queue is full, and with the signal's reason if the
+   * signal aborts.
+   */
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
     if (!this.#all.take(groups)) {
       // Answer 429, not 503: a proxy would consider the node broken and stop using it for all clients.
@@ -77,7 +89,7 @@ export class FairQueue {
     })
   }
 
-  /** Starts the next task that has a place. */
+  /** Frees the slot of a finished task, and starts the first waiting task whose groups allow it. */
   #release(groups: readonly string[]): void {
     this.#running.release(groups)
     for (const waiting of this.#waiting) {

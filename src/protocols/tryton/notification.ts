@@ -1,4 +1,4 @@
-/** A notification for a user, or for one client. */
+/** A Tryton notification, addressed to a user or to one of the user's client programs. */
 export interface Notification {
   readonly body?: string
   readonly priority: number
@@ -6,7 +6,10 @@ export interface Notification {
   readonly client?: string
 }
 
-/** Returns channels with their messages. Clients until 7.4 show those on `user:ID`, and since 7.8 on `notification:ID`. */
+/**
+ * Returns the message to publish on each channel. Tryton clients up to 7.4 read notifications on `user:ID`, and from
+ * 7.8 on `notification:ID`.
+ */
 export const messagesFor = (title: string, { body, priority, user, client }: Notification): Map<string, object> => {
   const messages = new Map<string, object>()
   messages.set(user ? `user:${user}` : `client:${client}`, {

@@ -29,13 +29,16 @@ export const pgListenerDefaults = {
   connectMs: 10_000,
   /** Interval between queries that check the connection. */
   checkMs: 10_000,
-  /** Time limit for the response to such a query. */
+  /** How long the database may take to answer the query that checks the connection. */
   answerMs: 10_000,
-  /** After a longer silence, received notifications may be old; see `PgListener`. */
+  /**
+   * If the connection has not been checked for this long, as after a pause of the process, it is dropped, because its
+   * notifications may be stale.
+   */
   staleMs: 150_000,
 }
 
-/** The PostgreSQL channel on which trytond notifies. */
+/** The PostgreSQL channel on which trytond sends its bus messages with NOTIFY. */
 const channel = 'bus'
 
 /**
@@ -57,7 +60,10 @@ export class PgListener {
     this.#options = options
   }
 
-  /** Resolves to true when it listens, to false after a failure. Failures also call `lost`. */
+  /**
+   * Connects and runs LISTEN. Resolves with true on success. On failure it calls the listener's `lost`, and resolves
+   * with false.
+   */
   async open(url: string): Promise<boolean> {
     try {
       const client = await this.#createClient(url)
@@ -74,7 +80,7 @@ export class PgListener {
     }
   }
 
-  /** Closes the socket without a farewell, because the server may not respond any more. */
+  /** Destroys the socket without PostgreSQL's closing handshake, because the server may no longer respond. */
   close(): void {
     this.#isClosed = true
     clearInterval(this.#timer)

@@ -5,16 +5,21 @@ import type { Effect, Outcome, Report } from '../../core/protocol.js'
 export const publishQueueDefaults = {
   /** Maximum messages in one publish. */
   batch: 500,
-  /** Maximum messages that wait while the cluster accepts none. The oldest are dropped first. */
+  /**
+   * The maximum number of messages that wait while the cluster accepts no publishes. Beyond it, the oldest are dropped.
+   */
   waitingMax: 100_000,
-  /** Older messages are dropped. Other nodes may have published them, and their idempotency keys may have expired. */
+  /**
+   * A message that has waited this long is dropped. Another node may have published it, and its idempotency key may
+   * have expired.
+   */
   staleMs: 150_000,
   retryMs: { first: 50, max: 2000 },
 }
 
 export type PublishQueueOptions = typeof publishQueueDefaults
 
-/** The bus of the node, and a clock. */
+/** What the queue needs from its node: the bus to publish to, the log and a clock. */
 export interface PublishQueueDependencies {
   readonly bus: Pick<InnerBus, 'step' | 'draining'>
   readonly report: (report: Report) => void
@@ -40,7 +45,7 @@ export class PublishQueue implements ResultHandler {
   subscription?: object | undefined
   readonly #dependencies: PublishQueueDependencies
   #waiting: { readonly message: OwnedMessage; readonly atMs: number }[] = []
-  /** Messages at the start of the queue that are being published. */
+  /** The number of messages at the front of the queue that belong to the publish in progress. */
   #inProgress = 0
   #batch: number
   #failures = 0
@@ -75,7 +80,10 @@ export class PublishQueue implements ResultHandler {
     this.#publish()
   }
 
-  /** Stops. The other nodes publish the waiting messages. */
+  /**
+   * Stops publishing and abandons the waiting messages. The other nodes have received the same notifications, and
+   * publish them.
+   */
   close(): void {
     this.#closed = true
     clearTimeout(this.#timer)

@@ -1,3 +1,4 @@
+// The routes that make a node a drop-in replacement for the bus of trytond, Tryton's server.
 import type { Answer } from '../../core/protocol.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
@@ -10,7 +11,7 @@ import { channelsOf, headText, waitWithin } from '../subscribing.js'
 import { traceparentOf } from '../traceparent.js'
 
 export const trytonFields = new Fields({
-  // trytond also accepts a string.
+  // Like trytond, accept a single channel name in place of a list.
   channels: (reader: JsonReader, options: HttpOptions) =>
     reader.kind === 'string' ? [checkChannel(reader.string(), options)] : channelsOf(reader, options),
   last_message: textOrNone,
@@ -27,8 +28,9 @@ const trytonBody = ({ messages, gap }: Answer): Body => {
 }
 
 /**
- * `POST /{database}/bus`, for Tryton's clients. An invalid id counts as none, because these clients cannot show an error.
- * A poll without channels is refused: after an empty answer, these clients would poll again at once.
+ * Handles the long poll of Tryton's clients at `POST /{database}/bus`. An invalid message id is ignored, because these
+ * clients cannot show an error. A poll without channels is refused, because an empty answer would make them poll in a
+ * tight loop.
  */
 export const pollForTryton: Route['handle'] = (request, body) => {
   const { context, identity } = request
@@ -46,14 +48,16 @@ const spanOf = (reader: JsonReader, name: string): string => {
   return reader.own(from, reader.at)
 }
 
-/** Reads an id. Users of Tryton have numbers. */
+/**
+ * Reads the id of a user or client as a string. It may be given as a number, because Tryton's user ids are integers.
+ */
 const idOf = (reader: JsonReader, name: string): string => {
   if (reader.kind === 'string') return reader.string()
   if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or a whole number`)
   return String(wholeOf(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER }))
 }
 
-/** Python clients send null for missing values, so null counts as missing. */
+/** The fields of a notification request. `null` counts as missing, because Python clients send it for absent values. */
 export const notifyFields = new Fields({
   title: (reader: JsonReader) => spanOf(reader, 'title'),
   body: (reader: JsonReader) => (isNull(reader) ? 'null' : spanOf(reader, 'body')),
@@ -63,7 +67,7 @@ export const notifyFields = new Fields({
   min_copies: (reader: JsonReader) => (isNull(reader) ? 1 : minCopiesOf(reader)),
 })
 
-/** `POST /{database}/bus/notify`: the notification that Tryton's clients show. */
+/** Handles `POST /{database}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
 export const notify: Route['handle'] = (request, body) => {
   const source = sourceOf(request)
   const fields = notifyFields.readBody(body, source)
@@ -89,7 +93,7 @@ const busAlias = /^\/+([^/]+)\/+(?:b|%62)(?:u|%75)(?:s|%73)$/
 
 const methods = ['POST']
 
-/** The front end for Tryton's clients and servers. */
+/** The routes for Tryton's clients and servers. */
 export const trytonRoutes: readonly Route[] = [
   { path: busPath, alias: busAlias, methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: pollForTryton },
   { path: '/{database}/bus/notify', methods, right: 'publish', bodyLimit: 'bodyBytes', handle: notify },

@@ -9,9 +9,9 @@ export type Verdict = 'valid' | 'invalid'
 const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
 
 /**
- * True if trytond refused the method but not the session, which it checks first. The status is 403, since version 8
- * also 400.
- * A proxy may remove the page of trytond, but a page of the proxy proves nothing.
+ * True if the answer proves the session valid: trytond checks the session first, and then refuses our nonexistent
+ * method with 403, or also 400 from version 8. An empty body counts, because a proxy may strip it, but a proxy's own
+ * error page does not.
  */
 const provesSession = ({ status, body }: Answer): boolean =>
   (status === 403 || status === 400) && (body === '' || body === '{}' || refusalPage.test(body))
@@ -32,7 +32,7 @@ const errorIn = (body: string): string => {
   }
 }
 
-/** PostgreSQL truncates longer names, at the end of a character. */
+/** The maximum length of a database name in PostgreSQL, in bytes. Its errors quote longer names truncated. */
 const nameBytes = 63
 
 /** True if PostgreSQL reports that the database is missing, accepts no connections, or has no tables of Tryton. */
@@ -43,7 +43,9 @@ const lacksDatabase = ({ body }: Answer, database: string): boolean => {
   return named === database || isCut || /relation "ir_\w+" does not exist/.test(error)
 }
 
-/** True if trytond lists databases, and this is none of them. An empty list proves nothing. */
+/**
+ * True if trytond's list of databases does not include this database. An empty list proves nothing, and returns false.
+ */
 const listsOthers = ({ status, body }: Answer, database: string): boolean => {
   if (status !== 200) return false
   try {
@@ -57,17 +59,18 @@ const listsOthers = ({ status, body }: Answer, database: string): boolean => {
 const isWrongPath = ({ status }: Answer): boolean => status === 404 || status === 405
 
 /**
- * Checks whether a session is valid.
- * 1. A session is valid only if trytond refuses the called method, but refuses an invented session differently. This
- * detects proxies that refuse everything.
+ * Asks trytond whether a session is valid. trytond has no call for that, so the check calls a method that does not
+ * exist.
+ * 1. A session is valid only if trytond refuses the method, and refuses an invented session in a different way. The
+ *    comparison detects proxies that refuse everything.
  * 2. If the database does not exist, the session is invalid. trytond lists its databases unless `[database] list`
- * forbids it; then the response about the session may tell.
+ *    forbids it; in that case the error for the session may reveal it.
  * 3. Any other response proves nothing, and the check rejects.
  */
 export class SessionCheck {
-  /** The path that trytond accepted last. */
+  /** The path prefix for calls that trytond accepted last. It depends on trytond's version. */
   #path: CallPath = ''
-  /** Databases in which a valid session was found, the latest at the end. */
+  /** The databases in which a valid session has been found, most recent last. They are known to exist. */
   readonly #databases = new Set<string>()
 
   constructor(private readonly trytond: Trytond) {}

@@ -1,3 +1,6 @@
+// The HTTP requests that a node sends to trytond, Tryton's server, and the parsing of Tryton's session headers and
+// cookies. The session check and the doctor call it. None of the requests changes anything in Tryton, and trytond
+// always sees the same user as the node does.
 import { Agent, type IncomingHttpHeaders, request as requestHttp } from 'node:http'
 import { Agent as AgentTls, request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
@@ -7,7 +10,7 @@ export interface Credentials {
   readonly login: string
   readonly user: number
   readonly key: string
-  /** Where the client sent the session. trytond must get it in the same place. */
+  /** Whether the client sent the session in a header or a cookie. It must be passed to trytond in the same way. */
   readonly carrier: 'header' | 'cookie'
 }
 
@@ -15,8 +18,8 @@ const tokenMax = 2048
 const cookieName = 'tryton_session'
 
 /**
- * Parses `login:user:key` from the right, because a login may contain colons.
- * Some versions of trytond parse from the left, but they refuse such logins. So no version sees another user here.
+ * Parses `login:user:key` from the right, because a login may contain colons. Versions of trytond that parse from the
+ * left refuse such logins, so no version sees a different user than we do.
  */
 const parse = (text: string, carrier: Credentials['carrier']): Credentials | undefined => {
   const parts = /^(.*):([1-9]\d{0,14}):([\w-]{1,256})$/s.exec(text)
@@ -25,7 +28,10 @@ const parse = (text: string, carrier: Credentials['carrier']): Credentials | und
   return { login, user: Number(user), key, carrier }
 }
 
-/** Accepts only strict base64, because decoders treat other characters differently. */
+/**
+ * Decodes a session from strict base64. Anything else is refused, because trytond might decode it differently than we
+ * do.
+ */
 const decoded = (token: string): string | undefined => {
   if (token.length > tokenMax || !/^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/.test(token)) {
     return undefined
@@ -46,7 +52,10 @@ const cookieOf = (header: string): string | undefined =>
     .find((each) => each.startsWith(`${cookieName}=`))
     ?.slice(cookieName.length + 1)
 
-/** Removes quotes and escapes: `\"`, `\\`, and `\` with three octal digits for a byte of UTF-8. */
+/**
+ * Decodes a quoted cookie value as Python does: it removes the quotes, and resolves `\"`, `\\` and three-digit octal
+ * escapes.
+ */
 const unquoted = (value: string): string => {
   if (!/^".*"$/s.test(value)) return Buffer.from(value, 'latin1').toString()
   const bytes = value
@@ -74,7 +83,10 @@ export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders):
   return authorization === undefined ? undefined : fromHeader(authorization)
 }
 
-/** Writes the session that was parsed here, so that trytond cannot read another one from the original header. */
+/**
+ * Builds the header that passes a session to trytond. It is rebuilt from the parsed values, so that trytond cannot read
+ * a different session than we did.
+ */
 export const writeCredentials = ({ login, user, key, carrier }: Credentials): { readonly [name: string]: string } => {
   const text = `${login}:${user}:${key}`
   return carrier === 'cookie'
@@ -91,23 +103,26 @@ export interface Answer {
 export interface Question {
   readonly database: string
   readonly credentials: Credentials
-  /** Address of the client. Since version 7.8 a session is valid from one address only. */
+  /** The client's IP address. From Tryton 7.8, a session is valid only from the address that created it. */
   readonly address: string
   /** The `Host` header of the client. trytond may offer some databases for one host only. */
   readonly host?: string | undefined
 }
 
-/** Path for calls after the database name: empty before version 8, `rpc/` since. */
+/** What follows the database name in the path of a JSON-RPC call: nothing before Tryton 8, and `rpc/` from then on. */
 export type CallPath = '' | 'rpc/'
 
-/** Calls a method that does not exist. trytond refuses it only if the session is valid, and changes nothing. */
+/**
+ * The body of a call to a method that does not exist. trytond refuses the method only if the session is valid, and
+ * changes nothing.
+ */
 const checkBody = JSON.stringify({ id: 1, method: 'model.res.user.session_check', params: [{}] })
 
 const listBody = JSON.stringify({ id: 1, method: 'common.db.list', params: [] })
 
 /**
- * Entries in X-Forwarded-For. trytond picks one by its `num_proxies`; with this many equal entries, every setting
- * works.
+ * How often the client's address is repeated in `X-Forwarded-For`. trytond picks one entry by its `num_proxies`
+ * setting, so repeating it works with any setting.
  */
 const forwardedEntries = 16
 
@@ -119,7 +134,7 @@ const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
   .toString('base64')
   .replace(/=+$/, '')}`
 
-/** Longer responses are truncated. */
+/** The number of bytes that are read of a response from trytond. The rest is ignored. */
 const answerMax = 64 * 1024
 
 interface HttpRequest {
@@ -144,14 +159,14 @@ export class Trytond {
     this.#agent = protocol === 'https:' ? new AgentTls({ ...options, servername }) : new Agent(options)
   }
 
-  /** Asks about the session of a client. */
+  /** Sends the probing call to trytond with a client's session and address. */
   ask({ database, credentials, address }: Question, path: CallPath, signal: AbortSignal): Promise<Answer> {
     const forwarded =
       isIP(address) > 0 ? { 'X-Forwarded-For': new Array(forwardedEntries).fill(address).join(', ') } : {}
     return this.#call(database, path, { ...writeCredentials(credentials), ...forwarded }, signal)
   }
 
-  /** Asks about an invented session, without the address of a client. */
+  /** Sends the probing call with an invented session, to learn how this trytond answers an invalid one. */
   askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<Answer> {
     return this.#call(database, path, { Authorization: inventedSession }, signal)
   }
@@ -189,8 +204,8 @@ export class Trytond {
       return await this.#try(request, signal)
     } catch (error) {
       if (signal.aborted) throw new Error('trytond does not answer in time')
-      // trytond may close an idle connection just when it is reused. Repeating is safe, because the request changes
-      // nothing.
+      // Retry once if trytond closed the idle connection just as we reused it. That is safe, because the request
+      // changes nothing.
       if (error instanceof StaleConnection) return await this.#try(request, signal)
       throw error
     }

@@ -42,11 +42,14 @@ const connectedSpans = (nodes: readonly string[], views: readonly View[]): reado
 export class ConnectedPeriods {
   readonly faults: readonly FaultPeriod[]
   /**
-   * Periods from the first failure of a node until the cluster is complete again, in which every node was killed. No
-   * older message survives one.
+   * The periods, from a first failure until the cluster is complete again, during which every node was killed. No
+   * earlier message survives such a period.
    */
   readonly wipes: readonly Span[]
-  /** Faults until the cluster is complete again, and all other changes of views, in the order of their beginning. */
+  /**
+   * The periods of faults and of all other view changes, sorted by their start. A fault lasts until the cluster is
+   * complete again.
+   */
   readonly disturbances: readonly Span[]
   readonly #whole: readonly Span[]
   readonly #splits: readonly Span[]
@@ -66,7 +69,7 @@ export class ConnectedPeriods {
     this.#hasMajority = hasMajority === true
   }
 
-  /** True if the cluster was certainly not split in this period, or only a majority went on. */
+  /** True if the cluster was certainly not split between these times, or if only a majority can have continued. */
   isConnected(from: number, to: number): boolean {
     return this.#hasMajority || !this.mayBeSplit(from, to)
   }
@@ -117,7 +120,7 @@ export class ConnectedPeriods {
       .map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
   }
 
-  /** Periods in which a node continued without another one that was alive. */
+  /** Returns the periods in which some node had a view without another node that was still running. */
   #apart(nodes: readonly string[], views: readonly View[]): readonly Span[] {
     const deaths = this.#deaths.map(({ begin, to }) => ({
       node: begin.node,

@@ -1,3 +1,4 @@
+// The checker's rules about single deliveries: no message is invented, altered, duplicated or given two ids.
 import type { Deliver } from './history.js'
 import type { HistoryIndex } from './history-index.js'
 import { type Finding, type Kind, secondsOf, type Violation } from './violation.js'
@@ -23,7 +24,10 @@ const check = (
   }),
 })
 
-/** Every received message was published to this channel and not refused. It names all its channels that the subscriber has. */
+/**
+ * Checks that every delivered message was published to that channel and not refused, and that it lists all of its
+ * channels that the subscriber follows.
+ */
 export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): Finding =>
   check('phantom', deliveries, ({ message: name, channel, channels = [channel], subscriber, at }) => {
     const message = messages.get(name)
@@ -36,7 +40,7 @@ export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): F
     return message.isRefused ? 'although its publish was refused' : undefined
   })
 
-/** Every message arrives exactly as published. */
+/** Checks that every message arrives with exactly the bytes that were published. */
 export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => {
   const known = deliveries.filter(({ message }) => messages.has(message))
   return check('altered', known, ({ message, sum, text }) =>
@@ -44,7 +48,7 @@ export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => 
   )
 }
 
-/** No subscriber receives an id twice, or a message under two ids. */
+/** Checks that no subscriber receives the same id twice, or the same message under two ids. */
 export const doubles = (index: HistoryIndex): Finding => {
   let checked = 0
   let twice = 0
@@ -82,7 +86,7 @@ const isOne = (index: HistoryIndex, { acknowledged, given }: Ids): boolean => {
   return given.size === 0 || [...bases.keys()].some((base) => [...given.keys()].every((id) => index.covers(id, base)))
 }
 
-/** A message has one id for everyone, and no two messages share one. */
+/** Checks that all clients see the same id for a message, and that no two messages share an id. */
 export const identities = (index: HistoryIndex): Finding => {
   const ids = idsOf(index)
   const owners = new Map<string, string>()
@@ -109,8 +113,8 @@ export const identities = (index: HistoryIndex): Finding => {
 }
 
 /**
- * Collects the ids of all messages. Messages from the other side of a split are left out, because their ids also name
- * what the subscriber received before.
+ * Collects the ids under which each message was seen. Late deliveries after a split are left out, because their ids
+ * also encode what that subscriber had received before.
  */
 const idsOf = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
   const ids = new Map<string, Ids>()

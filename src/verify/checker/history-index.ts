@@ -1,3 +1,6 @@
+// Indexes a recorded history by message and by subscriber, and derives one global order from what the subscribers saw.
+// All rules of the checker work on this index. It uses nothing but the records, so a saved history can be checked again
+// later.
 import { parseCursor } from '../../core/log/cursor.js'
 import { ConnectedPeriods } from './connected-periods.js'
 import type {
@@ -19,7 +22,7 @@ import type {
 
 export interface Attempt {
   readonly sent: Publish
-  /** Undefined if the history ends before the result. */
+  /** The attempt's result, or undefined if the history ends before one was recorded. */
   result: Result | undefined
 }
 
@@ -29,10 +32,10 @@ export class Message {
 
   constructor(
     readonly name: string,
-    /** Its number among the messages of its publisher. */
+    /** The message's position among the messages of its publisher. */
     readonly index: number,
     readonly publisher: string,
-    /** In alphabetical order. */
+    /** The channels that the message was published to, in alphabetical order. */
     readonly channels: readonly string[],
     readonly sum: string,
   ) {}
@@ -60,7 +63,7 @@ export class Message {
     return this.attempts.every(({ result }) => result?.outcome === 'refused')
   }
 
-  /** Attempts that may have succeeded. */
+  /** The attempts that were not certainly refused, and so may have stored the message. */
   get chances(): readonly Attempt[] {
     return this.attempts.filter(({ result }) => result?.outcome !== 'refused')
   }
@@ -72,23 +75,24 @@ export class SubscriberHistory {
   readonly channels: ReadonlySet<string>
   readonly hasPattern: boolean
   readonly events: (Deliver | Gap)[] = []
-  /** Deliveries by message name. More than one is a duplicate. */
+  /** This subscriber's deliveries of each message, by message name. More than one delivery is a duplicate. */
   readonly of = new Map<string, Deliver[]>()
   /** The subscriber must receive messages published from this time on. */
   basedAt: number
-  /** True if it received the last message of each channel. */
+  /** True if the subscriber received the final message of each of its channels. */
   complete = false
   hops = 0
-  /** When it first got a cursor. */
+  /** When the subscriber first received a cursor. */
   firstAt = Number.POSITIVE_INFINITY
-  /** Empty responses to its polls. */
+  /** The responses in which a node told this subscriber that it had no further messages. */
   readonly ends: Position[] = []
 
   constructor({ subscriber, channels, pattern, from }: Subscribe, own: boolean) {
     this.name = subscriber
     this.channels = new Set(channels)
     this.hasPattern = pattern !== undefined
-    // On nodes with other users, the oldest kept message is unknown.
+    // A subscriber from `earliest` must get everything only if the nodes are ours. On shared nodes, older messages may
+    // have been evicted.
     this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
   }
 
@@ -135,11 +139,14 @@ interface Place {
 class OrderGraph {
   readonly #ranks = new Map<string, number>()
   readonly #places = new Map<string, string>()
-  /** A message that comes before itself if the orders of several subscribers are combined. */
+  /**
+   * A delivery that lies on a cycle in the combined order of all subscribers, if their orders contradict each other.
+   */
   readonly circle: Deliver | undefined
 
   /**
-   * `placeOf` returns the position of a message. Messages in any order share one; undefined means several positions.
+   * Builds the graph. `placeOf` maps a delivery to its vertex: messages whose order is not fixed share a vertex, and
+   * undefined leaves a message out.
    */
   constructor(chains: readonly SubscriberHistory[], placeOf: (delivery: Deliver) => string | undefined) {
     const places = new Map<string, Place>()
@@ -155,7 +162,7 @@ class OrderGraph {
     }
   }
 
-  /** Returns the rank of a message. Undefined if it only arrived late or never. */
+  /** Returns a message's rank in the global order, or undefined if the message was never delivered, or only late. */
   of(message: string): number | undefined {
     const place = this.#places.get(message)
     return place === undefined ? undefined : this.#ranks.get(place)
@@ -181,7 +188,10 @@ class OrderGraph {
     }
   }
 
-  /** Removes a position and returns those that are next. */
+  /**
+   * Removes a vertex from the graph, and returns the vertices that have no predecessor any more (a step of Kahn's
+   * topological sort).
+   */
   #take(places: Map<string, Place>, name: string): readonly string[] {
     const place = places.get(name)
     if (!place) return []
@@ -195,7 +205,7 @@ class OrderGraph {
   }
 }
 
-/** Maximum origins in a cursor, which names every start of every node. */
+/** The maximum number of origins in a cursor that the checker parses. Each start of each node adds an origin. */
 const originsMax = 1000
 
 /** A history, indexed by message and subscriber. If two publishers claim the same name, the first one counts. */
@@ -220,14 +230,14 @@ export class HistoryIndex {
     this.order = this.#orderOf([...this.subscribers.values()])
   }
 
-  /** What all subscribers received. */
+  /** All deliveries to all subscribers. */
   get deliveries(): readonly Deliver[] {
     return [...this.subscribers.values()].flatMap(({ deliveries }) => deliveries)
   }
 
   /**
-   * Messages with equal Lamport times are ordered by origin. After a split, their order may differ between nodes, so
-   * they share one position. That includes a message with this time from just after the split: it may lie between two.
+   * Builds the order graph. Messages with equal Lamport times around a split share one vertex, because nodes may
+   * legitimately order them differently after the split has healed.
    */
   #orderOf(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
@@ -245,7 +255,10 @@ export class HistoryIndex {
     })
   }
 
-  /** True if `id` can be the same message as `other` for a subscriber who received more before it. */
+  /**
+   * True if `id` and `other` can name the same message, where `id` was given to a subscriber that had already received
+   * more.
+   */
   covers(id: string, other: string): boolean {
     const [mine, theirs] = [parseCursor(id, originsMax), parseCursor(other, originsMax)]
     if (!mine || !theirs || mine.time !== theirs.time) return id === other

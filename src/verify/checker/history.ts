@@ -1,6 +1,7 @@
 /**
- * The history of a run, one JSON object per line. The checker uses nothing else.
- * `at` is in milliseconds from the start. Messages, publishers, subscribers and nodes are identified by their names.
+ * The records of a history, which `carillon verify` writes as one JSON object per line, and which is all that the
+ * checker looks at. `at` is in milliseconds from the start of the run. Messages, publishers, subscribers and nodes are
+ * identified by their names.
  */
 export type HistoryRecord =
   | Start
@@ -26,14 +27,17 @@ interface Timed {
 export interface Start extends Timed {
   readonly type: 'start'
   readonly format: 1
-  /** Calendar date. */
+  /** The wall-clock date and time at which the run started. */
   readonly date: string
   readonly seed: string
   /** True if only this run uses the nodes and they keep all messages. Then no message may be missing. */
   readonly own: boolean
-  /** The members. */
+  /** The names of the cluster's members, without observers. */
   readonly nodes: readonly string[]
-  /** True if a view needs a majority, and one member fails at a time. A split then excuses nothing. */
+  /**
+   * True if a view needs a majority of the members, and only one fails at a time. A network split then excuses no
+   * anomaly.
+   */
   readonly hasMajority?: boolean
   readonly channels: readonly string[]
 }
@@ -49,7 +53,7 @@ export interface Publish extends Timed {
   readonly channel: string
   /** A second channel of the same message. */
   readonly also?: string
-  /** Without a key, there is only one attempt. */
+  /** The idempotency key. A message without a key is attempted only once. */
   readonly key?: string
   /** Digest of the content. */
   readonly sum: string
@@ -71,7 +75,7 @@ export interface Result extends Timed {
 export interface Subscribe extends Timed {
   readonly type: 'subscribe'
   readonly subscriber: string
-  /** All channels that it must receive, by name or by its pattern. */
+  /** All channels that the subscriber must receive, whether it names them or matches them by its pattern. */
   readonly channels: readonly string[]
   readonly pattern?: string
   readonly from: 'now' | 'earliest'
@@ -83,13 +87,13 @@ interface At extends Timed {
   readonly transport: string
 }
 
-/** The subscriber continues here from its last cursor. */
+/** Records that a subscriber starts reading at a node, from its last cursor. */
 export interface Read extends At {
   readonly type: 'read'
   readonly cursor: string
 }
 
-/** The cursor moved without a message, or a poll was answered with none. */
+/** Records that a subscriber's cursor moved without a message, or that a poll was answered with no messages. */
 export interface Position extends At {
   readonly type: 'position'
   readonly cursor: string
@@ -97,7 +101,7 @@ export interface Position extends At {
   readonly isEnd?: true
 }
 
-/** A delivered message. Its id is the next cursor. */
+/** Records that a subscriber received a message. The message's id becomes the subscriber's cursor. */
 export interface Deliver extends At {
   readonly type: 'deliver'
   readonly message: string
@@ -129,18 +133,18 @@ export interface Fault extends Timed {
   readonly fault: FaultName
   readonly phase: 'begin' | 'end'
   readonly node: string
-  /** Details. For a cut, its kind and the affected nodes. */
+  /** Details of the fault. For a cut of links, its kind and the affected nodes. */
   readonly how?: string
   /** True if the fault only slows the network down. No node should be excluded then. */
   readonly mild?: true
 }
 
-/** A node reports a changed view. It reported the old one until `since`. */
+/** Records that a node reports a new view. The node was last seen with its previous view at `since`. */
 export interface View extends Timed {
   readonly type: 'view'
   readonly node: string
   readonly since: number
-  /** Empty if the node does not respond. */
+  /** The id of the node's view, or an empty string if the node does not respond. */
   readonly view: string
   readonly members: readonly string[]
   readonly ready: boolean
@@ -172,7 +176,7 @@ export interface End extends Timed {
   readonly type: 'end'
   /** False if the run was interrupted. Missing messages are then no violation. */
   readonly complete: boolean
-  /** What did not finish in time. */
+  /** A description of what did not finish within its time limit, if anything. */
   readonly stuck?: string
 }
 

@@ -1,11 +1,15 @@
+// The checker's rules about missing messages: nothing is lost without a gap, and no node stays deaf to the others.
 import type { Deliver } from './history.js'
 import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
 import { type Finding, secondsOf, type Violation } from './violation.js'
 
-/** Nodes keep the messages of at least this many dead processes. Cursors have no room for all. */
+/**
+ * Nodes keep the messages of at least this many dead processes. Older ones may be dropped, because a cursor cannot name
+ * them all.
+ */
 const deadKept = 63
 
-/** Positions of the messages that a subscriber received in order. Late ones are left out. */
+/** One subscriber's order of delivery: the position of each message by its name, leaving out late messages. */
 type Path = ReadonlyMap<string, number>
 
 const pathsOf = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
@@ -14,18 +18,18 @@ const pathsOf = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly 
     return new Map(placed.map(({ message }, i) => [message, i]))
   })
 
-/** How far a subscriber had read on each path at some time. */
+/** How far a subscriber had read at time `at`, as a position in the delivery order of every subscriber. */
 interface Reached {
   readonly at: number
   readonly far: readonly number[]
 }
 
-/** How far a subscriber has read, and where it was told of gaps. */
+/** Tracks how far one subscriber has read, and at which points it received gaps. */
 class Progress {
   readonly #index: HistoryIndex
   readonly #paths: readonly Path[]
   readonly #gaps: Reached[] = []
-  /** The last message that it received on each path. */
+  /** For each subscriber's delivery order, the furthest position that this subscriber has reached in it. */
   readonly #far: readonly number[]
 
   constructor(
@@ -42,7 +46,10 @@ class Progress {
     }
   }
 
-  /** True if the subscriber should have received this message: it started before and has read past it. */
+  /**
+   * True if the subscriber should have received this message: it subscribed before the message was published, and has
+   * read past it.
+   */
   covers(message: Message): boolean {
     const { channels, basedAt, complete } = this.chain
     if (!message.channels.some((channel) => channels.has(channel)) || basedAt > message.sentAt) return false
@@ -50,9 +57,9 @@ class Progress {
   }
 
   /**
-   * True if a reported gap may contain this message, because it was published by then and not passed before.
-   * The next message does not mark the end of the gap: another channel may keep older messages. After a split,
-   * positions prove little, either.
+   * True if a gap that the subscriber received may cover this message: the message had been published by then, and the
+   * subscriber had not yet read past it. The next delivery does not mark the end of a gap, because another channel may
+   * retain older messages.
    */
   hasGapFor(message: Message): boolean {
     const { periods } = this.#index
@@ -62,7 +69,7 @@ class Progress {
     )
   }
 
-  /** True if the message was gone before this subscriber had a cursor. It then hears of no gap. */
+  /** True if the message was lost before this subscriber got its first cursor. No gap is reported in that case. */
   beganTooLate({ sentAt }: Message): boolean {
     const { basedAt, firstAt } = this.chain
     const { periods } = this.#index
@@ -70,15 +77,15 @@ class Progress {
     return !Number.isFinite(basedAt) && (isWiped || periods.deaths(sentAt, firstAt).length >= deadKept)
   }
 
-  /** True if some subscriber received this message before one of those in `far`. */
+  /** True if some subscriber received this message before the position that `far` holds for that subscriber's order. */
   #isPast({ name }: Message, far: readonly number[]): boolean {
     return this.#paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
   }
 }
 
 /**
- * True if all nodes that confirmed this message were killed before the cluster was complete again.
- * Their names are unknown, except for the node that was asked. The number of copies is known.
+ * True if as many nodes as held copies of this message, including the node that accepted it, were killed before the
+ * cluster was complete again.
  */
 export const diedWithAll = (index: HistoryIndex, message: Message): boolean => {
   const { acknowledged } = message
@@ -112,7 +119,7 @@ const whatOf = (message: Message, progress: Progress, shown: readonly Deliver[])
   }
 }
 
-/** Every message that was acknowledged or delivered reaches all its subscribers, or they are told of a gap. */
+/** Checks that every acknowledged or delivered message reaches all of its subscribers, or that they receive a gap. */
 export const losses = (index: HistoryIndex): Finding => {
   const paths = pathsOf(index)
   const progresses = [...index.subscribers.values()].map((chain) => new Progress(index, chain, paths))
@@ -134,7 +141,8 @@ export const losses = (index: HistoryIndex): Finding => {
     evicted += unreported.length - silent.length
     if (silent.length === 0) continue
     const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithShowers(index, shown)
-    // After the death of all members, no cursor is known any more, so every subscriber must hear of a gap.
+    // When all members have died, no old cursor is valid any more, so every subscriber must receive a gap and the loss
+    // is not excused.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
     if (hasDied && !isWiped && !index.start.hasMajority) died++
     else violations.push(...silent.map((progress) => whatOf(message, progress, shown)))
@@ -150,10 +158,16 @@ export const losses = (index: HistoryIndex): Finding => {
   }
 }
 
-/** The default of `--observer-lag`, the time in which members notice a fault, and the time limit of a poll. */
+/**
+ * How long a node may lack an acknowledged message: the default `--observer-lag`, plus the time to detect a fault, plus
+ * a poll's timeout.
+ */
 const deafMs = 10_000 + 4000 + 2500
 
-/** A node that answers a poll with no message has all that was acknowledged long enough ago, on its side. */
+/**
+ * Checks that a node does not answer a poll as empty while it lacks a message that was acknowledged more than `deafMs`
+ * ago.
+ */
 export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
   const violations: Violation[] = []
   let checked = 0

@@ -1,3 +1,4 @@
+// The checker's rules about order: all subscribers see one order, and it respects the order of each publisher.
 import type { Deliver } from './history.js'
 import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
 import type { Finding, Violation } from './violation.js'
@@ -5,7 +6,7 @@ import type { Finding, Violation } from './violation.js'
 interface Sequence {
   readonly chain: SubscriberHistory
   readonly deliveries: readonly Deliver[]
-  /** Positions by message name. */
+  /** The position of each message in this subscriber's order, by message name. */
   readonly places: ReadonlyMap<string, number>
 }
 
@@ -39,7 +40,7 @@ function* breaks(index: HistoryIndex, one: Sequence, other: Sequence): Generator
   }
 }
 
-/** All subscribers receive messages in the same order, except for late ones after a split. */
+/** Checks that all subscribers receive messages in the same order, except for messages marked as late after a split. */
 export const oneOrder = (index: HistoryIndex): Finding => {
   const sequences = [...index.subscribers.values()].map((chain) => {
     const deliveries = sequenceOf(chain).filter(({ message }) => index.order.of(message) !== undefined)
@@ -52,7 +53,7 @@ export const oneOrder = (index: HistoryIndex): Finding => {
     for (const other of sequences.slice(i + 1)) violations.push(...breaks(index, one, other))
   })
   const { circle } = index.order
-  // Some contradictions need three or more subscribers.
+  // Also report a cycle in the combined order, because some contradictions appear only among three or more subscribers.
   if (circle && violations.length === 0)
     violations.push(
       disorder(circle, circle, `the orders of several subscribers contradict each other at ${circle.message}`),
@@ -61,7 +62,7 @@ export const oneOrder = (index: HistoryIndex): Finding => {
   return { checked, violations }
 }
 
-/** Finds messages marked as late without a split. */
+/** Finds deliveries that are marked as late although the cluster cannot have been split. */
 const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly Violation[] =>
   deliveries.flatMap((delivery) => {
     const { subscriber, message, late, at } = delivery
@@ -70,7 +71,7 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
     return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a split`)]
   })
 
-/** True if one run of one member accepted both messages at the first attempt. */
+/** True if the same member, without a restart in between, accepted both messages at their first attempt. */
 const isOneLife = (index: HistoryIndex, a: Message, b: Message): boolean => {
   const [first, second] = [a.attempts[0], b.attempts[0]]
   if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
@@ -82,7 +83,10 @@ const isOneLife = (index: HistoryIndex, a: Message, b: Message): boolean => {
 const isBefore = (index: HistoryIndex, a: Message, b: Message): boolean =>
   a.acknowledgedAt <= b.sentAt && (isOneLife(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
 
-/** Messages of one publisher arrive in order. Through one member, this also holds during splits. */
+/**
+ * Checks that the messages of one publisher arrive in order. If they went through the same member, this must also hold
+ * during splits.
+ */
 export const publishersOrder = (index: HistoryIndex): Finding => {
   let checked = 0
   const violations: Violation[] = []

@@ -1,3 +1,4 @@
+// The checker's rules about the results of publishes, and about the end of the run.
 import type { Attempt, HistoryIndex, Message } from './history-index.js'
 import { diedWithAll } from './loss.js'
 import type { Finding, Violation } from './violation.js'
@@ -26,13 +27,16 @@ const wrongIn = (
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && others.length === 0) return 'as a duplicate, though its key was new'
   if (duplicate || takenAt > sent.at) return undefined
-  // The other side of a split does not know the message, nor does anyone if all its nodes were killed.
+  // A retry need not be reported as a duplicate across a split, or after all nodes that knew the message were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
   if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
   return 'as new, though its key was used before'
 }
 
-/** A repeated publish with the same key yields the same message and is reported as a duplicate. */
+/**
+ * Checks that repeating a publish with the same idempotency key yields the same message, and is reported as a
+ * duplicate.
+ */
 export const outcomes = (index: HistoryIndex): Finding => {
   const known = knownAt(index)
   const violations: Violation[] = []
@@ -53,7 +57,7 @@ export const outcomes = (index: HistoryIndex): Finding => {
   return { checked, violations }
 }
 
-/** No node crashes, and every subscriber reaches the end. */
+/** Checks that no node crashed by itself, and that every subscriber received the final messages. */
 export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
   const crashes = periods.faults.flatMap(({ begin }): readonly Violation[] =>
     begin.fault === 'crash'

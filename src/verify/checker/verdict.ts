@@ -1,3 +1,4 @@
+// Runs all rules of the checker on a history, and summarizes the violations and delays.
 import type { Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
 import type { FaultName, HistoryRecord } from './history.js'
@@ -12,9 +13,9 @@ import { evidenceOf, type Finding, type Kind, kinds, type Violation } from './vi
 interface Wait {
   /** The fault during which the times were measured, or `quiet`. */
   readonly during: FaultName | 'quiet'
-  /** Number of faults, or of messages without a fault. */
+  /** The number of faults of this kind or, for `quiet`, the number of messages published without a fault. */
   readonly count: number
-  /** Median of the longest time for each fault, or of all times. */
+  /** The median over the longest delay during each fault or, for `quiet`, over the delays of all messages. */
   readonly median: number
   readonly most: number
 }
@@ -23,13 +24,13 @@ const longest = (values: readonly number[]): number => values.reduce((a, b) => M
 
 const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
 
-/** Returns the longest time of each message to subscribers that waited for it. */
+/** Returns for each message the longest time that it took to reach a subscriber that was already waiting for it. */
 const waitsOf = (index: HistoryIndex): readonly { readonly message: Message; readonly ms: number }[] => {
   const waits = new Map<Message, number>()
   for (const subscriber of index.subscribers.values())
     for (const [name, [delivery]] of subscriber.of) {
       const message = index.messages.get(name)
-      // A subscriber that reads old messages was not waiting.
+      // Skip subscribers that started after the message was published, because they were not waiting for it.
       if (!message || !delivery || subscriber.basedAt > message.sentAt || !Number.isFinite(subscriber.basedAt)) continue
       waits.set(message, Math.max(waits.get(message) ?? 0, delivery.at - message.sentAt))
     }
@@ -87,9 +88,9 @@ export interface Verdict {
   readonly seed: string
   readonly seconds: number
   readonly rows: readonly Row[]
-  /** Numbers of checked objects. */
+  /** How many messages, deliveries and other things the rules have checked, by name. */
   readonly counts: { readonly [name: string]: number }
-  /** Anomalies that no guarantee excludes. */
+  /** How often each kind of anomaly occurred that the guarantees allow, such as a duplicate across a split. */
   readonly excused: { readonly [name: string]: number }
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]

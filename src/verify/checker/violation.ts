@@ -39,7 +39,7 @@ export interface Finding {
   readonly violations: readonly Violation[]
   /** Anomalies that the guarantee allows, by name. */
   readonly excused?: { readonly [name: string]: number }
-  /** Number of checked objects. */
+  /** How many messages, deliveries or other things the rule has checked. */
   readonly checked: number
 }
 
@@ -65,7 +65,7 @@ export const evidenceOf = (index: HistoryIndex, violation: Violation): readonly 
   const names = [...new Set(violation.messages)]
   const attempts = names.flatMap((name) => index.messages.get(name)?.attempts ?? [])
   const publishes = attempts.map((attempt) => ({ at: attempt.sent.at, text: attemptText(attempt) }))
-  // Those to the affected subscriber come first.
+  // List the deliveries to the affected subscriber first.
   const subscribers = [...index.subscribers.values()].toSorted(
     (a, b) => Number(b.name === violation.subscriber) - Number(a.name === violation.subscriber),
   )
