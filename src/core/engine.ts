@@ -1,3 +1,6 @@
+// The engine: the pure core of a node. `Node` and the simulator call `step` with one input and the time, and carry out
+// the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
+// JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 import { listChannels } from './channels/channel-list.js'
 import type { PresenceListener } from './channels/channels.js'
 import type { MessageStore } from './channels/message-store.js'
@@ -14,11 +17,11 @@ import type { ChannelList, Effect, Input, Membership, Now, Poll, Publish, Status
 import { stopping } from './publishing.js'
 import { ForwardedPublisher, Results } from './results.js'
 
-/** What a log receives from the engine. */
+/** What the engine passes to the constructor of its replicated log. */
 export interface LogContext {
   readonly self: NodeId
   readonly options: CoreOptions
-  /** Returns numbers in [0, 1). */
+  /** The source of random numbers in [0, 1). The simulator passes a seeded one. */
   readonly random: () => number
   readonly now: Now
   readonly results: Results
@@ -37,7 +40,10 @@ export type LogInput = Extract<
 /** The part of the status that depends on the log. Its counters and gauges are added to those of the engine. */
 export type LogState = Omit<Status, 'id' | 'name' | 'ready' | 'times'>
 
-/** Gives messages the same order on all nodes. There are two: the mesh of the nodes themselves, and JetStream. */
+/**
+ * The replicated log, which gives messages the same order on all nodes. There are three implementations: for a member
+ * of the mesh, for an observer, and for JetStream.
+ */
 export interface ReplicatedLog {
   /** The messages that this node keeps. The mesh has one store, JetStream one for each database. */
   readonly stores: readonly MessageStore[]
@@ -47,11 +53,13 @@ export interface ReplicatedLog {
   draining: boolean
   /** What the log tells the other nodes about this one. */
   info: NodeInfo
-  /** Why the node is not ready. Undefined if it is ready. */
+  /** Why the node is not ready, or undefined if it is ready. */
   readonly unready: string | undefined
-  /** True if polls are worth trying. JetStream answers them from memory while its servers are away. */
+  /**
+   * True if the node can answer polls. On JetStream it does so from memory even while the NATS servers are unreachable.
+   */
   readonly serves: boolean
-  /** When it next needs `tick`, by the monotonic clock. */
+  /** When the log next needs a call of `tick`, on the monotonic clock. */
   readonly nextMs: number
   /** Set on the one node that publishes the lists of presence. It changes with the nodes that share its order. */
   readonly announcerTerm: string | undefined
@@ -68,21 +76,26 @@ export interface ReplicatedLog {
   refreshCursors(subscribers: readonly Subscriber[]): void
   receive(input: LogInput): void
   tick(): void
-  /** Ends requests that would wait for something other than a message. */
+  /** Ends the requests that are waiting for something other than a message, because the node is stopping. */
   drain(): void
-  /** Answers all publishes that are still open, and says goodbye to the other nodes. */
+  /** Answers all pending publishes, and tells the other nodes that this node is leaving the cluster. */
   leave(): void
-  /** False until the other nodes go on without this one. Until then, they need its confirmations. */
+  /**
+   * After `leave`, this stays false until the other nodes have continued without this node. Until then, they need its
+   * acknowledgements.
+   */
   readonly hasLeft: boolean
   status(now: Now): LogState
-  /** Returns broken invariants of its own. */
+  /** Checks the log's invariants, and returns a description of each one that is broken. */
   audit(): readonly string[]
 }
 
-/** The effects of a step that has none. It is never written to. */
+/** The shared empty list of effects, which saves an allocation in steps without effects. It must never be modified. */
 const nothing: Effect[] = []
 
-/** How often old messages and idle channels are removed, and leases and lists are published. */
+/**
+ * The interval of the sweep, which removes expired messages and idle channels, and publishes presence leases and lists.
+ */
 const sweepMs = 250
 
 const outdated = overloaded('publish_queue', 'this node was paused, so the request may be out of date: send it again')
@@ -126,22 +139,22 @@ export class Engine {
     return this.#log.unready === undefined
   }
 
-  /** True if polls are worth trying, even if the node is not ready. */
+  /** True if the node can answer polls, which on JetStream is possible even while it is not ready. */
   get serves(): boolean {
     return this.#log.serves
   }
 
-  /** Open polls and streams. */
+  /** The number of open polls and streams. */
   get waiting(): number {
     return this.#log.stores.reduce((sum, { subscribers }) => sum + subscribers.waiting, 0)
   }
 
-  /** The work that the last step has done for subscribers. See `Results.work`. */
+  /** How much work the last step did for subscribers, in the units of `Results.work`. */
   get work(): number {
     return this.#results.work
   }
 
-  /** After `leave`: false while other nodes still need this one. */
+  /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
   get hasLeft(): boolean {
     return this.#log.hasLeft
   }
@@ -155,9 +168,9 @@ export class Engine {
   }
 
   /**
-   * Takes one input. Mistakes of clients and peers are answered or refused, and a bug that one request or message causes
-   * is contained (see `Results.contain`). Any other bug throws or reports `invariant_broken`: the state may then be half
-   * changed, so the engine must take no further step.
+   * Processes one input and returns its effects. Errors of clients and peers are answered or refused, and a bug that
+   * one request or message triggers is contained (see `Results.contain`). Any other bug throws or reports
+   * `invariant_broken`; the state may then be inconsistent, so the engine must take no further step.
    */
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
@@ -169,7 +182,10 @@ export class Engine {
     return this.#effects
   }
 
-  /** Most steps have one effect. V8 reserves 17 places when it pushes to an empty array, so avoid that. */
+  /**
+   * Adds an effect to the step's result. The first one gets a one-element array, because V8 would reserve 17 slots on a
+   * push to an empty array.
+   */
   #emit(effect: Effect): void {
     if (this.#effects.length === 0) this.#effects = [effect]
     else this.#effects.push(effect)
@@ -210,7 +226,10 @@ export class Engine {
     }
   }
 
-  /** A payer is charged at the node that it has asked, even if that is an observer. The log never learns who it is. */
+  /**
+   * Charges the publisher's memory budget at this node, even if it is an observer, and then passes the publish to the
+   * log, which never learns who pays.
+   */
   #publish(publish: Publish): void {
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
     if (refusal) this.#results.refuse(publish, refusal)
@@ -324,7 +343,7 @@ export class Engine {
     return listChannels(stores, match, now.ms)
   }
 
-  /** Returns the invariants that are broken, in words. It is slow: for the simulator and on demand. */
+  /** Returns a description of each broken invariant. This is slow, and meant for the simulator and for debugging. */
   audit(): readonly string[] {
     return [...this.#log.audit(), ...this.#log.stores.flatMap((store) => store.audit())]
   }

@@ -4,60 +4,70 @@
  */
 export const coreDefaults = {
   name: 'node',
-  /** host:port for other nodes. */
+  /** The `host:port` at which other nodes connect to this node. */
   address: '127.0.0.1:7500',
   /** Base URL for clients. */
   url: 'http://127.0.0.1:7400',
   /** An observer that is further behind the members serves no clients. Nor does a database on JetStream. */
   observerLagMs: 10_000,
   /**
-   * True if there is no other node to join. The node is then ready at once. Otherwise it waits for a ready node, for up
-   * to `bootstrapMs`.
+   * True if the node has no other node to join, and so is ready immediately. Otherwise it waits up to `bootstrapMs` for
+   * a ready node before it founds a cluster.
    */
   founder: true,
-  /** No view has fewer members. A node that reaches fewer serves no clients. */
+  /** The minimum number of members in a view. A node that reaches fewer serves no clients. */
   minMembers: 1,
   bootstrapMs: 2000,
   heartbeatMs: 250,
-  /** A peer becomes suspect after this silence. */
+  /** A peer that has been silent for this long is suspected to have failed. */
   suspectMs: 3000,
-  /** A node that was silent for this time is gone for good. Before that, it may be cut off and serve clients. */
+  /**
+   * A node that has been silent for this long is forgotten. Until then, it may merely be cut off, and still be serving
+   * clients.
+   */
   goneMs: 86_400_000,
   /** How long the status shows a node that has stopped cleanly. */
   leftMs: 180_000,
   /**
-   * How long new records wait for further ones after a confirmation. Timers round it to whole milliseconds. A record
-   * alone does not wait.
+   * After an acknowledgement, how long new records wait for further ones, so that they share a frame. A record on an
+   * idle node is sent without delay.
    */
   coalesceMs: 1.5,
-  /** How long new records wait for the confirmation of earlier ones. */
+  /** The longest time that new records are held back while earlier ones are still unacknowledged. */
   gatherMs: 10,
-  /** Minimum time between two frames for observers. All records that are committed meanwhile go together. */
+  /** The minimum time between two frames to an observer. All records committed in between are sent together. */
   observerPauseMs: 8,
   retransmitMs: 100,
   /** How far the wall clocks of nodes may differ before it is reported. */
   clockToleranceMs: 30_000,
-  /** A view change waits this long for a new or dead node. A living member gets `suspectMs`. */
+  /**
+   * How long a view change waits for an answer from a new or dead node. A member that is known to be alive gets
+   * `suspectMs`.
+   */
   proposeMs: 1000,
   publishTimeoutMs: 10_000,
   retentionCount: 1000,
-  /** Rules that replace `retentionCount`. See `parseRetentionRule`. */
+  /** Rules of the form `PATTERN=COUNT` or `PATTERN=newest`, which override `retentionCount` for matching channels. */
   channelRetention: [] as readonly string[],
   retentionMs: 300_000,
   retentionBytes: 256 * 2 ** 20,
-  /** Publishes are refused if more bytes than this wait for confirmation. */
+  /**
+   * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
+   */
   unacknowledgedBytes: 64 * 2 ** 20,
-  /** Maximum number of publishes that wait for a view. */
+  /** The maximum number of publishes that may wait while the node has no view, or the view is changing. */
   queueMax: 10_000,
-  /** Heap for channels, polls and streams, beyond which new ones are refused; 0 sets no limit. */
+  /** The heap memory that channels, polls and streams may use before new ones are refused. 0 means no limit. */
   memoryBytes: 0,
   subscribersMax: 100_000,
-  /** Channels of all polls and streams that wait: each subscriber counts once for each of its channels. */
+  /** The maximum number of subscriptions, where each waiting poll or stream counts once for each of its channels. */
   subscriptionsMax: 10_000_000,
   channelsMax: 1_000_000,
-  /** Percent of each limit that one database may use, of the part that other databases leave. */
+  /**
+   * The percentage of a shared limit that one database may use, measured against what the other databases leave free.
+   */
   databaseShare: 90,
-  /** The same for the polls and streams of one subject, as tokens name it. */
+  /** The percentage of a database's room for polls and streams that one token subject may use. */
   subjectShare: 90,
   keysMax: 1_000_000,
   membersMax: 64,
@@ -65,13 +75,19 @@ export const coreDefaults = {
   /** Maximum size of the messages in one answer, and in one frame between nodes. One message always fits. */
   answerBytes: 2 ** 18,
   frameBytes: 256 * 1024,
-  /** Maximum number of messages that a stream gets at once. The rest follows immediately. */
+  /** The maximum number of messages in one batch to a stream. Further messages follow immediately in the next batch. */
   streamBatchMax: 1000,
-  /** The work after which a step defers the rest of a request, or further subscribers. See `Results.work`. */
+  /**
+   * The work budget of one step, in the units of `Results.work`. When it is used up, remaining subscribers are deferred
+   * to later steps.
+   */
   stepWorkMax: 10_000,
-  /** Beyond this many channels of patterns, reading the log is faster than merging their rings. */
+  /**
+   * If a subscriber's patterns match more channels than this, it reads by scanning the log, which is then faster than
+   * merging the channels' rings.
+   */
   patternChannelsMax: 256,
-  /** Channels from which one `last` takes messages. */
+  /** The maximum number of channels from which one request with `from=last` may take messages. */
   lastChannelsMax: 10_000,
   /** A member stays this long after the last sign of its client, and this long after its connection has closed. */
   presenceTimeoutMs: 60_000,

@@ -1,16 +1,21 @@
+// The interface of the pure core: the inputs that `Engine.step` takes, and the effects that it returns. The shell
+// (sockets, timers) and the simulator talk to the core only through these plain objects.
 import type { Outcome, Refusal } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream/port.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
 import type { KnownMember, Message, NodeInfo, ObserverState } from './peer-messages.js'
 
-/** The time of a step, in milliseconds. `ms` is monotonic. `wall` is the calendar time, which may jump. */
+/** The time of a step, in milliseconds. `ms` is the monotonic clock; `wall` is wall-clock time, which may jump. */
 export interface Now {
   readonly ms: number
   readonly wall: number
 }
 
-/** A request that waits for the result of a publish. The core uses nothing of it. */
+/**
+ * An opaque handle for the request that waits for a publish's result. The core only hands it back in the effect
+ * `published`.
+ */
 export type Publisher = object
 
 export interface Publish {
@@ -20,16 +25,25 @@ export interface Publish {
   readonly messages: readonly NewMessage[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number
-  /** As in `Subscriber`. It pays for the channels that the messages create. */
+  /**
+   * The account that is charged for the memory of any channels that these messages create. Undefined for trusted
+   * clients.
+   */
   readonly payer?: string | undefined
 }
 
 /** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
 export interface Subscriber {
   subscription?: object | undefined
-  /** Size of its request line and headers, which stay in memory while it waits. */
+  /**
+   * The size of the subscriber's request line and headers, which stay in memory while it waits and count towards its
+   * budget.
+   */
   readonly headBytes?: number
-  /** Whose budget pays for what the node keeps for it. Undefined for API keys, and without access control. */
+  /**
+   * The account that is charged for the memory that this subscriber takes. Undefined for API keys, and without access
+   * control.
+   */
   readonly payer?: string | undefined
 }
 
@@ -46,7 +60,7 @@ export type From =
   | { readonly last: number }
   | { readonly recentMs: number }
 
-/** A subscriber is a member of this presence channel while it waits. */
+/** Makes a subscriber a member of the room with this presence channel, for as long as it stays subscribed. */
 export interface Membership {
   readonly channel: string
   readonly id: string
@@ -60,29 +74,34 @@ export interface Poll {
   readonly type: 'poll'
   readonly subscriber: Subscriber
   readonly database: string
-  /** At least one, each only once. Patterns are among them: see `patternName`. */
+  /**
+   * The names of the channels to read: at least one, without duplicates. Patterns are included in the form that
+   * `patternName` gives.
+   */
   readonly channels: readonly string[]
   readonly memberships?: readonly Membership[] | undefined
   readonly from: From
   /** Maximum number of messages in the answer. */
   readonly limit: number
-  /** How long to wait for a message. 0 answers at once. */
+  /** How long the poll waits for a message, in milliseconds. With 0, it is answered immediately. */
   readonly waitMs: number
   /**
-   * For Tryton's clients. An invalid cursor counts as `recentMs`. A gap is reported with the next message and not at
-   * once, because these clients poll again without a pause after an empty answer.
+   * Set for Tryton's clients, which cannot handle errors. An invalid cursor then reads the messages of the last
+   * `lenientMs`, and a gap is reported only together with the next message, because these clients repeat an empty poll
+   * without a pause.
    */
   readonly lenientMs?: number | undefined
   /** Maximum size of the messages in the answer, instead of the option `answerBytes`. One message always fits. */
   readonly bytes?: number | undefined
   /**
-   * Opens a stream. The subscriber receives `subscribed` once it has all messages, and then `push` for new ones, until
-   * it cancels or polls again. An `answer` ends the stream, and the subscriber continues with a poll from its cursor.
+   * Opens a stream instead of a poll. The subscriber receives `subscribed` once it has caught up, and then `push` for
+   * each new message, until it cancels. An `answer` interrupts the stream, and the subscriber must poll again from that
+   * answer's cursor.
    */
   readonly isStream?: true
 }
 
-/** An address that answers and refuses this node, and why. */
+/** A peer address at which another node answers but refuses this node, with the reason, such as a different secret. */
 export interface DialRefusal {
   readonly address: string
   readonly reason: string
@@ -90,98 +109,120 @@ export interface DialRefusal {
 
 export interface Dialled {
   readonly refusals: readonly DialRefusal[]
-  /** True while the first attempt at some address is under way. */
+  /** True while the first connection attempt to some address is still in progress. */
   readonly isUndecided: boolean
 }
 
 export type Input =
   | Publish
   | Poll
-  /** The subscriber is gone. `isMoved`: the node has sent it elsewhere, so it stays present in its rooms. */
+  /**
+   * The subscriber has disconnected. If `isMoved`, the balancer closed the connection, so the client stays a member of
+   * its rooms.
+   */
   | { readonly type: 'cancel'; readonly subscriber: Subscriber; readonly isMoved?: boolean }
-  /** Sends these streams their current cursor. Cursors expire, even if no message comes. */
+  /**
+   * Asks for these streams to be sent their current cursor, because an old cursor eventually expires even on a quiet
+   * channel.
+   */
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
-  /** A message of an authenticated peer, over its own link. */
+  /** A message has arrived from an authenticated peer, on the direct link to that peer. */
   | { readonly type: 'received'; readonly from: NodeId; readonly message: Message }
   /** A link to this authenticated peer is open. */
   | { readonly type: 'linked'; readonly peer: NodeId }
   | { readonly type: 'unlinked'; readonly peer: NodeId }
-  /** Nothing listens at the last known address of this peer. */
+  /** A connection to this peer's last known address was refused, so its process is no longer running. */
   | { readonly type: 'refused'; readonly peer: NodeId }
-  /** Results of connecting to other nodes, sent when they change. */
+  /** The results of the attempts to connect to other nodes. The shell sends them whenever they change. */
   | ({ readonly type: 'dialled' } & Dialled)
   /** The time `engine.wakeAt` has come. A `tick` at any other time does no harm. */
   | { readonly type: 'tick' }
   /**
-   * The node stops: it takes no new requests, finishes publishes under way, and ends this share of its polls and
-   * streams. The default is 1: all of them.
+   * The node is stopping: it takes no new requests, finishes pending publishes, and ends the fraction `share` of its
+   * polls and streams (default: all).
    */
   | { readonly type: 'drain'; readonly share?: number }
   /** Replaces what this node tells the other nodes about itself. */
   | { readonly type: 'info'; readonly info: NodeInfo }
   /** An event from JetStream. */
   | { readonly type: 'log'; readonly event: LogEvent }
-  /** Says goodbye to the other nodes. */
+  /** The node leaves the cluster, and tells the other nodes so. */
   | { readonly type: 'leave' }
 
 /** A message as subscribers receive it. */
 export interface DeliveredMessage extends MessageBody {
   readonly channel: string
-  /** Present if the subscriber follows several channels of this message. `channel` is the first. */
+  /**
+   * All of the message's channels that the subscriber follows, if there are several. `channel` is the first of them.
+   */
   readonly channels?: readonly string[]
   readonly id: string
-  /** True if it comes before a message that this subscriber already has. */
+  /**
+   * True if the message is ordered before one that this subscriber has already received, which happens after a network
+   * split.
+   */
   readonly late: boolean
-  /** As in `NewMessage`. */
+  /**
+   * Further JSON fields that are delivered with the message, such as `traceparent`, as text that begins with a comma.
+   */
   readonly attributes?: string | undefined
 }
 
-/** `other_log`: the cursor comes from another kind of log. */
+/**
+ * Why a subscriber has missed messages: they were evicted, the cursor names an origin that this cluster does not know,
+ * or the cursor comes from another kind of log.
+ */
 export type GapReason = 'evicted' | 'unknown_origin' | 'other_log'
 
-/** The answer to a poll. Many subscribers may share it, so do not change it. It can be the key of a cache. */
+/**
+ * The answer to a poll, or a batch for a stream. Many subscribers may share one answer, and its encoding is cached, so
+ * it must not be modified.
+ */
 export interface Answer {
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
-  /** True if the subscriber has not reached the present. */
+  /** True if further messages are already available after this answer's cursor. */
   readonly more?: true
 }
 
-/** An event for the log or a counter. */
+/** An event that the shell writes to the node's log, such as `member_lost`. */
 export interface Report {
   readonly event: string
   readonly detail?: { readonly [field: string]: string | number | boolean | readonly string[] | undefined }
 }
 
 export type Effect =
-  /** Encode the message once, and send it to each peer over its own link. */
+  /** Send a message to these peers. The shell encodes it once, and writes it to each peer's link. */
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: Message }
   | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
-  /** New messages for open streams. It may be empty, with a new cursor (`refreshCursors`). */
+  /** Send new messages to open streams. After `refreshCursors`, the answer has no messages and only a new cursor. */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
-  /** The subscriber has all messages, and its stream is open at this cursor. */
+  /** The subscriber has caught up, and its stream is now live at this cursor. */
   | {
       readonly type: 'subscribed'
       readonly subscriber: Subscriber
       readonly cursor: string
       readonly channels: readonly string[]
     }
-  /** The stream reads missed messages first. Keep these `channels`, as for `subscribed`: the core shares them. */
+  /**
+   * The stream must first read the messages that it has missed. The shell should keep this `channels` array, which the
+   * core shares between subscribers.
+   */
   | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
   /**
-   * The step has done all the work that it may do, so each of these subscribers must poll again when its turn has come.
-   * A waiting poll continues from `cursor`, if there is one. Until then it receives nothing.
+   * The step has used up its work budget before it could serve these subscribers. Each must poll again in its next
+   * turn, from `cursor` if that is given, and receives nothing until then.
    */
   | { readonly type: 'deferred'; readonly subscribers: readonly Subscriber[]; readonly cursor?: string }
-  /** The poll was refused. */
+  /** Refuse this subscriber's poll, with the given error code and reason. */
   | ({ readonly type: 'refuse'; readonly subscriber: Subscriber } & Refusal)
   | { readonly type: 'published'; readonly publisher: Publisher; readonly outcome: Outcome }
-  /** Connect to this peer, and keep trying until `forget`. */
+  /** Connect to this peer, and keep reconnecting until the effect `forget`. */
   | { readonly type: 'dial'; readonly peer: NodeId; readonly address: string }
   /** Stop connecting to this peer: it has left, or was restarted. */
   | { readonly type: 'forget'; readonly peer: NodeId; readonly address: string }
-  /** The peer breaks the protocol. Close its link with this code, and refuse it for a while. */
+  /** The peer has violated the protocol. Close its link with this code, and refuse its connections for a while. */
   | { readonly type: 'hangup'; readonly peer: NodeId; readonly code: number; readonly reason: string }
   | { readonly type: 'report'; readonly report: Report }
   /** A request to JetStream. */
@@ -192,33 +233,39 @@ export interface Status {
   readonly id: NodeId
   readonly name: string
   readonly ready: boolean
-  /** Why it is not ready. */
+  /** Why the node is not ready, if it is not. */
   readonly unready?: string
-  /** `frozen`: the view is changing. The node still serves polls. */
+  /** The node's phase. In `frozen`, a view change is in progress: publishes wait, but polls are still served. */
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }
   readonly members: readonly MemberStatus[]
-  /** Addresses that answer and refuse this node. */
+  /** The peer addresses at which another node answers but refuses this one. */
   readonly refusals?: readonly DialRefusal[]
-  /** Faults of the configuration, in plain words with a remedy. */
+  /** Problems with the configuration, each as a sentence that includes the remedy. */
   readonly warnings?: readonly string[]
-  /** Describes a skew of the subscribers that has lasted. */
+  /** A warning that subscribers have been spread unevenly over the nodes for some time. */
   readonly skew?: string
-  /** How far this machine's clock is ahead of most others, if that is too much. Negative if it is behind. */
+  /**
+   * How far this machine's clock is ahead of most other nodes' clocks, or behind if negative. Present only if the
+   * difference is too large.
+   */
   readonly clockAheadSeconds?: number
   readonly counters: { readonly [name: string]: number }
   readonly gauges: { readonly [name: string]: number }
-  /** In milliseconds: from a publish to its result, and from the acceptance of a message to its delivery here. */
+  /**
+   * Latency histograms in milliseconds: from a publish to its result, and from a message's acceptance to its delivery
+   * at this node.
+   */
   readonly times: { readonly publish: HistogramData; readonly delivery: HistogramData }
-  /** The log of this node. */
+  /** Which kind of replicated log this node uses and, for JetStream, the state of its streams. */
   readonly log: LogStatus
-  /** All observers of the cluster. An observer names itself first. */
+  /** All observers of the cluster. If this node is an observer, it comes first. */
   readonly observers?: readonly (Omit<ObserverState, 'info'> & Partial<NodeInfo>)[]
-  /** Of observers. */
+  /** Present if this node is an observer: which node it follows, and how far behind it is. */
   readonly observer?: ObserverStatus
   /** The processes that serve the clients of this node (`--workers`). */
   readonly workers?: readonly WorkerStatus[]
-  /** Databases of trytond that this node listens to. */
+  /** The Tryton databases whose notifications this node listens to (`--tryton-listen`). */
   readonly feeds?: readonly FeedStatus[]
   /** True if client connections use undocumented functions of Node.js; see `--standard-sockets`. */
   readonly nodeInternals?: boolean
@@ -229,24 +276,24 @@ export interface WorkerStatus {
   readonly pid: number
   readonly ready: boolean
   readonly connections: number
-  /** Messages that its clients received. */
+  /** The number of messages that this worker has delivered to its clients. */
   readonly delivered: number
 }
 
-/** How far an observer is. */
+/** How closely an observer is following the cluster. */
 export interface ObserverStatus {
-  /** Name of the node that it follows; empty if there is none. */
+  /** The name of the node that the observer follows, or an empty string if it has none. */
   readonly source: string
-  /** It has everything that the source has committed. */
+  /** True if the observer has every message that its source has committed. */
   readonly isCaughtUp: boolean
-  /** Milliseconds since it last had everything, if it ever had. */
+  /** How many milliseconds ago the observer was last caught up. Missing if it never was. */
   readonly behindMs?: number
 }
 
-/** `mesh`: the log that the nodes keep themselves. */
+/** The status of the replicated log. The kind `mesh` means that the nodes replicate the log among themselves. */
 export type LogStatus = { readonly kind: 'mesh' } | StreamsStatus
 
-/** JetStream, with one stream for each database. */
+/** The status of a node that uses JetStream as its log, with one stream for each database. */
 export interface StreamsStatus {
   readonly kind: 'jetstream'
   readonly state: 'connected' | 'away'
@@ -268,12 +315,15 @@ export interface StreamStatus {
   readonly messages: number
   readonly bytes: number
   readonly replicas: number
-  /** The last message that this node has read, and how many are known to follow. */
+  /**
+   * The sequence number of the last message that this node has read from the stream, and how many are known to follow
+   * it.
+   */
   readonly committed: number
   readonly lag: number
 }
 
-/** A database of trytond that this node listens to. */
+/** The state of the connection to one Tryton database, whose notifications this node publishes. */
 export interface FeedStatus {
   readonly database: string
   readonly state: 'connecting' | 'listening' | 'waiting'
@@ -285,33 +335,36 @@ export interface FeedStatus {
   readonly duplicates: number
   readonly dropped: number
   readonly waiting: number
-  /** Failed or lost connections, and the last reason. */
+  /** How often the connection has failed or been lost, and the reason for the last time. */
   readonly losses: number
   readonly lastLoss?: string
 }
 
-/** A node as another one sees it. The fields of `NodeInfo` are missing where they are unknown. */
+/**
+ * One node of the cluster as the reporting node sees it. Fields of `NodeInfo` are missing until that node has announced
+ * them.
+ */
 export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly self: boolean
   /**
-   * `suspect`: silent lately. `down`: its address refuses connections. `left`: it has stopped cleanly, which is no
-   * fault. `apart`: in another view.
+   * `suspect`: the node has been silent lately. `down`: its address refuses connections. `left`: it has stopped
+   * cleanly, which is not a fault. `apart`: it runs, but in another view.
    */
   readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'apart'
   readonly ready: boolean
   readonly inView: boolean
-  /** Messages of this node that it has not confirmed yet. */
+  /** How many of the reporting node's messages this member has not acknowledged yet. */
   readonly lag: number
-  /** Milliseconds since the last sign of life, direct or through others. */
+  /** Milliseconds since the last sign of life from this member, received directly or by gossip. */
   readonly heardMs: number
-  /** Living nodes that it does not hear over its own links. */
+  /** The running nodes from which this member hears nothing over its own links. */
   readonly unheard: readonly NodeId[]
 }
 
-/** What a member always says of itself. */
+/** The fixed fields of the entry with which a member describes itself in its status. */
 export const ownStatus = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard: [] } as const
 
-/** What a node says of itself until its first input `info`. */
+/** The figures that a node announces about itself until the shell has sent its first `info` input. */
 export const noInfo: NodeInfo = {
   version: '',
   uptimeSeconds: 0,
@@ -329,7 +382,7 @@ export const byName = (a: MemberStatus, b: MemberStatus): number => (a.name < b.
 
 /** The response to `/channels`. */
 export interface ChannelList {
-  /** Number of all channels with messages. */
+  /** The total number of channels that have messages, including those not listed. */
   readonly total: number
   /** True if the search ended early, so more channels may match. */
   readonly truncated: boolean
@@ -341,16 +394,16 @@ export interface ListedChannel {
   readonly channel: string
   /** Number of messages that are kept. */
   readonly depth: number
-  /** Messages per second, lately. */
+  /** The channel's recent rate, in messages per second. */
   readonly rate: number
   /** Subscribers on this node. */
   readonly subscribers: number
-  /** Time since the newest message was accepted. */
+  /** Milliseconds since the channel's newest message was accepted. */
   readonly quietMs?: number
 }
 
 /**
- * A distribution. Each count is for values above the previous bound and up to its own. The last count has no upper
+ * A histogram. `counts[i]` counts the values above `bounds[i - 1]` and up to `bounds[i]`; the last count has no upper
  * bound.
  */
 export interface HistogramData {

@@ -1,4 +1,6 @@
-// What a request may do, whether it came over HTTP or on a WebSocket: who sent it, their rights, and their budget.
+// The base of every request to the bus, over HTTP or on a WebSocket. It authenticates the client, checks its rights,
+// charges its budget and hands publishes to the engine. All protocols go through it, so no transport can bypass an
+// access check.
 import type { IncomingHttpHeaders } from 'node:http'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
@@ -19,11 +21,14 @@ import { type ErrorResponse, ErrorWithHeaders, errorResponseFor, errorResponseOf
 import type { HttpOptions } from './limits.js'
 import type { Responses } from './response.js'
 
-/** What all requests of a port share. It has no getters, because they would slow down access to every member. */
+/**
+ * The objects that all requests on one port share. They are plain fields, because a getter would make V8 slow down
+ * access to all of them.
+ */
 export interface BusContext {
   readonly bus: InnerBus
   readonly options: HttpOptions
-  /** Undefined if everyone may publish and subscribe. */
+  /** The port's access control, or undefined if everyone may publish and subscribe. */
   readonly authenticator: Authenticator | undefined
   readonly allowedHosts: AllowedHosts
   readonly cors: Cors
@@ -37,7 +42,7 @@ export interface BusContext {
   readonly counters: Counters
 }
 
-/** Returns the body of the response to a publish. Its characters are bytes. */
+/** Formats the body of the response to a successful publish, as latin1 text with one character for each byte. */
 export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
 
 /** A publish as the core takes it, and the format of the response. */
@@ -45,10 +50,13 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'pa
   readonly format: PublishFormat
 }
 
-/** What a subscriber needs rights for. */
+/** The channels and room memberships that a subscriber has been granted. */
 export type Authorized = Pick<Poll, 'channels' | 'memberships'>
 
-/** True if a client may be present under any name. Otherwise it is present as the subject of its token. */
+/**
+ * True for an anonymous client or an API key. These may join a room under any id, while a user must use the subject of
+ * its token.
+ */
 export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
 
 const checkSubject = (identity: Identity, member: string): void => {
@@ -70,13 +78,13 @@ export const checkAccess = (identity: Identity, { channels, memberships }: Autho
   return identity.reads(channels)
 }
 
-/** A message counts once for each of its channels. */
+/** Counts messages for the publish rate limit. A message counts once for each of its channels. */
 export const countOf = (messages: Publish['messages']): number =>
   messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)
 
 /**
- * A request over HTTP or on a WebSocket: who sent it, what that client may do, and the way of a publish. With access
- * control, each decision is reported as the event `access`.
+ * A request over HTTP or on a WebSocket, with its client's identity and rights. With access control, each decision is
+ * logged as the event `access`.
  */
 export abstract class BusRequest implements ResultHandler {
   identity: Identity = anonymous
@@ -97,24 +105,33 @@ export abstract class BusRequest implements ResultHandler {
     return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
   }
 
-  /** Who is charged for the work of this request: the user that its token names, or else its address. */
+  /**
+   * The account that is charged for this request's CPU time: the user that its token names, or else the client's
+   * address.
+   */
   get client(): string {
     return this.identity.payer ?? customerOf(this.clientAddress)
   }
 
-  /** Who is charged for the memory, too. API keys are trusted, and without access control all users may share an address. */
+  /**
+   * The account that is charged for memory. There is none for API keys, which are trusted, or without access control,
+   * where all users may share one address.
+   */
   get payer(): string | undefined {
     return isUnnamed(this.identity) ? undefined : this.client
   }
 
-  /** Runs the work, unless this client must wait for its turn. Further input of the connection is charged to it, too. */
+  /**
+   * Runs the work now and returns true, unless this client must wait for its turn. Further input on the connection is
+   * charged to the same client.
+   */
   tryNow(work: () => void): boolean {
     const { client } = this
     this.connection.client = client
     return this.context.workQueue.tryNow(client, work)
   }
 
-  /** Sets `identity`. Throws or rejects with a BusError if the client lacks this right. */
+  /** Authenticates the client and sets `identity`. Throws or rejects with a BusError if the client lacks this right. */
   authenticate(right: Right, more?: Pick<AuthRequest, 'path' | 'query' | 'known'>): Promise<void> | undefined {
     const { authenticator } = this.context
     if (!authenticator) return undefined
@@ -205,13 +222,13 @@ export abstract class BusRequest implements ResultHandler {
     this.reportAccess('publish', channels)
   }
 
-  /** Reports a refusal, and throws its error. */
+  /** Logs that access was denied, and throws the error. */
   deny(action: Right, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)
     throw error
   }
 
-  /** Logs one decision. `connected` is the action of a client that loses its rights while it is connected. */
+  /** Logs one access decision. The action `connected` means that a client lost its rights while it was connected. */
   reportAccess(action: Right | 'connected', channels?: readonly string[], error?: unknown): void {
     const identity = (error instanceof ErrorWithHeaders && error.identity) || this.identity
     const detail = {

@@ -1,3 +1,6 @@
+// Streams: subscribers that stay connected, by server-sent events or a WebSocket. A `Stream` turns the engine's effects
+// into writes to its socket; `Streams` runs heartbeats, limits and access checks for all of them. A slow client never
+// makes the node buffer: messages are skipped while its socket is full, and read from the rings again afterwards.
 import type { Socket } from 'node:net'
 import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { Quota } from '../core/channels/usage.js'
@@ -14,11 +17,14 @@ import type { HttpRequest, RequestContext } from './request.js'
 /** Why the node ends a stream: an error, or a client that reads too slowly. */
 export type End = ErrorResponse | 'slow'
 
-/** Text format of a stream. The text of a result is the same for all subscribers, so it is built once. */
+/**
+ * Encodes answers and heartbeats for one transport. An answer's text is the same for all its subscribers, so it is
+ * built only once.
+ */
 export interface Format {
-  /** Returns the gap, if any, and the messages. `at`: the previous cursor of the subscriber. */
+  /** Encodes an answer's gap, if any, and its messages. `at` is the subscriber's cursor before this answer. */
   answer(answer: Answer, at: string): Body
-  /** Returns a heartbeat. `moved`: the subscriber does not have this cursor yet. */
+  /** Encodes a heartbeat. `moved` is true if the cursor differs from the last one that the subscriber was sent. */
   heartbeat(cursor: string, moved: boolean): Body
 }
 
@@ -28,16 +34,22 @@ export interface TransportCounts {
   delivered: number
 }
 
-/** The side of a stream that a front end provides. */
+/**
+ * What a protocol, such as server-sent events or WebSocket, provides to a stream: its format, and callbacks for the
+ * stream's life cycle.
+ */
 export interface StreamTransport {
   readonly format: Format
-  /** From `Streams.countsOf`. */
+  /** The metrics counters of this transport, obtained from `Streams.countsOf`. */
   readonly counts: TransportCounts
   /** True if the client is known to reconnect and continue from its cursor when the node ends the stream. */
   readonly resumes?: boolean
-  /** The stream has begun at this cursor. */
+  /** Called once, when the stream's starting cursor is known. */
   started(cursor: string, channels: readonly string[]): void
-  /** The client has all messages up to the present. A stream from `now` has them at its start, without this call. */
+  /**
+   * Called when the client has been sent all messages up to the present. It is not called for a stream that starts from
+   * `now`.
+   */
   caughtUp(cursor: string): void
   end(why: End): void
   /** Checks whether the client is still connected. */
@@ -62,7 +74,7 @@ export const fromText = (text: string): From => {
   return unit ? { recentMs: Number(count) * 1000 } : { last: Number(count) }
 }
 
-/** Returns the text for which `fromText` gives this start. */
+/** Formats a start position as the text that a client would send, such as `last:5` or a cursor. */
 export const cursorOf = (from: From): string => {
   if (typeof from === 'string') return from
   if ('last' in from) return from.last === 1 ? 'last' : `last:${from.last}`
@@ -76,8 +88,8 @@ export const cursorOf = (from: From): string => {
  * client never has more than one batch in memory.
  */
 export class Stream implements ResultHandler {
-  // The fields that each message needs come first and are copied from others. With thousands of streams, each
-  // object is loaded into the CPU cache again.
+  // The fields needed for each message are declared first, and copied from other objects. With thousands of streams,
+  // every further object touched is a CPU cache miss.
   readonly socket: Socket
   readonly #format: Format
   readonly #streams: Streams
@@ -85,13 +97,16 @@ export class Stream implements ResultHandler {
   #cursor = ''
   #isBehind = false
   isClosed = false
-  /** Time of the last write. A whole number takes no memory of its own. */
+  /** The time of the last write. It is an integer, because V8 would allocate a heap object for a fractional number. */
   writtenMs: number
   subscription?: object | undefined
   channels: readonly string[] = []
-  /** Set if the client is a member of some of its channels. */
+  /** The rooms among the stream's channels in which the client is a member, if any. */
   memberships: readonly Membership[] | undefined
-  /** Set if this connection has a member: when its client was last checked. Messages to it prove nothing. */
+  /**
+   * If the client is a room member, when its connection was last tested for liveness. Writing messages to it does not
+   * prove that it is still there.
+   */
   probedMs: number | undefined
   checkedMs: number
   readonly openedMs: number
@@ -99,18 +114,21 @@ export class Stream implements ResultHandler {
   unsentSinceMs = Number.POSITIVE_INFINITY
   /** Bytes of messages that were skipped because the socket was full. */
   skippedBytes = 0
-  /** True while it has to read missed messages, and `Streams` has not called `resume` yet. */
+  /** True while a call of `resume`, which reads missed messages, is waiting in the work queue. */
   isDue = false
   readonly request: HttpRequest
   readonly owner: StreamTransport
-  /** Set for one of many subscriptions: the stream that stands for their connection. */
+  /** If this stream is one numbered subscription, the stream that represents the whole connection. */
   readonly parent: Stream | undefined
   #children: Set<Stream> | undefined
   #hasStarted = false
   #isCatchingUp = false
   #isSubscribed = false
 
-  /** `request` has opened the stream. */
+  /**
+   * Creates a stream for the HTTP request that opened it. A numbered subscription passes its connection's stream as
+   * `parent`.
+   */
   constructor(streams: Streams, request: HttpRequest, owner: StreamTransport, parent?: Stream) {
     this.socket = request.connection.socket
     this.#format = owner.format
@@ -128,7 +146,10 @@ export class Stream implements ResultHandler {
     this.openedMs = Math.ceil(performance.now())
   }
 
-  /** A ticket may have expired by the time that the client opens the same URL again. */
+  /**
+   * True if the balancer may close this stream. A stream with a ticket must stay, because the ticket may have expired
+   * when the client reconnects.
+   */
   get canMove(): boolean {
     return this.owner.resumes === true && this.identity.ticketKey === undefined
   }
@@ -138,7 +159,10 @@ export class Stream implements ResultHandler {
     this.owner.end(moved)
   }
 
-  /** A new token may replace it, but its subject stays. Quotas depend on that. */
+  /**
+   * The client's current identity. A renewed token may replace it, but never changes the subject, on which the quotas
+   * depend.
+   */
   get identity(): Identity {
     return this.request.identity
   }
@@ -191,10 +215,12 @@ export class Stream implements ResultHandler {
       case 'answer':
         this.#isSubscribed = false
         this.#start(this.#cursor)
-        // Another subscription may have filled the socket meanwhile.
+        // Skip the messages if the socket is full, which another subscription on the same connection may have caused
+        // meanwhile.
         this.#isBehind ||= effect.answer.messages.length > 0 && this.socket.writableNeedDrain
         if (!this.#isBehind) this.#deliver(effect.answer)
-        // On a busy channel, the next page may never be empty.
+        // Report that the stream has caught up now, instead of waiting for an empty page, which may never come on a
+        // busy channel.
         if (!effect.answer.more) this.#markCaughtUp(this.#cursor)
         this.#streams.resumeSoon(this)
         break
@@ -220,17 +246,17 @@ export class Stream implements ResultHandler {
     this.#poll()
   }
 
-  /** The socket has sent everything. */
+  /** Called when the socket has sent all buffered data, so that the stream can continue. */
   drained(): void {
     this.unsentSinceMs = Number.POSITIVE_INFINITY
     this.skippedBytes = 0
     this.request.connection.countUnsent(0)
-    // Messages are skipped until it has read the missed ones.
+    // Fetch the messages that were skipped while the socket was full. Until then, new messages are skipped, too.
     if (this.#isBehind) this.#streams.resumeSoon(this)
     for (const child of this.#children ?? []) child.drained()
   }
 
-  /** Sends a heartbeat. The core provides a fresh cursor for current streams. */
+  /** Sends a heartbeat. For a stream that has all messages, the engine supplies a fresh cursor. */
   heartbeat(cursor = this.#cursor): void {
     if (!this.#hasStarted || this.#isBehind || this.socket.writableNeedDrain) return
     this.write(this.#format.heartbeat(cursor, cursor !== this.#cursor))
@@ -254,7 +280,10 @@ export class Stream implements ResultHandler {
     this.#streams.bus.step({ type: 'cancel', subscriber: this, isMoved: this.request.connection.isLeaving })
   }
 
-  /** Until the first page has found room in the socket, the cursor may still be a word such as `earliest`. */
+  /**
+   * Asks the engine for the messages after `#cursor`, which may still be a word such as `earliest` until the first page
+   * has been written.
+   */
   #poll(): void {
     const { bus, options } = this.#streams
     bus.step({
@@ -271,7 +300,7 @@ export class Stream implements ResultHandler {
     })
   }
 
-  /** Reports the first position only. Later the cursor follows with the next heartbeat. */
+  /** Tells the client its starting cursor, once. Later changes of the cursor are sent with messages or heartbeats. */
   #start(cursor: string): void {
     if (this.#hasStarted) return
     this.#hasStarted = true
@@ -308,22 +337,28 @@ type StreamsContext = Pick<
 
 const expired = new BusError('unauthorized', 'the token has expired')
 
-/** Streams that are checked or ended without a pause. Thousands of tokens may expire in the same second. */
+/**
+ * The number of streams that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
+ * same second.
+ */
 const checkedMax = 32
 
 /** All streams of a node, with their limits, heartbeats and access checks. */
 export class Streams {
   readonly bus: InnerBus
   readonly options: HttpOptions
-  /** Time of the last check. It is precise enough for limits in seconds. */
+  /**
+   * The time of the last periodic check. Streams use it instead of reading the clock, because their limits are in
+   * seconds.
+   */
   nowMs = Math.floor(performance.now())
-  /** By the name of the transport. */
+  /** The metrics counters of each transport, by the transport's name. */
   readonly counts = new Map<string, TransportCounts>()
   #opened = 0
   #slow = 0
   readonly #all = new Set<Stream>()
   readonly #quota: Quota
-  /** Streams that may not read missed messages while their clients leave too much unread. */
+  /** Streams whose catching up is postponed, because their client has too much unread data on its connections. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
@@ -333,7 +368,7 @@ export class Streams {
     this.#quota = new Quota(context.options.streamsMax, context.options)
   }
 
-  /** One stream for each connection. */
+  /** The stream of each connection, without the streams of numbered subscriptions. */
   get all(): readonly Stream[] {
     return [...this.#all].filter(({ parent }) => !parent)
   }
@@ -355,7 +390,7 @@ export class Streams {
       throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
   }
 
-  /** Throws BusError if there are too many streams. */
+  /** Registers a stream. Throws BusError if its database or subject already has too many streams. */
   add(stream: Stream): void {
     if (!stream.parent) {
       this.checkRoom(stream.request)
@@ -363,7 +398,8 @@ export class Streams {
       this.#opened++
     }
     this.#all.add(stream)
-    // Spread the heartbeats of streams that got the same message.
+    // Randomize the first heartbeat, so that streams that were opened together do not all send heartbeats at the same
+    // moment.
     stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatMs * 0.2)
     this.#timer ??= setInterval(() => this.check(performance.now()), this.options.streamCheckMs).unref()
   }
@@ -414,7 +450,10 @@ export class Streams {
     this.#postponed.clear()
   }
 
-  /** Asks each stream again, because an earlier check may have dealt with it since. */
+  /**
+   * Sends heartbeats to these streams, or ends them. Each stream's state is tested again, because it may have changed
+   * while this work was queued.
+   */
   #attend(streams: readonly Stream[]): void {
     const current: Stream[] = []
     for (const stream of streams) {
@@ -452,7 +491,7 @@ export class Streams {
     return lateMs >= options.slowMs + readingMs(writableLength, options)
   }
 
-  /** The stream may have ended since the check. */
+  /** Ends a stream whose client reads too slowly, unless the stream has closed since it was found to be slow. */
   #endSlow(stream: Stream): void {
     if (stream.isClosed) return
     this.#slow++

@@ -1,3 +1,6 @@
+// Builds the answers to polls and streams. Given a subscriber's cursor and channels, it finds the messages that the
+// subscriber lacks, decides whether it must report a gap, and computes the next cursor. `Subscribers` calls it. A
+// cursor never moves past a lost message unless the same answer reports the gap.
 import { type Cursor, idOf, parseCursor, withReported } from '../log/cursor.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
@@ -26,26 +29,28 @@ export interface MessageStoreOptions {
   ageMs(entry: Entry): number
 }
 
-/** What the parts of a store share. */
+/** The objects that the parts of one message store share: its ordered log, its channels and the options. */
 export interface StoreContext extends MessageStoreOptions {
   readonly orderedLog: OrderedLog
   readonly channels: Channels
 }
 
-/** The work of `last`, for each channel that it may read. */
+/** The work budget that a request with `from=last` gets for each channel that it may read. */
 const freshStartWork = 6
 
-/** The work of putting a message into an answer: for itself, for each of its bytes, and for each unknown origin in its id. */
+/**
+ * The work units charged for putting a message into an answer: per message, per byte, and per unknown origin in its id.
+ */
 const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
 
-/** Finds the position of a subscriber, looks for what it has not had, and makes answers of it. */
+/** Resolves a subscriber's position, finds the messages that it has not received, and turns them into answers. */
 export class AnswerBuilder {
-  /** The last parsed cursor. Many subscribers return with the same one. */
+  /** The cursor that was parsed last. It is cached because many subscribers come back with the same cursor. */
   #parsed: { readonly text: string; readonly cursor: Cursor } | undefined
 
   constructor(readonly context: StoreContext) {}
 
-  /** The end of the order on this node. */
+  /** The position after the newest committed message on this node. */
   get tip(): ReadPosition {
     const { orderedLog } = this.context
     return new ReadPosition(orderedLog, orderedLog.lastTime, orderedLog.committed.slice())
@@ -55,7 +60,7 @@ export class AnswerBuilder {
     return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins)
   }
 
-  /** Returns where this poll starts. Undefined if its cursor is invalid. */
+  /** Returns the position at which a poll starts reading, or undefined if its cursor is invalid. */
   startOf({ from, lenientMs }: Poll): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
@@ -79,7 +84,10 @@ export class AnswerBuilder {
     return cursor
   }
 
-  /** Returns the position of a waiting subscriber, now or at `before`. It may be ahead of this node. */
+  /**
+   * Returns the position of a waiting subscriber, either now or as of `before`. It may be ahead of this node, if the
+   * subscriber came from another node.
+   */
   ofSubscription({ ahead }: Subscription, before?: Position): ReadPosition {
     if (!ahead) return before ? this.#at(before) : this.tip
     const reading = before ? this.#at(this.#without(before, ahead)) : this.tip
@@ -93,7 +101,10 @@ export class AnswerBuilder {
     return reading
   }
 
-  /** Leaves out forgotten origins that this node had yet to fetch. A subscriber that was ahead has not missed them. */
+  /**
+   * Returns `before` without the origins that were forgotten before this node had fetched them, if the subscriber had
+   * already read them elsewhere. Otherwise it would get a false gap.
+   */
   #without(before: Position, ahead: Cursor): Position {
     const { orderedLog } = this.context
     const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? 0]))
@@ -107,7 +118,7 @@ export class AnswerBuilder {
     }
   }
 
-  /** Says where the end is, and nothing else. */
+  /** Returns an answer without messages, whose cursor is the current end of the log. */
   empty(): Answer {
     return this.make([], this.tip, [], undefined)
   }
@@ -117,12 +128,15 @@ export class AnswerBuilder {
     return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax }
   }
 
-  /** Returns the first messages of a poll. Undefined if `last` would have to read too many channels. */
+  /**
+   * Returns the first page of messages for a poll, or undefined if `from=last` would have to read too many channels.
+   */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
     if (start.last === undefined && start.recentMs === undefined)
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
-    // These starts are no positions, so a later step could not continue them. They get as much work as they may need.
+    // `last` and `recentMs` are not positions from which a later step could continue, so they get a work budget that is
+    // large enough to finish now.
     const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
     // A pattern also has channels whose messages are gone, for three more retention times.
     if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
@@ -141,7 +155,10 @@ export class AnswerBuilder {
     })
   }
 
-  /** Returns the one answer that this poll gets now, or none. All that it has not read yet is in the channels that have changed. */
+  /**
+   * Returns the answer that a waiting poll gets now, or an empty list. Only the changed `channels` need to be read,
+   * because the poll had read everything else.
+   */
   offer(poll: Subscription, channels: readonly Channel[], before: Position): readonly Answer[] {
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, this.#page(poll.limit))
@@ -150,7 +167,7 @@ export class AnswerBuilder {
     return [this.make(channels, reading, found, gap)]
   }
 
-  /** Returns all messages since `before`. Streams stay open, so long answers are split. */
+  /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
   *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
     const page = this.#page(this.context.options.streamBatchMax)
     const at = this.#at(before)
@@ -162,7 +179,10 @@ export class AnswerBuilder {
     }
   }
 
-  /** Moves the subscriber past these messages. If nothing else is left, it is then at the end of the order. */
+  /**
+   * Builds an answer from these messages, and advances `reading` past them. If no further messages are left, the cursor
+   * is the end of the log.
+   */
   make(
     channels: readonly Channel[],
     reading: ReadPosition,
@@ -171,10 +191,11 @@ export class AnswerBuilder {
   ): Answer {
     const { orderedLog, results, options } = this.context
     if (gap === 'unknown_origin') reading.markGapReported()
-    // The subscriber hears of deleted messages once.
+    // Clear the flag, so that the gap for deleted messages is reported only once.
     reading.missed = undefined
     let last = ''
-    // `map` creates another kind of array than a loop, and V8 would then compile all code that reads it twice.
+    // Fill the array in a loop. `map` would create a different kind of array in V8, and all code that reads answers
+    // would be compiled twice.
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
     let isSelected: ((channel: Channel) => boolean) | undefined
@@ -188,14 +209,16 @@ export class AnswerBuilder {
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.names ?? channels.map(({ name }) => name))
         results.work += entry.channelRef.all.length
-        // The subscriber never learns of the channels that it does not follow.
+        // List only the message's channels that the subscriber follows, so that it never learns the names of the
+        // others.
         const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
     }
-    // The cursor moves only now, or it could pass a floor before the gap is reported.
+    // Advance over the scanned records only now. Earlier, the cursor could have passed an evicted message before its
+    // gap was reported.
     if (reading.scanned) {
-      // The id of an old record may name origins that are forgotten by now, so it is not used.
+      // Format a fresh cursor, because the id of an old record may name origins that have since been forgotten.
       reading.take(reading.scanned)
       last = reading.text()
     }
@@ -208,18 +231,24 @@ export class AnswerBuilder {
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
     if (gap || reading.reported || reading.isFresh) reading.reported = lossesAhead(channels, reading)
     const cursor = reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor
-    // A spread would cost a fifth of a short page.
+    // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
     return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
   }
 }
 
-/** Returns a message as a subscriber of these of its channels gets it. */
+/**
+ * Returns a message that was published to several channels in the form for a subscriber that follows only `channels` of
+ * them.
+ */
 export const onChannels = (message: DeliveredMessage, channels: readonly string[]): DeliveredMessage => {
   const [channel = ''] = channels
   return channels.length > 1 ? { ...message, channel, channels } : { ...message, channel }
 }
 
-/** Returns why the subscriber has missed messages on these channels, if it has. */
+/**
+ * Returns the reason for a gap if the subscriber has missed messages on these channels, or undefined if it has missed
+ * none.
+ */
 export const gapOf = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
   if (reading.isFresh)
@@ -229,14 +258,17 @@ export const gapOf = (channels: readonly Channel[], reading: ReadPosition): GapR
   if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
   for (const origin of orderedLog.origins) if (reading.lacks(origin, origin.evictedUpTo)) return 'evicted'
   for (const { losses } of channels) {
-    // Most channels have no floors, and asking for the size is faster than starting a loop.
+    // Most channels have lost no messages, and checking the size is faster than creating an iterator.
     if (losses.size === 0) continue
     for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return 'evicted'
   }
   return undefined
 }
 
-/** Returns how far these channels have lost messages, unless the subscriber has passed all of that. */
+/**
+ * Returns the position up to which these channels have lost messages, or undefined if the subscriber is already past
+ * all those losses.
+ */
 const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Position | undefined => {
   const { origins, ids, horizon } = reading.orderedLog
   const seqs = origins.map((origin) => {
@@ -252,7 +284,10 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
     .filter((entry) => entry !== undefined)
     .sort(byOrder)[0]
 
-/** True if the id of this message is also the current position of this node. No other cursor is then needed. */
+/**
+ * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of
+ * formatting another.
+ */
 const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
   if (entry?.time !== orderedLog.lastTime || idOf(entry) !== id) return false
   const { position } = entry

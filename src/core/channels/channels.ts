@@ -1,3 +1,6 @@
+// Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
+// here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
+// mark for each origin, so that a subscriber behind it receives a gap and never a silent loss.
 import { overBudget, overQuota, type Refusal } from '../errors.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -12,12 +15,18 @@ import { Glob } from './glob.js'
 import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
 import { costs, Usage } from './usage.js'
 
-/** Floors live this many retention times. Then `evictedUpTo` of the origin replaces them. */
+/**
+ * A channel's floors (its records of evicted messages) are kept for this many retention times. After that, the origin's
+ * coarser `evictedUpTo` replaces them.
+ */
 const floorLives = 3
-/** Number of channels that are checked in each sweep. */
+/** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
 
-/** A pattern stays this long without subscribers. Otherwise each long poll would search for its channels again. */
+/**
+ * A pattern is kept for this long without subscribers. Otherwise each long poll would have to search for the matching
+ * channels again.
+ */
 const patternIdleMs = 60_000
 
 /**
@@ -27,7 +36,7 @@ const patternIdleMs = 60_000
  */
 export const standingLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
-/** Returns the most of these prefixes with which one name can begin. */
+/** Returns the largest number of these prefixes that a single channel name can begin with. */
 const countOverlap = (prefixes: readonly string[]): number => {
   const chain: string[] = []
   let most = 0
@@ -43,29 +52,30 @@ const heapOf = ({ attributes, channelRef }: Entry): number => {
   return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
 }
 
-/** A message or a membership. */
+/** Anything that names a channel which must exist: a message to be published, or a room membership. */
 type Named = { readonly channel: string }
 
 /** Learns of each change of a lease or a list. `isKept`: the channel has a message. */
 export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
- * All channels with their messages. Each channel has a maximum number of messages. Age and total size are limited for
- * all channels together, and the oldest messages are evicted first. Only committed messages are here.
+ * All channels of a store, with their retained messages. Each channel has a maximum number of messages. Age and total
+ * size are limited across all channels, and the oldest messages are evicted first. Only committed messages are kept
+ * here.
  */
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
   readonly claims: Claims
-  /** Channels without messages and subscribers. */
+  /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
   readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
-  /** Stands in for the channel of a record that is kept only for its claim. */
+  /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
   #nowhere: ChannelRef = { database: '', name: '\0' }
   #nowMs = 0
   #messageHeap = 0
   bytes = 0
   count = 0
-  /** Channels with messages, of which some may be evicted. */
+  /** The number of channels that have had messages, and so count towards the limit on channels. */
   size = 0
 
   constructor(
@@ -80,9 +90,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Creates the channels that a request will leave behind: those of its messages, rooms, leases and patterns. They count
-   * at once, because thousands of requests may wait for their commit. The payer is charged for as long as they exist.
-   * `items` may be joined names. Returns why there is no room, and then creates nothing.
+   * Creates the channels that a request will leave behind: those of its messages, rooms, leases and patterns. They
+   * count towards the limits immediately, because thousands of requests may be waiting for their commit, and the payer
+   * is charged for as long as they exist. If there is no room, returns the refusal and creates nothing.
    */
   reserve(database: string, items: readonly Named[], payer: string | undefined, nowMs: number): Refusal | undefined {
     this.#nowMs = nowMs
@@ -148,13 +158,19 @@ export class Channels extends ChannelMap {
     return channel
   }
 
-  /** Opens the channels of a subscriber. Released ones are removed first, while the new ones cannot be among them. */
+  /**
+   * Finds or creates the channels of a subscriber. Idle channels are removed beforehand, so that none of the new ones
+   * can be removed by mistake.
+   */
   openAll({ database, channels }: Pick<Poll, 'database' | 'channels'>): Channel[] {
     this.#removeReleased(2 * channels.length)
     return channels.map((name) => this.open(database, name))
   }
 
-  /** A channel counts from its first message until its floors are gone, too. Waiting alone does not count. */
+  /**
+   * Counts a channel towards the limit, from its first message until its floors have expired. A channel that only has
+   * subscribers is not counted.
+   */
   #count(channel: Channel): void {
     if (channel.isCounted) return
     channel.isCounted = true
@@ -164,7 +180,10 @@ export class Channels extends ChannelMap {
     this.usage.channels.add(channel.database, 1)
   }
 
-  /** Its last subscriber has left. A poll may have a thousand channels, so they are removed a few at a time. */
+  /**
+   * Marks a channel for removal after its last subscriber has left. Removal is spread over time, because one poll may
+   * have a thousand channels.
+   */
   release(channel: Channel): void {
     if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.#nowMs + patternIdleMs)
     if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
@@ -172,7 +191,10 @@ export class Channels extends ChannelMap {
     this.#released.push(channel)
   }
 
-  /** Removes channels faster than new ones arrive: two for each one that is opened, and some in each sweep. */
+  /**
+   * Removes up to `count` idle channels. It is called with two for each channel that is opened, so that removal
+   * outpaces creation.
+   */
   #removeReleased(count: number): void {
     for (let i = 0; i < count; i++) {
       const channel = this.#released.pop()
@@ -182,7 +204,7 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Removes a channel without messages, and completely if it has no subscribers. */
+  /** Stops counting a channel that has no messages or floors left, and deletes it if it has no subscribers either. */
   #settle(channel: Channel): void {
     const hasContent = !(channel.isEmpty || channel instanceof Pattern)
     if (hasContent || this.#nowMs < channel.reservedUntilMs || channel.gone) return
@@ -230,10 +252,14 @@ export class Channels extends ChannelMap {
     this.#dirty.push(channel)
   }
 
-  /** The messages or floors of this channel have changed. Its patterns follow. */
+  /**
+   * Notes that a channel's messages or floors have changed, so that its subscribers, and those of matching patterns,
+   * are woken.
+   */
   #changed(channel: Channel, hasLost: boolean): void {
     this.#touch(channel)
-    // With two messages, the older one is about to go.
+    // Notify presence only when at most one message is left. With two, the older one is about to be replaced, and this
+    // method runs again.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
     for (const pattern of channel.patterns) {
@@ -242,7 +268,10 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Adds a committed message, unless it repeats another one. That one is then returned. */
+  /**
+   * Adds a committed message to its channels. If its idempotency key shows that it is a duplicate, returns the original
+   * instead.
+   */
   keep(entry: Entry, nowMs: number): Repeat | undefined {
     this.#nowMs = nowMs
     const first = this.claims.admit(entry, nowMs)
@@ -251,7 +280,10 @@ export class Channels extends ChannelMap {
     return first
   }
 
-  /** Adds a message that another node has committed. What that node decided about its key stands. */
+  /**
+   * Adds a message that another node has already committed. That node's decision on whether it is a duplicate is not
+   * reconsidered.
+   */
   adopt(entry: Entry, nowMs: number): void {
     this.#nowMs = nowMs
     this.claims.hold(entry)
@@ -259,7 +291,10 @@ export class Channels extends ChannelMap {
     else this.#discard(entry)
   }
 
-  /** Undoes as much of `keep` as has happened before it threw. The key is released, so that a retry is stored. */
+  /**
+   * Undoes a call of `keep` that threw partway. The idempotency key is released, so that a retry of the message is
+   * stored.
+   */
   abandon(entry: Entry): void {
     if (entry.kept) return
     for (const name of namesIn(entry.channel)) {
@@ -272,7 +307,7 @@ export class Channels extends ChannelMap {
 
   #insert(entry: Entry): void {
     const { channelRef } = entry
-    // Usually the channel existed when the message arrived.
+    // Usually the channel was already resolved when the record arrived; otherwise open it now.
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
     const channels = channelsOf(entry)
     for (const channel of channels) {
@@ -284,7 +319,8 @@ export class Channels extends ChannelMap {
     entry.isPinned = channels[0]?.retention.pinnedMs !== undefined
     entry.origin.keep(entry.seq)
     this.#charge(entry, 1)
-    // The message comes from a node that was away for long. Others may have had and evicted it.
+    // Evict a message that is already older than the retention time. It comes from a node that was cut off for long,
+    // and other nodes may have evicted it.
     if (this.#nowMs - entry.bornMs > this.options.retentionMs) this.#evict(entry)
     for (const channel of channels)
       while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
@@ -298,7 +334,7 @@ export class Channels extends ChannelMap {
     return new SharedChannels(channels[0]?.database ?? '', channel, channels)
   }
 
-  /** `count` is 1 for a message that is kept from now on, and -1 for one that goes. */
+  /** Updates the memory accounting for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
   #charge(entry: Entry, count: 1 | -1): void {
     if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
     else {
@@ -309,7 +345,7 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Returns false if no message is left. */
+  /** Evicts the oldest retained message of any channel. Returns false if no message is left. */
   evictOldest(): boolean {
     let least: Entry | undefined
     for (const origin of this.orderedLog.origins) {
@@ -321,7 +357,10 @@ export class Channels extends ChannelMap {
     return true
   }
 
-  /** All nodes evict the same message at about the same time, so a bug that it causes must cost no more than a gap. */
+  /**
+   * Evicts a message from all its channels. Errors are contained, because all nodes evict the same message together,
+   * and a bug here would stop the whole cluster.
+   */
   #evict(entry: Entry): void {
     try {
       for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
@@ -337,8 +376,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes a message from one ring, and raises the channel's floor so that subscribers who missed it get a gap. Nobody
-   * has missed a message whose time to live is over, nor a short-lived state or a lease that a newer one has replaced.
+   * Removes a message from one ring, and raises the channel's floor so that subscribers who missed it receive a gap. No
+   * gap is due for a message whose time to live is over, or for a state or lease that a newer one has replaced.
    */
   #evictFrom(channel: Channel, entry: Entry): void {
     channel.ring.remove(entry)
@@ -360,7 +399,7 @@ export class Channels extends ChannelMap {
   #discard(entry: Entry): void {
     if (entry.isHolder) {
       entry.strip()
-      // Its channel may be removed now, and would then stay in memory without being counted.
+      // Detach the record from its channel, or it would keep a removed channel in memory without being counted.
       if (this.#nowhere.database !== entry.database) this.#nowhere = { database: entry.database, name: '\0' }
       entry.channelRef = this.#nowhere
     } else entry.origin.drop(entry.seq)
@@ -375,7 +414,7 @@ export class Channels extends ChannelMap {
       for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) this.#evict(entry)
   }
 
-  /** Takes a floor of another node. */
+  /** Applies a floor received from another node: the channel has lost this origin's messages up to that point. */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.database, floor.channel)
     channel.raise(origin, floor.seq, nowMs)
@@ -388,7 +427,10 @@ export class Channels extends ChannelMap {
     for (const channel of this.all()) this.#touch(channel)
   }
 
-  /** Checks some channels: removes expired messages, moves old floors to their origins, and removes idle channels. */
+  /**
+   * Checks the next few channels: removes expired messages, merges old floors into their origins, and removes idle
+   * channels.
+   */
   tidy(nowMs: number): void {
     this.#nowMs = nowMs
     const atMs = nowMs - floorLives * this.options.retentionMs
@@ -410,7 +452,10 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** An expired lease stays for a while. After a split, it must replace the older lease of the other side. */
+  /**
+   * Removes old presence messages. An expired lease is kept for a while, because after a split it must still override
+   * an older lease from the other side.
+   */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): void {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
       if ((pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs) > nowMs) return
@@ -430,10 +475,10 @@ export class Channels extends ChannelMap {
     return floors
   }
 
-  /** All nodes forget this origin, at least up to this record. Removes everything of it, even late copies. */
+  /** Removes the messages, keys and floors of an origin up to `seq`, because the cluster has agreed to forget them. */
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
     for (let entry = origin.oldest(); entry && entry.seq <= seq; entry = origin.oldest()) this.#evict(entry)
-    // Records that were not committed are in no ring.
+    // Uncommitted records are in no ring, so drop them from the origin directly.
     for (const unseen of origin.between(origin.committed, seq)) origin.drop(unseen.seq)
     this.claims.forget(origin, seq)
     for (const channel of this.all()) {

@@ -14,7 +14,10 @@ export const plainName = (name: string): string => (isPatternName(name) ? name.s
 
 const separator = '\n'
 
-/** Returns the `channel` of a message that is on several channels. Their order and repetitions make no difference. */
+/**
+ * Joins several channel names into the one string that a record stores. The result does not depend on their order or on
+ * repetitions.
+ */
 export const joinNames = (names: readonly string[]): string => [...new Set(names)].sort().join(separator)
 
 export const isJoined = (channel: string): boolean => channel.includes(separator)
@@ -28,12 +31,15 @@ export const presencePrefix = 'presence:'
 
 export const isPresenceName = (name: string): boolean => name.startsWith(presencePrefix)
 
-/** Leases have a database of their own, which no client can name. */
+/**
+ * Returns the name of the internal database that holds a database's presence leases. Clients cannot name it, because it
+ * has a control character.
+ */
 export const leaseDatabaseOf = (database: string): string => `${database}\u0001`
 
 export const isLeaseDatabase = (database: string): boolean => database.endsWith('\u0001')
 
-/** Returns the database of clients to which this one belongs. */
+/** Returns the name of the database that clients see, for either that database or its internal lease database. */
 export const publicDatabaseOf = (database: string): string =>
   isLeaseDatabase(database) ? database.slice(0, -1) : database
 

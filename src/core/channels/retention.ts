@@ -2,10 +2,10 @@ import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isLeaseDatabase, isPresenceName } from './names.js'
 
-/** What a channel keeps. */
+/** The retention rule of one channel: how many messages it keeps, and whether old ones may vanish without a gap. */
 export interface Retention {
   readonly count: number
-  /** The newest message replaces all earlier ones, so their loss is no gap. */
+  /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
   readonly isState: boolean
   /** Set for the channels of presence. Other messages never push theirs out; they stay this long. */
   readonly pinnedMs?: number

@@ -1,3 +1,6 @@
+// The polls and streams that wait for messages. The message store calls this file with each new poll, and after each
+// batch of commits. Subscribers at the same position share one answer. A subscriber either receives every later message
+// of its channels in order, or a gap; work beyond a step's budget is deferred, never dropped.
 import type { Refusal } from '../errors.js'
 import { type Cursor, formatPosition } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
@@ -10,26 +13,35 @@ import { isPatternName, isPresenceName } from './names.js'
 import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
 
-/** A subscriber that may be owed a gap waits no longer. By then, its node usually knows. */
+/**
+ * The longest wait of a poll whose cursor names an unknown origin. By then the node usually knows whether it must
+ * report a gap.
+ */
 const gapDueMs = 1000
 
 const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is not one that this bus issues' }
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)
 
-/** The work of sending an answer to one subscriber, beside building it. */
+/** The work units charged for sending an answer to one subscriber, in addition to those for building the answer. */
 const sendWork = 100
 
-/** Subscribers that get the same answers. */
+/** Subscribers that are woken together and receive identical answers, so that the answers are built only once. */
 interface Group {
   readonly isStream: boolean
   readonly answers: readonly Answer[]
-  /** What it took to build the answers. Each payer in the group is charged in full, as its frames may differ. */
+  /**
+   * The work units spent on building the answers. Each payer in the group is charged in full, because its frames may
+   * need their own encoding.
+   */
   readonly work: number
   readonly subscribers: Subscriber[]
 }
 
-/** One call of `wake`. */
+/**
+ * The state of one call of `wake`: the position before the new messages, the work done for each payer, and the
+ * subscribers that must wait.
+ */
 interface Waking {
   readonly before: Position
   readonly workByPayer: Map<string, number>
@@ -52,7 +64,7 @@ export class Subscribers {
     this.#waiting = new WaitingList(context.channels)
   }
 
-  /** Polls and streams. */
+  /** The number of polls and streams that are waiting for messages. */
   get waiting(): number {
     return this.#waiting.size
   }
@@ -86,13 +98,16 @@ export class Subscribers {
     else this.#read(poll, start)
   }
 
-  /** Returns true if all patterns of the poll know their channels. Otherwise the poll is refused or deferred. */
+  /**
+   * Finds the channels that the poll's patterns match, and returns true when that is complete. Otherwise the poll has
+   * been refused or deferred.
+   */
   openPatterns(poll: Poll): boolean {
     const { subscriber, database } = poll
     const { channels, options, results, usage } = this.context
     if (!poll.channels.some(isPatternName)) return true
     const wanted = poll.channels.filter(isPatternName).map((channel) => ({ channel }))
-    // Each channel that a search finds takes memory, so each slice of it is checked.
+    // Check the memory budget before each slice of a pattern's search, because each matching channel takes memory.
     const isSearching = ({ channel }: { channel: string }): boolean =>
       (channels.find(database, channel) as Pattern).searchFrom !== undefined
     const refusal =
@@ -151,8 +166,8 @@ export class Subscribers {
   }
 
   /**
-   * Returns the gap of a Tryton client. Such a client takes neither a cursor nor a gap from an empty answer, so a search
-   * that has run out of work is deferred, and its gap is remembered.
+   * Returns the gap to report to a Tryton client. Such a client ignores the cursor and gap of an empty answer, so a
+   * search that runs out of work is deferred instead, and its gap is remembered.
    */
   #readLeniently({ subscriber }: Poll, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
     const gap = this.#owedGaps.get(subscriber) ?? gapOf(channels, start)
@@ -163,7 +178,10 @@ export class Subscribers {
     return 'deferred'
   }
 
-  /** A stream keeps its subscriptions while it reads what it has missed. So no other subscriber can take its place. */
+  /**
+   * Serves a stream from `start`. The stream stays registered while it catches up, so that another subscriber cannot
+   * take its place under the limits.
+   */
   #follow(poll: Poll, start: ReadPosition): void {
     const { subscriber } = poll
     const stream = this.#streamOf(poll)
@@ -184,7 +202,8 @@ export class Subscribers {
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
     if (poll.from === 'now') this.#pushLists(subscriber, stream.channels, cursor)
     if (!ahead) return
-    // The subscriber is ahead of this node, so it waits alone, for one answer.
+    // The subscriber's cursor is ahead of this node, so it cannot share answers. Let it wait like a poll until the node
+    // has caught up.
     this.cancel(subscriber)
     this.#wait(poll, this.context.channels.openAll(poll), ahead.cursor())
   }
@@ -235,7 +254,7 @@ export class Subscribers {
     return start.isAhead ? start : undefined
   }
 
-  /** Returns whether this subscriber may wait. If not, refuses it. */
+  /** Returns true if the limits allow this subscriber to wait. Otherwise sends it a refusal and returns false. */
   #admits(poll: Poll): boolean {
     const refusal = this.context.usage.checkSubscriber(poll.subscriber, poll.database, poll.channels.length)
     if (refusal) this.#results.refuse(poll, refusal)
@@ -247,8 +266,8 @@ export class Subscribers {
   }
 
   /**
-   * Offers the messages since `before` to the subscribers of the changed channels. Thousands of them may need answers of
-   * their own, or belong to one payer. Those that exceed the work of a step are deferred.
+   * Delivers the messages committed since `before` to the subscribers of the changed channels. Thousands may need
+   * answers of their own, so those beyond the step's work budget are deferred.
    */
   wake(before: Position): void {
     const changed = this.context.channels.takeDirty()
@@ -269,7 +288,8 @@ export class Subscribers {
     for (const subscription of deferred) {
       const { ahead, gap, subscriber } = subscription
       subscription.isBehind = true
-      // Such a subscriber has a cursor that says more than this node's position.
+      // A subscriber that is ahead of this node, or is owed a gap, must resume from its own cursor, and not from the
+      // shared one.
       if (ahead || gap) this.#results.emit({ type: 'deferred', subscribers: [subscriber] })
       else plain.push(subscriber)
     }
@@ -311,7 +331,7 @@ export class Subscribers {
     return { isStream, answers, work: this.#results.work - work, subscribers: [] }
   }
 
-  /** Sends streams that have all messages their current cursor. */
+  /** Sends the current cursor to those of these streams that have received all messages. */
   refreshCursors(subscribers: readonly Subscriber[]): void {
     const current = subscribers.filter(
       ({ subscription }) => subscription instanceof Subscription && subscription.isCurrent,
@@ -319,12 +339,12 @@ export class Subscribers {
     if (current.length > 0) this.#results.push(current, this.builder.empty())
   }
 
-  /** Answers polls that have waited long enough. They get no messages, but a new cursor. */
+  /** Answers the polls whose timeout has passed, with no messages but a current cursor. */
   expire(nowMs: number): void {
     this.#endPolls(this.#waiting.due(nowMs))
   }
 
-  /** Ends this share of all polls and streams. */
+  /** Ends the fraction `share` of all polls and streams, because the node is stopping. */
   end(share = 1): void {
     const some = (all: readonly Subscription[]): Subscription[] => all.slice(0, Math.ceil(all.length * share))
     this.#endPolls(some(this.#waiting.allPolls()))
@@ -339,7 +359,7 @@ export class Subscribers {
     for (const poll of polls) {
       const { isBehind, ahead, gap, subscriber, channels } = poll
       this.#end(poll)
-      // A deferred poll is about to come again, and gets its answer then.
+      // Skip a deferred poll, which is about to be repeated and gets its answer then.
       if (isBehind) continue
       if (!ahead && !gap) plain.push(subscriber)
       else {
@@ -350,7 +370,10 @@ export class Subscribers {
     if (plain.length > 0) this.#results.answer(plain, this.builder.empty())
   }
 
-  /** Returns whether the subscriber takes this answer. Tryton's clients hear of a gap only with the next message. */
+  /**
+   * True if the answer should be sent to this subscriber. A Tryton client gets no empty answer; its gap is kept for the
+   * next message.
+   */
   #takes(poll: Subscription, { messages, gap }: Answer): boolean {
     if (poll.lenient && messages.length === 0) {
       poll.gap = gap?.reason
@@ -366,8 +389,8 @@ export class Subscribers {
     ahead?: Cursor,
     gap?: GapReason,
   ): void {
-    // A whole number needs no object of its own.
-    const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(2) ? Math.min(waitMs, gapDueMs) : waitMs))
+    // Round the deadline to an integer, because V8 would allocate a heap object for a fractional number.
+    const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(originMarks.gapDue) ? Math.min(waitMs, gapDueMs) : waitMs))
     const poll = new Subscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     this.#waiting.add(poll)

@@ -1,3 +1,6 @@
+// Memory accounting: what channels, subscribers and messages cost, and whether there is room for more. Stores and
+// presence ask here before they keep anything for a client. Each limit is shared among databases, and within a database
+// among payers (token subjects), so that no single tenant or user can use up the room of the others.
 import { overBudget, overQuota, type Refusal } from '../errors.js'
 import type { Cursor } from '../log/cursor.js'
 import type { ChannelRef } from '../log/record-store.js'
@@ -6,9 +9,9 @@ import type { Subscriber } from '../protocol.js'
 import { ClaimBudget } from './claim-budget.js'
 
 /**
- * Heap that each of these takes, in bytes, as `bench/compare/memory.ts` measures it. The texts of names and keys are
- * added. A subscriber includes its connection. `channel` has a margin for floors. `message` and `attributes` are estimates:
- * in a cluster, a message may need a position of its own. `nameCharacter` is for messages on several channels.
+ * The heap memory of each kind of object in bytes, as measured by `bench/compare/memory.ts`, without the text of names
+ * and keys. A subscriber includes its connection, and a channel has a margin for floors. `message` and `attributes` are
+ * estimates. `nameCharacter` applies to messages on several channels.
  */
 export const costs = {
   channel: 900,
@@ -18,39 +21,45 @@ export const costs = {
   key: 300,
   subscriber: 3000,
   subscription: 45,
-  /** A channel that a pattern matches. */
+  /** The cost of recording that one pattern matches one channel. */
   match: 50,
   origin: 110,
 } as const
 
 /**
- * The part of `memoryBytes` for kept messages. Beyond it, the oldest are evicted. It is fixed, so messages never take
- * the room of subscribers, and subscribers never push out messages.
+ * The fraction of `memoryBytes` for retained messages, beyond which the oldest are evicted. It is fixed, so that
+ * messages and subscribers never compete for memory.
  */
 const messageShare = 0.25
 
-/** Keys and producers have budgets of these sizes beside `memoryBytes`. Half of their memory lies outside the heap. */
+/**
+ * The budgets for idempotency keys and for producers, as fractions of `memoryBytes` but in addition to it. Half of
+ * their memory lies outside the heap.
+ */
 const claimShares = { keys: 0.25, producers: 0.1 }
 
 /**
- * The last third of a limit is kept for those who need little of it: at most 0.5 %. Unlike a share for each subject, this
- * also holds if a subject fills the memory of all members through many nodes and workers.
+ * The last third of each limit is reserved for payers that use at most 0.5 % of it. Unlike a fixed share for each
+ * subject, this also protects small users if one subject fills the memory through many nodes and workers.
  */
 export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21, smallChannelsMin: 16 }
 
-/** Channels of all subscribers of one payer. A publish visits each of those that it concerns, within one step. */
+/**
+ * The maximum number of channel subscriptions of one payer. It bounds the work of a publish, which visits the affected
+ * subscriptions in one step.
+ */
 export const subscriptionsPerPayer = 250_000
 
-/** What one payer makes the node keep. */
+/** The memory, subscribers and subscriptions that the node holds on behalf of one payer. */
 interface Account {
   bytes: number
   subscribers: number
   subscriptions: number
-  /** Its leases and patterns. They cause work for as long as they exist, so their number is limited, too. */
+  /** The payer's leases and patterns. They cause work for as long as they exist, so their number is limited, too. */
   standing?: Set<ChannelRef>
 }
 
-/** What is counted of a subscription. */
+/** The fields of a subscription that determine its memory cost. */
 interface Counted {
   readonly subscriber: Subscriber
   readonly channels: readonly ChannelRef[]
@@ -58,11 +67,17 @@ interface Counted {
   readonly payer: string | undefined
 }
 
-/** Heap of a subscriber without its subscriptions. Its cursor counts if it names other origins than this node knows. */
+/**
+ * Returns the heap memory of a subscriber, without its subscriptions. A cursor that is ahead of this node is stored,
+ * and so adds to the cost.
+ */
 const bytesOf = ({ subscriber, ahead }: Counted): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
-/** Returns how much more a tenant may take that holds `own`, if it is entitled to `share` of that and the free room together. */
+/**
+ * Returns how much more a tenant may take, if it already holds `own` and is entitled to the fraction `share` of `own +
+ * free`.
+ */
 const shareRoom = (free: number, own: number, share: number): number => Math.ceil((own + free) * share) - own
 
 /**
@@ -75,7 +90,7 @@ export class SharedLimit {
 
   constructor(
     public max: number,
-    /** From 0 to 1. */
+    /** The fraction, from 0 to 1, that one tenant may use of what the other tenants leave. */
     readonly share: number,
   ) {}
 
@@ -87,12 +102,15 @@ export class SharedLimit {
     return count <= this.roomFor(tenant)
   }
 
-  /** Returns how much more this tenant may use. `outerRoom`: the same for the database in which a subject asks. */
+  /**
+   * Returns how much more this tenant may use. If the tenant is a subject, `outerRoom` is the room that its database
+   * has left.
+   */
   roomFor(tenant: string, outerRoom = Number.POSITIVE_INFINITY): number {
     return shareRoom(Math.min(this.max - this.used, outerRoom), this.usedBy(tenant), this.share)
   }
 
-  /** True if less than the reserve would be left, in all or for this tenant, after it has taken this much more. */
+  /** True if taking `count` more would eat into the reserve, either of the whole limit or of this tenant's share. */
   isScarce(tenant: string, count: number): boolean {
     const room = this.roomFor(tenant)
     const isScarceForAll = this.max - this.used - count < this.max * reserve.share
@@ -103,7 +121,7 @@ export class SharedLimit {
     return this.#byTenant.get(tenant) ?? 0
   }
 
-  /** `count` is negative for what is given back. */
+  /** Adds `count` to a tenant's usage. A negative count releases it. */
   add(tenant: string, count: number): void {
     if (count === 0) return
     const own = (this.#byTenant.get(tenant) ?? 0) + count
@@ -113,10 +131,13 @@ export class SharedLimit {
   }
 }
 
-/** A limit that databases share. The subjects of a database share its part in the same way. */
+/** A limit on two levels: databases share the whole, and the subjects of each database share that database's part. */
 export class Quota {
   readonly byDatabase: SharedLimit
-  /** By database, because equal subjects in different databases are different users. */
+  /**
+   * The usage of each subject, kept separately for each database, because equal subjects in different databases are
+   * different users.
+   */
   readonly #bySubject = new Map<string, SharedLimit>()
   readonly #subjectShare: number
 
@@ -130,7 +151,7 @@ export class Quota {
     return subject === undefined ? room : Math.min(room, this.#subjectsOf(database).roomFor(subject, room))
   }
 
-  /** `count` is negative for what is given back. */
+  /** Adds `count` to the usage of a database and of one of its subjects. A negative count releases it. */
   add(database: string, subject: string | undefined, count: number): void {
     this.byDatabase.add(database, count)
     if (subject === undefined) return
@@ -145,12 +166,15 @@ export class Quota {
   }
 }
 
-/** What a node keeps, and whether there is room for more. On JetStream, all databases share one. */
+/**
+ * Tracks the memory that a node holds for clients, and decides whether there is room for more. On JetStream, all
+ * databases share one instance.
+ */
 export class Usage {
   readonly channels: SharedLimit
   readonly subscriptions: SharedLimit
   readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
-  /** Heap of channels and subscribers, in bytes. Beyond this limit nothing is added. */
+  /** The heap memory of channels and subscribers, in bytes. At its limit, new ones are refused. */
   readonly memory: SharedLimit
   /** The size of the kept messages of all stores. */
   messageBytes = 0
@@ -175,7 +199,10 @@ export class Usage {
     this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
   }
 
-  /** Returns why this payer may not make the node keep this many more bytes, with this many new channels among them. */
+  /**
+   * Returns a refusal if the payer may not make the node hold `bytes` more, including `newChannels` new channels.
+   * Returns undefined if there is room.
+   */
   checkMemory(database: string, payer: string | undefined, bytes: number, newChannels = 0): Refusal | undefined {
     const { memory, channels } = this
     const own = payer === undefined ? 0 : bytes + (this.#accounts.get(payer)?.bytes ?? 0)
@@ -187,7 +214,9 @@ export class Usage {
     return memory.hasRoom(database, bytes) ? undefined : overQuota('memory', '')
   }
 
-  /** Returns why this subscriber may not wait on this many channels, if there is a reason. */
+  /**
+   * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
+   */
   checkSubscriber({ payer }: Subscriber, database: string, channels: number): Refusal | undefined {
     const { subscribers = 0, subscriptions = 0 } = (payer !== undefined && this.#accounts.get(payer)) || {}
     const share = payer === undefined ? 1 : this.#payerShare
@@ -200,7 +229,7 @@ export class Usage {
     return this.checkMemory(database, payer, costs.subscriber + channels * costs.subscription)
   }
 
-  /** `count` is 1 for a subscriber that begins to wait, and -1 for one that ends. */
+  /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */
   countSubscriber(subscription: Counted, count: 1 | -1): void {
     const { channels, payer } = subscription
     const database = channels[0]?.database ?? ''
@@ -208,11 +237,11 @@ export class Usage {
     this.#subscribers.add(database, count)
     this.subscriptions.add(database, count * channels.length)
     this.memory.add(database, count * bytes)
-    // Its channels may exist only because it waits for them.
+    // Also charge the payer for the subscriber's channels, because they may exist only for this subscriber.
     this.charge(payer, count * (bytes + channels.length * costs.channel), count, count * channels.length)
   }
 
-  /** `bytes` is negative for what is given back. */
+  /** Adds memory, subscribers and subscriptions to a payer's account. Negative amounts release them. */
   charge(payer: string | undefined, bytes: number, subscribers = 0, subscriptions = 0): void {
     if (payer === undefined) return
     const account = this.#accounts.get(payer) ?? { bytes: 0, subscribers: 0, subscriptions: 0 }

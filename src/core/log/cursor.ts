@@ -1,12 +1,16 @@
+// Cursors, which are also the ids of messages: their text format, formatting and parsing. A cursor is a vector clock:
+// for each origin (one run of one node), it holds how many of that origin's records the subscriber has passed. Any node
+// can therefore tell exactly what a subscriber still lacks. Parsing accepts only text that formatting could have
+// produced.
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import type { Position } from './record.js'
 import { type Entry, isRun } from './record-store.js'
 
 /**
- * A cursor is a position as text: `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
- * checksum. Numbers are in base 64. Without the checksum, a truncated cursor would name an earlier position. `~` marks
- * before an origin say what the subscriber knows of it, see `OriginMark`. A cursor contains no secret (R7).
- * After a gap, `..` and a second position may follow: see `reported`.
+ * A parsed cursor. Its text is `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
+ * checksum, with numbers in base 64. Without the checksum, a truncated cursor would name an earlier position. An origin
+ * may be preceded by `~` marks (see `OriginMark`). After a gap, `..` and the position `reported` may follow. A cursor
+ * contains no secret.
  */
 export interface Cursor extends Position {
   readonly marks: readonly OriginMark[]
@@ -18,8 +22,9 @@ export interface Cursor extends Position {
 }
 
 /**
- * The number of `~` before an origin. 1: the subscriber has heard that no node knows it. 2: the origin shares no
- * history with the nodes that the cursor was used at. If it stays unknown, the subscriber must hear of a gap.
+ * What a cursor records about an origin that the node does not know, written as that many `~`. `gapReported`: the
+ * subscriber has already received a gap for it. `gapDue`: the origin shares no history with the nodes at which the
+ * cursor was used, so a gap must be reported if it stays unknown.
  */
 export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
 
@@ -31,7 +36,10 @@ const idLength = 14
 const lengthMax = 6144
 const none: readonly NodeId[] = []
 
-/** Cursors are written here first. Joining strings for each id would take a tenth of a node's time. 4,096 origins fit. */
+/**
+ * A reusable buffer in which cursors are formatted, with room for 4,096 origins. Concatenating strings instead would
+ * take a tenth of a node's CPU time.
+ */
 const scratch = Buffer.allocUnsafeSlow(2 ** 17)
 const digits = Buffer.from(alphabet)
 
@@ -52,8 +60,9 @@ const writeDigits = (bits: number, from: number, count: number): number => {
 }
 
 /**
- * Returns the text of a cursor. Without `marks`, origins at 0 are left out. The number of the origin at `slot` is
- * replaced by `seq`. `seqs` ends with one number for each origin, so that a `PositionRun` can be passed without a copy.
+ * Formats a cursor. Without `marks`, origins whose number is 0 are left out. The number of the origin at index `slot`
+ * is replaced by `seq`. Only the last elements of `seqs` are read, one for each origin, so that a `PositionRun` can be
+ * passed without copying.
  */
 const format = (
   { origins, marks }: Pick<Position, 'origins'> & Partial<Cursor>,
@@ -87,8 +96,8 @@ export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.se
 export const formatPosition = ({ time, origins, seqs }: Position): string => format({ origins }, seqs, time)
 
 /**
- * Returns the id of a message: its position. Ids are needed once or twice when the message is delivered, and rarely
- * later, so they are not stored.
+ * Returns the id of a message, which is the cursor just after it. Ids are computed on demand instead of stored, because
+ * they are rarely needed after delivery.
  */
 export const idOf = (entry: Entry): string => {
   const { origin, seq, positionSource } = entry
@@ -116,7 +125,7 @@ export const idBefore = (entry: Entry, distance: number): string => {
 
 const tilde = 0x7e
 const nought = alphabet.charCodeAt(0)
-/** Digits of the largest number. */
+/** The number of base-64 digits in the largest number that a cursor may contain. */
 const digitsMax = 9
 
 /** Reads the numbers of a cursor. */
@@ -125,7 +134,10 @@ class CursorParser {
 
   constructor(readonly text: string) {}
 
-  /** Returns the next number. Undefined if `writeNumber` would write it differently. */
+  /**
+   * Reads the next number. Returns undefined unless it is in the canonical form that `writeNumber` produces, so that
+   * each cursor has one spelling.
+   */
   number(): number | undefined {
     const { text, at: from } = this
     let at = from
@@ -143,7 +155,10 @@ const markAt = (text: string, at: number): OriginMark => {
   return text.charCodeAt(at + 1) === tilde ? 2 : 1
 }
 
-/** Returns the id at this index. An expected id is reused, so it is not copied from the text. */
+/**
+ * Reads the origin's id at offset `from`. If it equals `expected`, that string is returned, which avoids allocating a
+ * new one.
+ */
 const originAt = (text: string, from: number, expected: NodeId | undefined): NodeId | undefined =>
   expected !== undefined && text.startsWith(expected, from) ? expected : parseNodeId(text.slice(from, from + idLength))
 
@@ -153,8 +168,8 @@ export const withReported = (cursor: string, reported: Position): string =>
   cursor + reportedMark + formatPosition(reported)
 
 /**
- * Returns the cursor. Undefined if `formatCursor` could not have made the text. If the cursor has exactly the `known`
- * origins, it shares that list.
+ * Parses a cursor, and returns undefined if the text is not valid. If the cursor names exactly the `known` origins, it
+ * shares that array.
  */
 export const parseCursor = (text: string, originsMax: number, known: readonly NodeId[] = none): Cursor | undefined => {
   const at = text.indexOf(reportedMark)
@@ -170,7 +185,8 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
   const parser = new CursorParser(text)
   const time = parser.number()
   if (time === undefined) return undefined
-  // Most cursors have exactly the known origins. V8 reserves 17 places when it pushes to an empty array.
+  // Size the arrays for the known origins, which most cursors name exactly. Pushing to an empty array would make V8
+  // reserve 17 slots.
   const origins = new Array<NodeId>(known.length)
   const seqs = new Array<number>(known.length)
   const marks = new Array<OriginMark>(known.length)
@@ -201,15 +217,15 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
 const values = new Int8Array(128).fill(-1)
 for (let i = 0; i < 64; i++) values[alphabet.charCodeAt(i)] = i
 
-/** Returns the value of the digit at this index, or -1. */
+/** Returns the value of the base-64 digit at offset `at`, or -1 if the character is not a digit. */
 const valueAt = (text: string, at: number): number => {
   const code = text.charCodeAt(at)
   return code < 128 ? (values[code] ?? -1) : -1
 }
 
 /**
- * The checksum at the end of a cursor: the low 24 bits of FNV-1a, as four digits. It finds damaged cursors. It does not
- * stop forgers, who gain nothing.
+ * A cursor ends with a checksum: the low 24 bits of its FNV-1a hash, as four digits. This detects truncated or damaged
+ * cursors. It does not prevent forgery, which would gain a client nothing.
  */
 const prime = 0x01000193
 const emptyHash = 0x811c9dc5
@@ -222,7 +238,7 @@ const hasChecksum = (text: string, end: number): boolean => {
   let hash = emptyHash
   for (let i = 0; i < end; i++) hash = Math.imul(hash ^ text.charCodeAt(i), prime)
   let sum = 0
-  // An invalid digit is -1, which makes the sum negative.
+  // An invalid digit has the value -1, which makes `sum` negative, so that the comparison below fails.
   for (let i = end + 1; i < text.length; i++) sum = (sum << 6) | valueAt(text, i)
   return text.charCodeAt(end) === point && sum === fold(hash)
 }

@@ -1,12 +1,16 @@
+// The interface between the HTTP layer and the kinds of access control: tokens, API keys, sessions and trytond.
 import type { IncomingHttpHeaders } from 'node:http'
 
-/** What a request needs. `connect` is either of the first two. `admin` is for the state of the node, without a database. */
+/**
+ * The right that a request needs. `connect` is satisfied by either `subscribe` or `publish`. `admin` concerns the node
+ * itself, and no database.
+ */
 export type Right = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {
   readonly right: Right
-  /** The path of its route. */
+  /** The path pattern of the route that the request matched, such as `/{database}/bus`. */
   readonly path?: string | undefined
   readonly database: string
   readonly headers: IncomingHttpHeaders
@@ -14,41 +18,47 @@ export interface AuthRequest {
   readonly address: string
   /** Address of the client, as reported by trusted proxies. */
   readonly clientAddress: string
-  /** The text after the question mark, if it may contain a ticket. */
+  /** The request's query string. It is given only on routes that accept a ticket there. */
   readonly query?: string | undefined
-  /** The client that opened this stream. */
+  /** If an open connection is being checked again, the identity with which it was admitted before. */
   readonly known?: Identity | undefined
 }
 
 /** An authenticated client and its rights. */
 export interface Identity {
-  /** Returns the channels that the client subscribes to when it requests these. */
+  /**
+   * Returns the channels that the client gets when it asks for these. Throws BusError if the client may not read one of
+   * them.
+   */
   reads(channels: readonly string[]): readonly string[]
-  /** True if it may subscribe to patterns. `reads` then gets them among the channels: see `patternName`. */
+  /**
+   * True if the client may subscribe to patterns. `reads` is then given the patterns among the channels, in the form of
+   * `patternName`.
+   */
   readonly readsPatterns?: boolean
-  /** What lists of members show about it. */
+  /** What other members of a room see about this client, such as a display name. */
   readonly info?: unknown
   /** Throws BusError if the client may not publish to this channel. Undefined: it may publish to all channels. */
   checkPublish?(channel: string): void
-  /** When its access ends, in the time of `performance.now()`. */
+  /** When the client's access ends, on the clock of `performance.now()`. */
   readonly untilMs?: number
-  /** The subject of its token. */
+  /** The `sub` claim of the client's token, which identifies the user. */
   readonly subject?: string | undefined
   /** True if subscribers see its subject as the `sender` of its messages. */
   readonly isSender?: boolean
   /** Names the user for its budgets. Equal subjects of different databases are different users. */
   readonly payer?: string | undefined
-  /** A poll waits no longer, so that the next one is checked again. */
+  /** The longest time that this client's poll may wait, so that its session is checked again with the next poll. */
   readonly waitMaxMs?: number
   /** Set if the client came with a ticket: the fingerprint of the key that signed it. */
   readonly ticketKey?: string | undefined
-  /** May read the whole state of the node. */
+  /** True if the client may read the whole state of the node. */
   readonly isAdmin?: boolean
-  /** A trusted backend: `--publish-rate` does not apply. */
+  /** True for a trusted backend with an API key, to which `--publish-rate` does not apply. */
   readonly isServer?: boolean
 }
 
-/** Replaces a token for some seconds, for URLs that must not contain one. */
+/** A ticket: a credential that replaces a token for a few seconds, so that the token need not appear in a URL. */
 export interface Ticket {
   readonly ticket: string
   readonly expires_in: number
@@ -57,18 +67,24 @@ export interface Ticket {
 /** Decides which clients have access. */
 export interface Authenticator {
   /**
-   * Returns the identity of the client. Throws, or rejects with, a BusError if it has no access. Known clients get
-   * no promise, because that would cost memory for each waiting poll.
+   * Returns the client's identity, or throws or rejects with a BusError. A client that is already known is admitted
+   * synchronously, because a promise would cost memory for each waiting poll.
    */
   admit(caller: AuthRequest): Identity | Promise<Identity>
-  /** True if `admit` would return this identity again for the same request. Without it, each request is admitted. */
+  /**
+   * True if `admit` would return this same identity again, so that a repeated request can skip it. If this method is
+   * missing, every request is admitted anew.
+   */
   isUnchanged?(identity: Identity): boolean
   /**
-   * Checks a client that stays connected after secrets, keys or revocations have changed. Throws, or rejects with, an
-   * BusError if the client may not stay.
+   * Checks a connected client again after secrets, keys or revocations have changed. Throws or rejects with a BusError
+   * if the client may not stay.
    */
   confirm?(identity: Identity): void | Promise<void>
-  /** Calls back when rights may have been taken away. Then `confirm` is asked about each connected client. */
+  /**
+   * Registers a callback for when rights may have been withdrawn. The caller then calls `confirm` for each connected
+   * client.
+   */
   watch?(changed: () => void): void
   /** Exchanges a token for a ticket. Rejects with a BusError. */
   ticketFor?(identity: Identity): Promise<Ticket>
