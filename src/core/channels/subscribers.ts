@@ -2,7 +2,7 @@
 // batch of commits. Subscribers at the same position share one answer. A subscriber either receives every later message
 // of its channels in order, or a gap; work beyond a step's budget is deferred, never dropped.
 import type { Refusal } from '../errors.js'
-import { type Cursor, formatPosition } from '../log/cursor.js'
+import { type Cursor, formatPosition, originMarks } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Answer, GapReason, Poll, Subscriber } from '../protocol.js'
@@ -390,7 +390,7 @@ export class Subscribers {
     gap?: GapReason,
   ): void {
     // Round the deadline to an integer, because V8 would allocate a heap object for a fractional number.
-    const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(originMarks.gapDue) ? Math.min(waitMs, gapDueMs) : waitMs))
+    const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(originMarks.gapPending) ? Math.min(waitMs, gapDueMs) : waitMs))
     const poll = new Subscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     this.#waiting.add(poll)

@@ -23,7 +23,7 @@ export interface Cursor extends Position {
 
 /**
  * What a cursor records about an origin that the node does not know, written as that many `~`. `gapReported`: the
- * subscriber has already received a gap for it. `gapDue`: the origin shares no history with the nodes at which the
+ * subscriber has already received a gap for it. `gapPending`: the origin shares no history with the nodes at which the
  * cursor was used, so a gap must be reported if it stays unknown.
  */
 export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
