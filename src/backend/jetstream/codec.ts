@@ -4,7 +4,10 @@ import { array, count, type Field, flag, list, nodeId, struct, text } from '../w
 import { badFrame, PeerError } from '../wire/peer-error.js'
 import { messageList, name } from '../wire/records.js'
 
-/** Version of all messages. They are MessagePack lists that begin with this number. */
+/**
+ * The format version of everything that nodes store or announce in NATS. Each message is a MessagePack array that
+ * begins with it.
+ */
 const version = 1
 
 const batch = struct<Batch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
@@ -21,7 +24,7 @@ const announcement = struct<Announcement>({
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])
 
-/** Returns undefined for data of other programs and of other versions. */
+/** Decodes a NATS message. Returns undefined if another program, or a node with another format version, wrote it. */
 const parse = <T>(field: Field<T>, bytes: Uint8Array): T | undefined => {
   const read = attempt(() => {
     const [number, value] = array(unpack(bytes), 2, 2)

@@ -4,15 +4,15 @@ import type { Delivery, StreamStart } from '../../core/jetstream/port.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
 
-/** Facts about a delivered message, which JetStream puts into the subject for its acknowledgement. */
+/** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
-  /** How many messages follow. */
+  /** How many messages in the stream are still waiting to be delivered after this one. */
   readonly pending: number
 }
 
 /**
- * `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<delivery>.<nanoseconds>.<pending>`. Newer servers add words at both
- * ends.
+ * The number of words in a reply subject,
+ * `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<delivery>.<nanoseconds>.<pending>`. Newer servers add words at both ends.
  */
 const wordsMin = 9
 const wordsOfNewServers = 12
@@ -72,7 +72,10 @@ export class StreamConsumer {
     })
   }
 
-  /** Resolves with the first possible message, the number of waiting messages and the time of the servers. */
+  /**
+   * Creates the consumer. Resolves with the sequence number at which it starts, the number of waiting messages, and the
+   * servers' time.
+   */
   async start(): Promise<{ readonly from: number; readonly pending: number; readonly serverMs: number }> {
     const { manager, stream, from } = this.#options
     const info = await manager.consumers.add(stream, {
@@ -92,7 +95,7 @@ export class StreamConsumer {
     return { from: info.delivered.stream_seq + 1, pending: info.num_pending, serverMs }
   }
 
-  /** Delivers the messages that were held back, and all further ones at once. */
+  /** Delivers the messages that were held back since `start`. Later messages are delivered as they arrive. */
   release(): void {
     const held = this.#heldBack ?? []
     this.#heldBack = undefined
@@ -106,7 +109,7 @@ export class StreamConsumer {
     if (this.#name !== '') this.#delete()
   }
 
-  /** Deletes the consumer. Otherwise the server would do so later. */
+  /** Deletes the consumer on the server now, instead of leaving it until its inactivity timeout. */
   #delete(): void {
     const { manager, stream, connection } = this.#options
     if (!connection.isClosed()) manager.consumers.delete(stream, this.#name).catch(() => {})
@@ -126,7 +129,7 @@ export class StreamConsumer {
     else this.#collect(packet)
   }
 
-  /** Collects messages that arrive in one piece and reports them together. */
+  /** Collects the messages of one socket read, so that the core receives them in one step. */
   #collect(packet: Delivery): void {
     this.#collected.push(packet)
     if (this.#collected.length > 1) return

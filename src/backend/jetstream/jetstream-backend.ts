@@ -1,3 +1,6 @@
+// The shell between the core and NATS JetStream. It carries out the core's requests (open, read, store, fetch,
+// announce) with the NATS client, and feeds each result back as an event. It decides nothing and retries nothing
+// itself, except for connecting. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { JetStreamManager } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
@@ -34,7 +37,7 @@ import {
 
 /** Pause before the next attempt if the first connection fails. */
 const retryMs = 1000
-/** How long a stopping node waits until the server has its goodbye. */
+/** How long a stopping node waits for the NATS server to receive the announcement that the node is leaving. */
 const flushMs = 300
 
 interface JetStreamDependencies extends BackendOptions {
@@ -64,7 +67,7 @@ class JetStreamBackend implements Backend {
   /** Nodes on JetStream have no peers, so there is no peer port. */
   async listen(): Promise<undefined> {}
 
-  /** An open connection stays. The next one uses these secrets. */
+  /** Applies reloaded certificates and credentials. An open connection is kept; the next connection uses them. */
   renew(tls: Tls | undefined, natsLogin?: NatsLogin): void {
     this.#secrets = { tls, natsLogin }
   }
@@ -85,7 +88,7 @@ class JetStreamBackend implements Backend {
     this.#dependencies.step({ type: 'log', event })
   }
 
-  /** Connects, and repeats until it succeeds. */
+  /** Connects to NATS, and retries until that succeeds. */
   async #connect(): Promise<void> {
     const { nats, options } = this.#dependencies
     try {
@@ -169,7 +172,8 @@ class JetStreamBackend implements Backend {
         void this.#fetch(request)
         break
       case 'announce':
-        // The client may have closed the connection without having said so yet.
+        // Also ask the connection itself, because the NATS client may have closed it without having emitted the event
+        // yet.
         if (this.#isConnected && !this.#connection?.isClosed())
           this.#connection?.publish(announcementsOf(this.#prefix), encodeAnnouncement(request.announcement))
         break
@@ -265,7 +269,7 @@ class JetStreamBackend implements Backend {
   }
 }
 
-/** Loads the NATS packages. */
+/** Loads the optional NATS packages, and returns the factory of the JetStream backend. */
 export const loadJetStream = async (options: JetStreamOptions): Promise<CreateBackend> => {
   const nats = await loadNats()
   return (dependencies) => new JetStreamBackend({ ...dependencies, nats, options })

@@ -40,9 +40,12 @@ export const loadNats = async (
 }
 
 export const jetStreamDefaults = {
-  /** How long the NATS servers detect a message that a node sends again. */
+  /**
+   * The stream's duplicate window: for this long, NATS recognizes a message that a node sends again, and does not store
+   * it twice.
+   */
   duplicateWindowMs: 120_000,
-  /** Message bytes fetched at once for subscribers of old messages. */
+  /** The maximum size of one page of old messages that is fetched from a stream, in bytes. */
   pageBytes: 2 ** 20,
 }
 
@@ -65,7 +68,7 @@ export interface JetStreamOptions extends JetStreamLimits {
 const urlsOf = (log: string): readonly URL[] =>
   log.split(',').map((each) => new URL(each.includes('://') ? each : `nats://${each}`))
 
-/** What a reload may replace. */
+/** The certificates and credentials for NATS, which a reload may replace. */
 export type NatsSecrets = Pick<BackendOptions, 'tls' | 'natsLogin'>
 
 const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: string): Transport.Auth => {

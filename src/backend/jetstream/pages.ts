@@ -11,11 +11,11 @@ import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { streamFrom, streamOf, subjectOf } from './streams.js'
 
 export const pageLimits = {
-  /** Stream messages in a scanned page. */
+  /** The maximum number of stream messages in one scanned page. */
   scanned: 1000,
   /** A subscriber of more channels is served by scans, because each page would begin with a lookup for each channel. */
   channels: 64,
-  /** A page of lookups ends after this time. */
+  /** The time after which a page of lookups is returned with the messages found so far. */
   lookupMs: 250,
   /** A lookup costs as much as scanning this many messages. After `probes` lookups, the cheaper way is chosen. */
   lookupCost: 32,

@@ -1,3 +1,5 @@
+// How databases and channels map to NATS streams and subjects, and the requests that find, create and write to a
+// stream.
 import { createHash } from 'node:crypto'
 import type { StreamInfo } from '@nats-io/jetstream'
 import { isJoined, isLeaseDatabase } from '../../core/channels/names.js'
@@ -7,7 +9,10 @@ import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
 import { type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 
-/** Names that fit into stream names and subjects. Others are encoded and begin with an underscore. */
+/**
+ * Matches the names that can appear unchanged in a stream name or subject. Other names are encoded, with a leading
+ * underscore.
+ */
 const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
 /** Maximum length of an encoded name. NATS uses it as a directory name, which may have 255 bytes. */
 const encodedMax = 160
@@ -29,7 +34,10 @@ export const subjectOf = (prefix: string, database: string, channel?: string): s
 
 const subjectsOf = (prefix: string, database: string): string => `${prefix}.db.${tokenOf(database)}.*`
 
-/** Returns the only channel of a batch, if it has one. Nobody searches for a lease, so NATS need not index those. */
+/**
+ * Returns the channel of a batch whose messages all have the same one. Leases get none, because nobody looks them up by
+ * subject.
+ */
 const channelOf = ({ messages }: Batch): string | undefined => {
   const [{ database = '', channel = '' } = {}] = messages
   const isAlone = !isJoined(channel) && messages.every((message) => message.channel === channel)
@@ -45,7 +53,7 @@ const identityOf = (name: string, created: string): NodeId => {
   return makeStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
 }
 
-/** Interval of requests for a stream that has no leader. */
+/** How often the request for a stream is repeated while the stream has no leader. */
 const repeatMs = 200
 
 /**
@@ -92,12 +100,15 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
 
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
-/** The size of a stream of leases, as a part of that of messages. It only has to hold the latest lease of each member. */
+/**
+ * The size of a database's lease stream, as a fraction of its message stream. It only has to hold each member's latest
+ * lease.
+ */
 const leaseShare = 1 / 8
 
 /**
- * Several nodes may create a stream at once. Some then get their response before the stream has a leader, and with
- * another time of creation. So only the leader's answer counts.
+ * Creates a stream, and then asks its leader about it. When several nodes create a stream together, some get an early
+ * response with a different creation time, from which they would derive a wrong stream id.
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, database: string): Promise<StreamInfo> => {
   const name = streamOf(options.jetstreamPrefix, database)
@@ -128,7 +139,8 @@ const create = async (access: NatsAccess, options: JetStreamOptions, database: s
 export const streamFrom = ({ config, created, state }: StreamInfo): Stream => ({
   id: identityOf(config.name, String(created)),
   name: config.name,
-  // A stream that never had a message reports 0.
+  // NATS reports 0 as the first sequence number of a stream that never had a message, but its first message will be
+  // number 1.
   first: Math.max(1, state.first_seq),
   last: state.last_seq,
   messages: state.messages,
@@ -144,7 +156,9 @@ export type DatabaseResult = WithoutDatabase<DatabaseEvent>
 
 export type StoreRequest = Extract<LogRequest, { is: 'store' }>
 
-/** Time limit for the confirmation. After it, the core sends the message again. */
+/**
+ * How long the node waits for JetStream to acknowledge a stored message. After that, the core sends the message again.
+ */
 const confirmMs = 2000
 /** Bytes of the header with the message id, which NATS counts as part of the message. */
 const headerBytes = 128

@@ -1,5 +1,6 @@
-// One database on JetStream while this node has it open. It decides for each request whether the rings serve it, the
-// stream serves it, it waits, or it is refused.
+// One database on JetStream while this node has it open. `JetStreamLog` passes it each publish and poll, and it decides
+// whether the rings serve the request, the stream serves it, it waits, or it is refused. A subscriber is refused rather
+// than served from a copy that is known to be outdated.
 import { isLeaseDatabase, isPatternName, isPresenceName, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
@@ -16,7 +17,7 @@ import { outageMs, StreamReader } from './stream-reader.js'
 /** After a lease could not be written, new members are refused for this long. Then the next one makes another attempt. */
 const joinPauseMs = 5000
 
-/** The time in which the announcer corrects the lists of a database, once it knows the leases. */
+/** How long the announcer needs to publish corrected member lists for a database, once it has read the leases. */
 const correctionMs = 500
 
 const mayGetLists = ({ channels }: Poll): boolean =>
@@ -32,7 +33,7 @@ export class Database {
   readonly publishing: Publishing
   /** The database that holds the leases of this one, once presence is used. */
   leases: Database | undefined
-  /** When it last had a client. The node's own leases and lists do not count. */
+  /** When a client last used this database. The node's own leases and lists do not count as use. */
   usedMs: number
   readonly #stores: StoreRequests
   /** When each poll that had to wait was received. */
@@ -51,7 +52,10 @@ export class Database {
     readonly name: string,
     readonly log: SharedState,
     readonly context: LogContext,
-    /** The payer whose request has opened it. For a database of leases: the database that they belong to. */
+    /**
+     * Who opened this database: the payer of the request or, for a lease database, the database that the leases belong
+     * to.
+     */
     readonly opener: string | Database | undefined,
   ) {
     this.usedMs = context.results.nowMs
@@ -70,7 +74,7 @@ export class Database {
     })
   }
 
-  /** Polls without an answer. */
+  /** The number of polls and streams that are waiting in this database, including those queued until it is open. */
   get waiting(): number {
     const { queue } = this.publishing
     return this.order.store.subscribers.waiting + queue.size - queue.publishes
@@ -85,7 +89,7 @@ export class Database {
     return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.order.store.subscribers.nextMs)
   }
 
-  /** Why it serves no subscribers, if it lags or cannot be read. */
+  /** The refusal that subscribers get while this database lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
     const { failure } = this.follow
     return failure === undefined ? undefined : notReady(`the database is not current on JetStream: ${failure}`)
@@ -97,14 +101,20 @@ export class Database {
     return isLoaded && state !== 'lost' && failure === undefined && this.leases?.follow.isSteady === true
   }
 
-  /** A client can publish at another node. Leases cannot, so they are stored even before they can be read back. */
+  /**
+   * The refusal that a publish gets while the stream cannot be read. Leases are stored anyway, because, unlike a
+   * client, they cannot move to another node.
+   */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.follow
     if (isLeaseDatabase(this.name) && this.follow.isOpen) return undefined
     return state === 'lost' ? notReady(`JetStream does not take the message: ${reason}`) : this.failure
   }
 
-  /** Why this database of leases takes no members. They are refused before their leases end, so none leaves unnoticed. */
+  /**
+   * The refusal that new room members get while leases cannot be written. Members are refused before their leases
+   * expire, so that none leaves unnoticed.
+   */
   get leaseFailure(): Refusal | undefined {
     const { results, options } = this.context
     const { stalledMs, triedMs } = this.#stores
@@ -116,8 +126,8 @@ export class Database {
   }
 
   /**
-   * JetStream acknowledges a message when the majority of its servers have it. Until the stream is open, their number
-   * is unknown, and so no reason to refuse.
+   * The number of copies that an acknowledged message has: a majority of the stream's replicas. It is Infinity until
+   * the stream is open, so that `minCopies` refuses nothing prematurely.
    */
   get #copies(): number {
     const { stream } = this.follow
@@ -161,7 +171,8 @@ export class Database {
     else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)
     else if (subscribers.openPatterns(poll)) {
       const start = order.before(poll, follow.stream?.first ?? 1)
-      // The cursor may come from a stream that another node has just created. A gap is due only after a new check.
+      // The cursor may come from a stream that another node has just created, so check the stream again before
+      // reporting a gap.
       const receivedMs = this.#receivedMs.get(poll) ?? Number.POSITIVE_INFINITY
       const isLost = follow.endsBefore(order.lastRead)
       if ((order.metNewer || isLost) && follow.checkedMs < receivedMs) {
@@ -200,7 +211,7 @@ export class Database {
     this.#stores.heard(event)
     this.history.heard(event)
     if (order === this.order) order.store.subscribers.wake(before)
-    // A poll that began to wait before `wake` would be offered messages that it has already read.
+    // Resume queued polls only after `wake`, or they would be offered messages that they have just read.
     if (!wasOpen && this.follow.isOpen) this.changed()
   }
 
@@ -231,7 +242,10 @@ export class Database {
     if (message.batch) this.#stores.committed(message.batch, committed, this.#copies)
   }
 
-  /** Subscribers get their last cursor, and hear of the gap when they return with it. */
+  /**
+   * Discards all state after the stream was deleted. Subscribers are ended with their last cursor, and receive the gap
+   * when they return with it.
+   */
   reset(): void {
     this.history.endAll(notReady('the stream was deleted'))
     this.order.store.subscribers.end()
@@ -240,7 +254,10 @@ export class Database {
     this.order = new StreamLog(this.context)
   }
 
-  /** Polls go through the engine again, which charges their rooms and renews their leases from then on. */
+  /**
+   * Reconsiders the queued requests after the stream's state has changed. Polls pass through the engine again, so that
+   * their room memberships are charged and renewed.
+   */
   changed(): void {
     if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.log.announces(this.name) || this.knowsLeases))
       this.#correctedMs = this.context.results.nowMs + correctionMs
@@ -268,9 +285,9 @@ interface StoreRequest {
   readonly publish: PendingPublish
   readonly request: Extract<LogRequest, { is: 'store' }>
   readonly bytes: number
-  /** It was answered, but the messages may be stored all the same. */
+  /** True if an attempt has failed in a way that may still have stored the messages, such as a timeout. */
   maybeStored: boolean
-  /** When it is sent again. */
+  /** When the request is due to be sent again. */
   retryAtMs: number
   /** Why the last attempt failed. */
   reason: string
@@ -284,9 +301,12 @@ class StoreRequests implements PublishLog {
   readonly pending: PendingPublishes
   bytes = 0
   readonly #requests = new Map<number, StoreRequest>()
-  /** Those that certainly failed, or may have, and are sent again after a pause. */
+  /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
-  /** When the first and the latest request were sent since one has last been stored, and why the latest has failed. */
+  /**
+   * Since the last successful store: when the first request was sent (`stalledMs`), when the latest was sent, and why
+   * it failed.
+   */
   stalledMs = Number.POSITIVE_INFINITY
   triedMs = 0
   reason = ''
@@ -326,7 +346,7 @@ class StoreRequests implements PublishLog {
     results.emit({ type: 'log', request })
   }
 
-  /** The messages of a batch were read from the stream. */
+  /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
   committed({ token }: Batch, messages: readonly CommittedMessage[], copies: number): void {
     const { self } = this.database.context
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
@@ -344,7 +364,8 @@ class StoreRequests implements PublishLog {
     else {
       this.#retries.delete(stored)
       stored.maybeStored = true
-      // The request would have ended with the message that this node read, so this message is in another stream.
+      // This node has already read past that sequence number without seeing the batch, so the stream must have been
+      // replaced. Check it.
       if (event.seq < this.database.follow.next) this.database.follow.open()
     }
   }
@@ -365,7 +386,8 @@ class StoreRequests implements PublishLog {
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)
-      // JetStream recognizes a repeated request only for a while.
+      // Retry only well within the stream's duplicate window. After it, a request that was already stored would be
+      // stored twice.
       const isRecognized = nowMs - stored.publish.sinceMs <= duplicateMs / 2
       if (stored.maybeStored && !isRecognized) continue
       this.#send(stored.request)

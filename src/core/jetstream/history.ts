@@ -16,7 +16,7 @@ import type { Answer, GapReason, Now, Poll, Subscriber } from '../protocol.js'
 import { type DatabaseEvent, type Page, type PageRange, type Stream, type StreamMessage, unseenFrom } from './port.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
-/** What all databases of a node share. */
+/** The state of the JetStream log that all open databases of a node share. */
 export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
@@ -42,13 +42,19 @@ export interface DatabaseContext {
 export const historyLimits = {
   /** Pages of one database that are fetched at the same time. Each payer gets one of them. */
   pages: 4,
-  /** A read that has advanced is answered after this time, with a cursor to continue from. */
+  /**
+   * A read that has made progress is answered after this time at the latest, with a cursor from which the client
+   * continues.
+   */
   sliceMs: 1000,
   /** A read that gets no page for this long ends, before the client library gives up on its node. */
   waitMs: 3000,
   /** The size of the messages that a `last` may hold while it looks for newer ones. */
   heldBytes: 4 * 2 ** 20,
-  /** `last` searches this many stream messages first, and then windows that grow by this factor. */
+  /**
+   * `from=last` first searches this many of the newest stream messages, and then earlier windows that grow by this
+   * factor.
+   */
   window: { first: 64, growth: 4 },
 }
 
@@ -61,7 +67,10 @@ const unreadable = (reason: string): Refusal => ({
 
 /** The reads of one database. Subscribers that ask for the same share one, as thousands do when they fall behind together. */
 export class History {
-  /** By what they ask for. A read goes to the end after each page, so that the others get their turn. */
+  /**
+   * The reads in progress, keyed by what they ask for. A read moves to the end of the map after each page, so that the
+   * others get their turn.
+   */
   readonly #reads = new Map<string, Read>()
   readonly #bySubscriber = new WeakMap<Subscriber, Read>()
   /** The pages under way, by the number of their request. JetStream answers each request, at least with a failure. */
@@ -87,7 +96,7 @@ export class History {
     if (read?.polls.delete(subscriber) && read.polls.size === 0) this.#reads.delete(read.key)
   }
 
-  /** Requests the next pages of these reads, as far as the limits allow. */
+  /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
   #fetch(reads: Iterable<Read>): void {
     const { name, context, log } = this.database
     for (const read of reads) {
@@ -174,36 +183,44 @@ const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
  */
 class Read {
   readonly polls = new Map<Subscriber, Poll>()
-  /** The end of the order when the latest subscriber asked. */
+  /** The place of the newest committed message at the time when the latest subscriber joined this read. */
   tip: number
   /** When the read began or got its latest page. */
   pageMs: number
   readonly #beganMs: number
   readonly #origin: number
-  /** Set for `last`: the number of messages, and the place up to which they are counted. */
+  /** Set for `from=last:N`: the number N, and the place from which the last N messages are counted backwards. */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
-  /** The names whose messages are still wanted, and how many each has got from the windows that are complete. */
+  /** The channels that still need messages, each with the number that it has got from the completed windows. */
   readonly #names: Map<string, number>
   readonly #globs: readonly Glob[]
   readonly #retentionOf: ReturnType<typeof retentionsOf>
-  /** The current window lies after `low` and ends at `high`. It has been read up to `place`. */
+  /** The current window covers the places after `#low` up to `#high`, and has been read up to `#place`. */
   #low = 0
   #high = 0
   #place = 0
   #next: PageRange['from'] = 0
   readonly #found = new Set<Found>()
   #bytes = 0
-  /** The messages of the current window, for the channels that give only their newest ones. */
+  /** For each channel that yields only its newest messages, those found so far in the current window. */
   readonly #newest = new Map<string, Found[]>()
   #gap: GapReason | undefined
   #isFresh: boolean
-  /** Set if the rings have all that is left: from the start of the poll, or from `place`. */
+  /**
+   * Set if this node's rings can serve the remainder: the whole poll (`all`), or everything after `#place` (`rest`).
+   */
   #inRings: 'all' | 'rest' | undefined
   /** For each idempotency key or number of a producer, the place of its first message. */
   readonly #claims = new Map<string, number>()
-  /** The stream messages from which on the claims are known: those of the poll's channels, and those of all channels. */
+  /**
+   * The sequence numbers from which this read has seen all idempotency keys: on the poll's own channels, and on all
+   * channels.
+   */
   #knownFrom = { own: 0, all: 0 }
-  /** Pages up to this stream message must leave out no channel. */
+  /**
+   * Up to this sequence number, pages must be full scans, because the read needs the idempotency keys of all channels
+   * there.
+   */
   #scansUpTo = 0
 
   constructor(
@@ -233,7 +250,7 @@ class Read {
     if (recentMs !== undefined) this.#next = { sinceMs: Math.max(0, follow.serverMs - recentMs) }
   }
 
-  /** `size`: the number of stream messages in the window. */
+  /** Starts reading the window of `size` stream messages that ends at the place `high`. */
   #openWindow(high: number, size: number): void {
     this.#high = high
     this.#low = size < seqAfter(high) ? Math.max(this.#origin, endOf(seqAfter(high) - 1 - size)) : this.#origin
@@ -264,13 +281,16 @@ class Read {
     return this.#last !== undefined && this.#globs.length === 0 && this.#names.size > 0
   }
 
-  /** True if an answer would bring the subscriber further. A Tryton client takes no cursor from an empty one. */
+  /**
+   * True if answering now would move the subscriber forward. For a Tryton client that needs a message, because it
+   * ignores the cursor of an empty answer.
+   */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
     return this.#isSearching ? this.#high !== this.#last?.upTo : this.#place > this.#origin
   }
 
-  /** Reads a page. Returns true if the read is over. */
+  /** Processes one page fetched from the stream. Returns true if the read is finished and can be answered. */
   take(page: Page): boolean {
     const { order, context } = this.database
     const isEmpty = this.#found.size === 0
@@ -291,13 +311,16 @@ class Read {
     )
   }
 
-  /** The stream lacks the messages up to this place. Returns false if the read cannot go on behind them. */
+  /**
+   * Skips the messages up to this place, which the stream has deleted. Returns false if the read must be answered
+   * first.
+   */
   #skipDeleted(place: number): boolean {
     const { order } = this.database
     const isExpected = this.#isFresh || this.#last !== undefined
     this.#isFresh = false
     if (place <= this.#place) return true
-    // The messages so far are answered first, because a gap comes before the messages of its answer.
+    // Answer the messages found so far first, because a gap always precedes the messages of its answer.
     if (!isExpected && this.#found.size > 0) return false
     const to = Math.min(place, isExpected ? this.#end : Math.max(this.#place, order.keptFrom(this.poll)))
     if (!isExpected && to > this.#place && this.start.lacks(order.origin, to)) this.#gap ??= 'evicted'
@@ -306,7 +329,7 @@ class Read {
     return !this.#inRings
   }
 
-  /** Returns false if the answer is full. */
+  /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
   #readPackets({ start, end, packets }: Page): boolean {
     const { results, options } = this.database.context
     if (typeof this.#next !== 'number') this.#knownFrom = { own: start, all: start }
@@ -322,7 +345,8 @@ class Read {
         if (isNew && channels.length > 0 && !this.#add({ message, place, channels })) return false
         this.#place = Math.max(this.#place, place)
       }
-      // Patterns make a page costly. The rest of it is fetched again, and other clients are served meanwhile.
+      // Stop early if matching patterns has made this page too costly. The rest is fetched again, and other clients are
+      // served meanwhile.
       if (results.work > 10 * options.stepWorkMax) end = packet.seq
       if (packet.seq === end) break
     }
@@ -331,13 +355,16 @@ class Read {
     return true
   }
 
-  /** Returns the channels on which the subscriber gets this message. It never learns of the others. */
+  /**
+   * Returns those of a message's channels on which the subscriber receives it. The subscriber never learns the names of
+   * the others.
+   */
   #select({ channel, ttlMs }: OwnedMessage, place: number, { storedMs }: StreamMessage): readonly string[] {
     const { order, follow, context } = this.database
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
     if (ttlMs !== undefined && storedMs + ttlMs <= follow.serverMs) return []
-    // Only the current list of a room may be read, and every node keeps that one.
+    // Skip old member lists: only a room's current list may be read, and every node keeps that one in memory.
     if (isPresenceName(channel) && !order.origin.at(place)) return []
     return names.filter((name) => this.#names.has(name) || this.#globs.some((glob) => glob.matches(name)))
   }
@@ -356,7 +383,10 @@ class Read {
     return true
   }
 
-  /** As in the order, a message is a repeat if its claim was stored after the last message that its sender had read. */
+  /**
+   * True if a message is a duplicate. As in the live order, that is so if its idempotency key was stored after the last
+   * message that its sender had read.
+   */
   #repeats({ claim, number }: OwnedMessage, place: number, packet: StreamMessage): boolean {
     if (!claim) return false
     const key = `${claim.subject}\0${claim.key}\0${number}`
@@ -366,7 +396,7 @@ class Read {
     return false
   }
 
-  /** Returns false if the answer has no room for the message. */
+  /** Adds a message to the answer. Returns false if the answer has no room for it. */
   #add(found: Found): boolean {
     const { name: database, order } = this.database
     const bytes = bytesOf(found.message)
@@ -395,7 +425,7 @@ class Read {
     if (found.channels.length === 0 && this.#found.delete(found)) this.#bytes -= bytesOf(found.message)
   }
 
-  /** The window is complete. Returns true if `last` goes on with an earlier one. */
+  /** Called when a window is complete. Returns true if a `from=last` read must continue with an earlier window. */
   #widen({ first }: Stream): boolean {
     if (!this.#last || this.#globs.length > 0) return false
     const isAtStart = this.#low <= Math.max(this.#origin, endOf(first - 1))
@@ -411,7 +441,7 @@ class Read {
     return this.#names.size > 0
   }
 
-  /** Returns the answer, or undefined if the rings answer instead. */
+  /** Builds the answer from the messages found, or returns undefined if the rings should answer the poll instead. */
   makeAnswer(): Answer | undefined {
     const { order, context } = this.database
     if (this.#inRings) return undefined
@@ -438,7 +468,8 @@ class Read {
     const messages = page.map(({ message: { channel, head, tail, attributes }, place, channels }) =>
       onChannels({ channel, head, tail, id: order.idAt(place), late: false, attributes }, channels),
     )
-    // All later messages of a single channel are among its last ones, so its next pages need no search.
+    // With a single channel, every later message is also among its last N, so the following pages need no backward
+    // search.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
     const answer = context.results.makeAnswer(
       messages,
@@ -449,7 +480,10 @@ class Read {
     return place < this.tip ? { ...answer, more: true } : answer
   }
 
-  /** Returns the poll with which a subscriber continues in the rings. They report a gap together with their messages. */
+  /**
+   * Returns the poll with which a subscriber continues in the rings. If a gap is due, the poll keeps its original
+   * start, so that the rings report the gap.
+   */
   continueInRings(poll: Poll): Poll {
     const { order, context } = this.database
     const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: order.idAt(this.#place) }

@@ -22,11 +22,17 @@ import type { SharedState } from './history.js'
 import type { Announcement, DatabaseEvent, LogEvent, LogRequest, OpenDatabase } from './port.js'
 
 export const databaseLimits = {
-  /** Databases that a node has open. Their names must fit into one announcement, for which NATS allows 1 MiB. */
+  /**
+   * The maximum number of databases that a node has open. Their names must fit into one announcement, for which NATS
+   * allows 1 MiB.
+   */
   open: 3000,
-  /** Open databases that the requests of one payer have opened. */
+  /** The maximum number of open databases that were opened by the requests of one payer. */
   openPerPayer: 100,
-  /** Databases whose streams one payer may create at a node in `creationMs`. Streams stay, and NATS reserves their size. */
+  /**
+   * The number of streams that one payer may create at a node in `creationMs`. Streams are permanent, and NATS reserves
+   * their full size.
+   */
   createdPerPayer: 20,
   creationMs: 86_400_000,
   /** A database is closed after this time without requests and subscribers. By then its leases have usually ended. */
@@ -37,16 +43,19 @@ export const databaseLimits = {
 export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
   info = noInfo
-  /** Every node that may announce has the same order, so no list has to be repeated. See `announces`. */
+  /**
+   * The announcer's term never changes on JetStream: all nodes read the same order, so a new announcer need not repeat
+   * any list.
+   */
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
   /** The open databases, and those of their leases. */
   readonly #databases = new Map<string, Database>()
   /** The databases that the current step has used. A step must not take longer when more databases are open. */
   #touched: Database[] = []
-  /** When the other databases next need a tick. */
+  /** When the databases that the current step has not touched next need a tick. */
   #nextMs = Number.POSITIVE_INFINITY
-  /** The database that each subscriber asked last. */
+  /** The database of each subscriber's latest poll, so that a cancellation can be routed to it. */
   readonly #asked = new WeakMap<Subscriber, Database>()
   /** The databases whose streams each payer has created since `sinceMs`. */
   #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
@@ -54,7 +63,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   now: Now
   #number = 0
   #leaving = false
-  /** Undefined while this node is connected. */
+  /** Why and since when NATS has been unreachable. Undefined while this node is connected. */
   #away: { readonly reason: string; readonly sinceMs: number } | undefined
   #wasConnected = false
 
@@ -76,14 +85,20 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return found instanceof Database ? found.order.store : undefined
   }
 
-  /** Of the nodes that know the leases of a database, the oldest announces. A node that only has a list opens them. */
+  /**
+   * True if this node publishes the member lists of a database: it is the oldest node that knows the database's leases.
+   * Opens the leases if necessary.
+   */
   announces(name: string): boolean {
     const database = this.#databases.get(name)
     if (database && !database.leases) this.#use(leaseDatabaseOf(name))
     return database?.knowsLeases === true && this.#nodes.isOldest(name, this.now.ms)
   }
 
-  /** A node stays ready while it connects to another NATS server, and as long as it can serve one of its databases. */
+  /**
+   * Why the node is not ready, or undefined. It stays ready during a short reconnection to NATS, and as long as it can
+   * serve one of its databases.
+   */
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
     if (this.#away && this.now.ms - this.#away.sinceMs >= this.context.options.suspectMs) return this.away?.reason
@@ -96,7 +111,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return reason
   }
 
-  /** Why no publish can be stored in any database. */
+  /** The refusal that every publish gets while NATS is unreachable. Undefined while this node is connected. */
   get away(): Refusal | undefined {
     return this.#away && { code: 'not_ready', reason: `the log is away: ${this.#away.reason}` }
   }
@@ -232,7 +247,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const { creates } = database.follow
     this.#touched.push(database)
     database.heard(event)
-    // Subscribers at other nodes may be waiting for this stream.
+    // Announce a newly created stream immediately, because subscribers at other nodes may be waiting for it.
     if (creates && database.follow.stream) this.#nodes.announceSoon()
     this.#evict()
   }
@@ -242,7 +257,10 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return [...this.#touched]
   }
 
-  /** The limits for kept messages hold for all databases together. The largest loses its oldest messages. */
+  /**
+   * Enforces the retention limits, which apply to all databases together, by evicting the oldest messages of the
+   * largest database.
+   */
   #evict(): void {
     const { options, usage } = this.context
     while (usage.messageBytes > options.retentionBytes || usage.messageHeap > usage.messageHeapMax) {
@@ -277,7 +295,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     this.#nodes.announce(this.now.ms)
   }
 
-  /** Nodes confirm nothing to each other. */
+  /** Always true: on JetStream no node waits for another's acknowledgements, so a node can leave immediately. */
   get hasLeft(): boolean {
     return true
   }
@@ -286,7 +304,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     this.context.results.emit({ type: 'log', request })
   }
 
-  /** What this node tells the others. */
+  /** The announcement with which this node tells the other nodes its address, load and open databases. */
   get announcement(): Announcement {
     const { self, options } = this.context
     const { name, url } = options
@@ -294,7 +312,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const databases = this.#public.map(({ name, follow, knowsLeases }) => {
       return { name, hasStream: follow.stream !== undefined, knowsLeases }
     })
-    // With the weight 0, a node neither moves subscribers nor counts in the skew.
+    // If a proxy routes by database, announce the weight 0, so that this node neither moves subscribers nor counts as
+    // unevenly loaded.
     const info = this.#nodes.isRouted(this.#public) ? { ...this.info, weight: 0 } : this.info
     return { id: self, name, url, ready, leaving: this.#leaving, info, databases }
   }
@@ -333,7 +352,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
 /** A node announces itself once in this many heartbeats. */
 const heartbeatsPerAnnouncement = 4
-/** Limit of remembered nodes. */
+/** The maximum number of other nodes whose announcements are remembered. */
 const othersMax = 4096
 
 interface Other {
@@ -341,7 +360,7 @@ interface Other {
   /** The databases of the announcement, by name. */
   databases: ReadonlyMap<string, OpenDatabase>
   heardMs: number
-  /** True once its silence has been logged. */
+  /** True once this node has logged that the other node has gone silent. */
   isLost?: true
 }
 
@@ -383,7 +402,10 @@ class KnownNodes {
     return !announcement.leaving && nowMs - heardMs < this.log.context.options.suspectMs
   }
 
-  /** While this node cannot reach NATS, the silence of the others says nothing about them. */
+  /**
+   * Logs that another node has gone silent, unless this node cannot reach NATS itself, in which case the silence means
+   * nothing.
+   */
   #reportLoss(other: Other): void {
     const { leaving, name } = other.announcement
     if (leaving || other.isLost || this.log.away) return
@@ -393,7 +415,7 @@ class KnownNodes {
 
   heard(announcement: Announcement, nowMs: number): void {
     if (announcement.id === this.log.context.self) return
-    // A restarted node replaces its entry from before.
+    // A restarted node has the same name and a newer id, and replaces the entry of its previous run.
     for (const [id, other] of this.#others)
       if (other.announcement.name === announcement.name && id < announcement.id) {
         this.#reportLoss(other)

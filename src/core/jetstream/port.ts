@@ -10,7 +10,10 @@ export const messagesMax = 1000
 export interface Batch {
   /** Identifies the publish. It stays the same when the request is repeated. */
   readonly token: string
-  /** The last message of the stream that the sender had read. It knew all keys up to there. */
+  /**
+   * The sequence number of the last stream message that the sender had read. The sender had checked idempotency keys up
+   * to there.
+   */
   readonly seen: number
   readonly messages: readonly OwnedMessage[]
 }
@@ -20,13 +23,16 @@ export interface StreamMessage {
   readonly seq: number
   /** When it was stored, by the clock of the servers, in milliseconds. */
   readonly storedMs: number
-  /** Undefined if another program stored the message. */
+  /** The decoded messages, or undefined if another program stored this stream message. */
   readonly batch: Batch | undefined
 }
 
 /** A message that a node receives while it follows the stream. */
 export interface Delivery extends StreamMessage {
-  /** Counts the messages of a reading from 1. A missing number was lost on the way. A missing `seq` was deleted. */
+  /**
+   * The consumer's delivery counter, from 1. A jump in it means that a message was lost on the way; a jump only in
+   * `seq` means that one was deleted.
+   */
   readonly delivery: number
 }
 
@@ -40,11 +46,14 @@ export interface PageRange {
   readonly until: number
   /** If present, the page may leave out stream messages that are on none of these channels. */
   readonly channels: readonly string[] | undefined
-  /** If present, the page should be no larger, because so much may already fill the answer. */
+  /** If present, a hint for the maximum size of the page, because this many bytes may already fill the answer. */
   readonly bytes?: number | undefined
 }
 
-/** The beginning of a `PageRange`. The stream has all messages from `start` to `end`, and lacks those before `start`. */
+/**
+ * The first part of a requested range. The stream has all messages from `start` to `end`, and has deleted those of the
+ * range before `start`.
+ */
 export interface Page {
   readonly start: number
   readonly end: number
@@ -55,7 +64,7 @@ export interface Page {
 
 /** The state of a stream. */
 export interface Stream {
-  /** Changes when the stream is deleted and created again. */
+  /** The stream's id, which changes if the stream is deleted and created again. */
   readonly id: NodeId
   readonly name: string
   readonly first: number
@@ -65,7 +74,7 @@ export interface Stream {
   /** When the last message was stored, by the clock of the servers. Negative if there never was one. */
   readonly lastMs: number
   readonly replicas: number
-  /** For this long, JetStream does not store the same publish twice. */
+  /** The stream's duplicate window: for this long, JetStream does not store the same publish twice. */
   readonly duplicateMs: number
 }
 
@@ -83,7 +92,7 @@ export interface Announcement {
 /** A database that a node has open. */
 export interface OpenDatabase {
   readonly name: string
-  /** Tells the nodes whose subscribers wait for the first publish that the stream exists now. */
+  /** True if the database's stream exists. This wakes the nodes whose subscribers are waiting for the first publish. */
   readonly hasStream: boolean
   /** True if the node knows the current leases, so that it could publish the lists of presence. */
   readonly knowsLeases: boolean
@@ -91,19 +100,25 @@ export interface OpenDatabase {
 
 /** Requests of the core to JetStream. Each is answered by one event, named in its comment. `close` and `announce` have none. */
 export type LogRequest =
-  /** Finds the stream of the database. A missing stream is created only with `creates`. `opened`, `unopened` */
+  /**
+   * Looks up the database's stream, and creates a missing one only if `creates` is set. Answered by `opened` or
+   * `open_failed`.
+   */
   | { readonly is: 'open'; readonly database: string; readonly creates: boolean }
   /** Ends the reading of a database that the node has closed. */
   | { readonly is: 'close'; readonly database: string }
-  /** Delivers all messages from a number or time on, including new ones. `reading`, `arrived`…, `broken` */
+  /**
+   * Follows the stream from a sequence number or a time. Answered by `reading`, then any number of `arrived`, or by
+   * `broken`.
+   */
   | {
       readonly is: 'read'
       readonly database: string
-      /** Number of the reading. Events of earlier readings are ignored. */
+      /** A number that identifies this reading, so that late events of earlier readings can be ignored. */
       readonly epoch: number
       readonly from: StreamStart
     }
-  /** `stored`, `unstored` */
+  /** Stores a batch as one stream message. Answered by `stored` or `store_failed`. */
   | {
       readonly is: 'store'
       readonly database: string
@@ -112,7 +127,7 @@ export type LogRequest =
       readonly id: string
       readonly batch: Batch
     }
-  /** Fetches one page of old messages. `fetched`, `unfetched` */
+  /** Fetches one page of old messages. Answered by `fetched` or `fetch_failed`. */
   | ({ readonly is: 'fetch'; readonly database: string; readonly fetch: number } & PageRange)
   | { readonly is: 'announce'; readonly announcement: Announcement }
 
@@ -126,7 +141,10 @@ export type LogEvent =
 export type DatabaseEvent = { readonly database: string } /** `stream` is undefined if the database has none. */ & (
   | { readonly is: 'opened'; readonly stream: Stream | undefined }
   | { readonly is: 'unopened'; readonly reason: string }
-  /** A reading begins at `from` or the next message that exists. `pending` messages are stored already. */
+  /**
+   * A reading has begun at `from`, or at the next message that exists. `pending` messages were already stored at that
+   * moment.
+   */
   | {
       readonly is: 'reading'
       readonly epoch: number
@@ -137,10 +155,13 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
       readonly serverMs: number
     }
   | { readonly is: 'arrived'; readonly epoch: number; readonly packets: readonly Delivery[] }
-  /** There was no new message for a while. `delivery`: number of the last one. */
+  /**
+   * A heartbeat from the server, sent when there are no new messages. `delivery` is the counter of the last delivered
+   * message.
+   */
   | { readonly is: 'idle'; readonly epoch: number; readonly delivery: number }
   | { readonly is: 'broken'; readonly epoch: number; readonly reason: string }
-  /** Stored as message `seq`, perhaps by an earlier request with the same id. */
+  /** The batch is stored with the sequence number `seq`, possibly by an earlier attempt with the same id. */
   | { readonly is: 'stored'; readonly ticket: number; readonly seq: number }
   | {
       readonly is: 'unstored'
@@ -148,7 +169,7 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
       readonly reason: string
       /** True if the message is certainly not stored. */
       readonly sure: boolean
-      /** Present if it is useless to try again. */
+      /** The error code for the client, present only if a retry cannot succeed. */
       readonly code?: Refusal['code']
     }
   | { readonly is: 'fetched'; readonly fetch: number; readonly page: Page }
@@ -157,7 +178,10 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
 
 // A replica may serve a reading before it has all messages: `findings/nats-consumer-misses-confirmed-messages.sh`.
 
-/** Returns the last message that the stream may have deleted. A later one that does not come at once is only late. */
+/**
+ * Returns the highest sequence number that the stream may have deleted. A later message that does not arrive
+ * immediately is merely delayed.
+ */
 export const deletedUpTo = ({ first, last, messages }: Stream): number => (messages > last - first ? first - 1 : last)
 
 /**

@@ -16,18 +16,22 @@ import type { Now, Poll } from '../protocol.js'
 import type { StreamMessage } from './port.js'
 
 /**
- * A place in the order: the number of a stream message, and the index of a message in its batch. The last message of a
- * batch always has the highest index. So a subscriber at that place has the whole batch, and the next one follows.
+ * The number of places for each stream message. A place is a position in the order: a sequence number and an index
+ * within that batch. A batch's last message always takes the highest index, so a subscriber at that place has the whole
+ * batch.
  */
 const placesEach = 1024
 
-/** Returns the place of message number `index` of `count`. */
+/**
+ * Returns the place of the message at `index` in a batch of `count` messages, which is stored under the sequence number
+ * `seq`.
+ */
 export const placeOf = (seq: number, index: number, count: number): number =>
   index === count - 1 ? endOf(seq) : seq * placesEach + index
 
 export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
 
-/** Returns the first message that a subscriber at this place does not have completely. */
+/** Returns the sequence number of the first stream message that a subscriber at this place has not read completely. */
 export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)
 
 /** Stands for the stream of a database that has none yet. Its cursors continue at the beginning of the first stream. */
@@ -53,7 +57,7 @@ export interface CommittedMessage {
 export class StreamLog {
   readonly store: MessageStore
   origin: OriginLog
-  /** True if the cursor that `before` was last given names a newer stream than this one. */
+  /** True if the cursor last passed to `before` names a newer stream than the one that this node is reading. */
   metNewer = false
   /** The last stream message that the subscriber with that cursor has read. */
   lastRead = 0
@@ -98,10 +102,7 @@ export class StreamLog {
     this.#defersAll = false
   }
 
-  /**
-   * Messages up to `seq` will not come: the stream has deleted them, or they are older than this node keeps. A stream
-   * starts at the end of message 0, so every cursor names the stream.
-   */
+  /** Skips the stream messages up to `seq`, which the stream has deleted or which are older than this node retains. */
   missed(seq: number): void {
     const place = endOf(seq)
     this.origin.skip(place, place, 0)
@@ -111,7 +112,7 @@ export class StreamLog {
     this.store.channels.touchAll()
   }
 
-  /** `ageMs`: time since the message was stored. Only the metric of the lag compares clocks of different machines. */
+  /** Commits the messages of one stream message, and returns them. `ageMs` is the time since the stream stored it. */
   take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
@@ -147,9 +148,10 @@ export class StreamLog {
     const start = this.store.subscribers.builder.startOf(poll)
     this.lastRead = start ? Math.floor(this.reached(start) / placesEach) : 0
     if (!start || poll.from === 'now') return undefined
-    // A Tryton client shows every message, so one with an id of another log gets no more than the mesh would keep.
+    // A Tryton client displays every message that it gets, so with an id from another log it gets only the recent ones,
+    // as on the mesh.
     if (start.missed && poll.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
-    // Only `History` can continue a `last` that it has begun.
+    // The cursor belongs to an unfinished `from=last` read, which only the stream's history can continue.
     if (start.reported?.time && !start.missed) return start
     const place = Math.max(this.reached(start), endOf(first - 1))
     if (place >= this.keptFrom(poll) || this.#keepsNewest(poll, start, place)) return undefined
@@ -179,7 +181,8 @@ export class StreamLog {
         if ((ring.at(i)?.expiresMs ?? 0) > results.nowMs) missing--
       return missing > 0
     }
-    // Older messages may be on channels that this node has never seen. A pattern has no ring, so it is always short.
+    // If older messages were evicted, a pattern may match channels that this node has never seen, so only named
+    // channels with full rings suffice.
     if (this.origin.evictedUpTo > place) return named.length === poll.channels.length && !named.some(isShort)
     return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
   }
@@ -193,7 +196,7 @@ export class StreamLog {
     return formatPosition({ time: place, origins: [this.origin.id], seqs: [place] })
   }
 
-  /** From this place on, this node keeps all messages of the poll's channels. */
+  /** Returns the place from which this node's rings hold all messages of the poll's channels. */
   keptFrom(poll: Poll): number {
     let place = this.origin.evictedUpTo
     for (const { losses } of this.store.channels.those(poll)) place = Math.max(place, losses.get(this.origin)?.seq ?? 0)

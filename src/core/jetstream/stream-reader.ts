@@ -1,10 +1,15 @@
-// Follows the stream of one database, and knows how current this node's copy of it is.
+// Follows the stream of one database, and knows how current this node's copy of it is. `Database` feeds it the events
+// from NATS and asks it whether subscribers may be served. It passes on every stream message exactly once and in order,
+// or reports the message as deleted.
 import { isLeaseDatabase } from '../channels/names.js'
 import type { StreamStatus } from '../protocol.js'
 import type { DatabaseContext } from './history.js'
 import { type DatabaseEvent, type Delivery, deletedUpTo, type LogRequest, type Stream } from './port.js'
 
-/** A reading starts again after this silence. JetStream sends a message or a heartbeat every second. */
+/**
+ * A reading is restarted after this long without a word from the server, which sends a message or a heartbeat every
+ * second.
+ */
 const silentMs = 3500
 /**
  * How often to check whether the stream is still the same, which messages it has, and that it has a leader. Without a
@@ -13,21 +18,27 @@ const silentMs = 3500
 const checkMs = { messages: 5000, leases: 1000 }
 /** The first and the longest pause before a failed stream is opened again. */
 const pauseMs = { first: 250, most: 1000 }
-/** A check that takes longer than this reveals an interruption. Requests that it has delayed are stored in `settleMs`. */
+/**
+ * A check of the stream that takes longer than `afterMs` reveals an interruption. Requests that it has delayed are
+ * assumed to be stored within `settleMs`.
+ */
 const interruption = { afterMs: 1000, settleMs: 3000 }
 /** How long a node serves subscribers while it cannot read their stream. NATS elects a new leader in less time. */
 export const outageMs = 15_000
-/** A reading starts this much before the oldest kept message, so that repeated keys are recognized. */
+/**
+ * A reading starts this long before the oldest message that is retained, so that duplicates of earlier messages are
+ * recognized.
+ */
 const marginMs = 60_000
 
 const missing = 'the stream does not exist'
 
 interface StreamListener extends DatabaseContext {
-  /** The stream was deleted. Another one may replace it. */
+  /** Called when the stream has been deleted, and possibly replaced by a new one. */
   reset(): void
-  /** `ageMs`: time since the message was stored. */
+  /** Called with each stream message in order. `ageMs` is the time since the stream stored it. */
   take(message: Delivery, ageMs: number): void
-  /** The stream was checked or lost. Requests that have waited may be decided now. */
+  /** Called when the stream has been checked or lost, so that waiting requests can be served or refused. */
   changed(): void
 }
 
@@ -37,17 +48,17 @@ interface StreamListener extends DatabaseContext {
  */
 export class StreamReader {
   state: StreamStatus['state'] = 'opening'
-  /** Undefined before the first check, and if the database has no stream. */
+  /** The stream's state at the last check. Undefined before the first check, and if the database has no stream. */
   stream: Stream | undefined
   /** True while this node tries to create the stream. */
   creates = false
-  /** The next message to read. */
+  /** The sequence number of the next stream message to read. */
   next = 0
   /** When the last successful check of the stream was sent. */
   checkedMs = Number.NEGATIVE_INFINITY
   /** True once the messages of this stream were read, or it is known that there is no stream. */
   isLoaded = false
-  /** Why it cannot be read. */
+  /** Why the stream cannot be read at present, for the refusals that clients get. */
   reason = 'it has not been opened yet'
   /** True if a request has failed since the last successful start of a reading. */
   #hasFailed = false
@@ -56,20 +67,23 @@ export class StreamReader {
   #heardMs = 0
   #checkAtMs = Number.NEGATIVE_INFINITY
   #pauseMs = pauseMs.first
-  /** When the `open` request was sent that has no answer yet. */
+  /** When the pending `open` request was sent. Undefined if none is pending. */
   #openingMs: number | undefined
   /** Number of messages that were in the stream when the reading began. */
   #pending = Number.POSITIVE_INFINITY
   /** How far the clock of the servers is ahead of this node's monotonic clock. */
   #offsetMs = 0
-  /** This node has read all messages that were stored before this time. */
+  /** This node has read all messages that were stored before this time, on its monotonic clock. */
   #currentMs = 0
-  /** The age at which the latest new message has arrived. */
+  /** How old the latest new message was when it arrived at this node. */
   #lagMs = 0
   #steadyFromMs = 0
-  /** A message up to this one counts as deleted if the reading does not bring it. */
+  /** A message up to this sequence number is treated as deleted if the reading skips it. */
   #deletedUpTo = 0
-  /** At the last check, this message was in the stream and not read yet. 0 if there was none. */
+  /**
+   * The sequence number of the message that the last check found in the stream but unread, or 0. If it is still unread
+   * at the next check, the reading is stuck.
+   */
   #stuckAt = 0
   /** The last message that this node had read when it sent the latest `open` request. */
   #readAtOpen = 0
@@ -86,7 +100,10 @@ export class StreamReader {
     return this.#nowMs + this.#offsetMs
   }
 
-  /** Why subscribers must not be served, if that is so. They would take an outdated copy for the present. */
+  /**
+   * Why subscribers must not be served, or undefined. A lagging node refuses them, because they would mistake its
+   * outdated copy for the present.
+   */
   get failure(): string | undefined {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { observerLagMs } = this.database.context.options
@@ -154,14 +171,19 @@ export class StreamReader {
     this.database.changed()
   }
 
-  /** A new stream may still be electing its leader. So its first failure is no reason to refuse waiting requests. */
+  /**
+   * Handles a failed request. The first failure of a new stream is just retried, because the stream may still be
+   * electing its leader.
+   */
   #failed(reason: string): void {
     if (this.isOpen || this.#hasFailed) this.lose(reason)
     else this.#openAgain()
     this.#hasFailed = true
   }
 
-  /** Ends the reading. Requests for a stream that was never loaded go on waiting. */
+  /**
+   * Abandons the current reading and opens the stream again. Requests for a stream that was never loaded keep waiting.
+   */
   #openAgain(): void {
     this.#epoch = 0
     this.state = this.isOpen ? 'lost' : 'opening'
@@ -205,7 +227,8 @@ export class StreamReader {
 
   #opened(stream: Stream | undefined): void {
     if (this.#openingMs === undefined) return
-    // A server that has just started may deny a stream that exists. So the second denial in a row counts.
+    // Believe that the stream is gone only at the second denial in a row, because a NATS server that has just started
+    // may deny an existing stream.
     if (!stream && this.stream && this.reason !== missing) this.lose(missing)
     else {
       if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.settleMs
@@ -248,7 +271,8 @@ export class StreamReader {
       this.isLoaded = false
       this.database.order.adopt(stream.id)
     } else if (this.#isReading) {
-      // The next message was deleted before it came. A new reading tells which one follows.
+      // If the same message is unread at two checks in a row, it was deleted before delivery. A new reading reveals
+      // which message follows.
       const isStuck = stream.last >= this.next && this.#stuckAt === this.next
       this.#stuckAt = stream.last >= this.next ? this.next : 0
       if (this.state === 'following' && (isStuck || stream.first > this.next)) this.#again()
@@ -265,7 +289,7 @@ export class StreamReader {
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const { name, context } = this.database
-    // This node's own clock may be wrong. The time of the last message is earlier than the servers' present time.
+    // Compute the start from the stream's last message, and not from this node's clock, which may be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
     this.#ask({ is: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
@@ -321,13 +345,16 @@ export class StreamReader {
     return ageMs
   }
 
-  /** This node has all messages that are older than `ageMs`. Old messages at the start of a reading are no lag. */
+  /**
+   * Records that this node has all messages older than `ageMs`. Old messages during the initial load do not count as
+   * lag.
+   */
   #reach(ageMs: number): void {
     this.#currentMs = Math.max(this.#currentMs, this.#nowMs - ageMs)
     if (this.state !== 'loading') this.#lagMs = ageMs
   }
 
-  /** The stream has deleted all messages before `seq` that were not read. */
+  /** Skips ahead to `seq`, because the stream has deleted the unread messages before it. */
   #pass(seq: number): void {
     if (seq <= this.next) return
     this.database.log.counters.stream_holes += seq - this.next
