@@ -1,12 +1,12 @@
 // Reads a saved report, and decides whether a new result is faster, slower, or within the noise of both.
 
 import { readFile } from 'node:fs/promises'
-import { Failure } from '../src/cli/terminal.js'
+import { CommandError } from '../src/cli/terminal.js'
 import { messageOf, parseJson } from '../src/client/core/failure.js'
 import { kebab } from '../src/config/sources.js'
 import { median } from './histogram.js'
 import { type Settings, sum } from './plan.js'
-import { collect, type Figure, type Report, type Result, reportFormat, selectRows } from './result.js'
+import { type BenchReport, type BenchResult, collect, type Figure, reportFormat, selectRows } from './result.js'
 
 /** One figure of one row, before and now. */
 export interface Comparison {
@@ -43,7 +43,7 @@ const estimateNoise = (earlier: readonly number[], later: readonly number[]): nu
   (2 + 3 / (earlier.length + later.length - 3)) * Math.sqrt(estimateError(earlier) + estimateError(later))
 
 /** Compares each row of a result with the same row of the baseline. */
-export const compareResults = (result: Result, baseline: Result): readonly Comparison[] => {
+export const compareResults = (result: BenchResult, baseline: BenchResult): readonly Comparison[] => {
   const isSearch = result.settings.rate === 'search'
   // A search always ends near the limit of p99, so its latency says nothing about a change.
   const figures: readonly Figure[] = isSearch ? ['messages/s', 'CPU µs'] : ['messages/s', 'CPU µs', 'p50 ms', 'p99 ms']
@@ -65,26 +65,31 @@ export const compareResults = (result: Result, baseline: Result): readonly Compa
 }
 
 /** Returns the result of the baseline that has these settings. Throws if it has none. */
-export const findBaseline = ({ results }: Report, settings: Settings): Result => {
-  const listDifferences = ({ settings: saved }: Result): readonly string[] =>
+export const findBaseline = ({ results }: BenchReport, settings: Settings): BenchResult => {
+  const listDifferences = ({ settings: saved }: BenchResult): readonly string[] =>
     (Object.keys(settings) as (keyof Settings)[])
       .filter((name) => `${saved[name]}` !== `${settings[name]}`)
       .map((name) => `${kebab(name)} was ${`${saved[name]}` || 'none'} and is ${`${settings[name]}` || 'none'}`)
   const closest = results.reduce((a, b) => (listDifferences(b).length < listDifferences(a).length ? b : a))
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')
-    throw new Failure(2, `the baseline has other settings: ${differences}. Use the same, or --save a new baseline.`)
-  if (closest.runs.length < runsMin) throw new Failure(2, 'the baseline has only one run. Make a new one with --save.')
+    throw new CommandError(
+      2,
+      `the baseline has other settings: ${differences}. Use the same, or --save a new baseline.`,
+    )
+  if (closest.runs.length < runsMin)
+    throw new CommandError(2, 'the baseline has only one run. Make a new one with --save.')
   return closest
 }
 
-export const readBaseline = async (file: string): Promise<Report> => {
+export const readBaseline = async (file: string): Promise<BenchReport> => {
   const text = await readFile(file, 'utf8').catch((error) => {
-    throw new Failure(2, `the baseline cannot be read: ${messageOf(error)}. Make one with --save.`)
+    throw new CommandError(2, `the baseline cannot be read: ${messageOf(error)}. Make one with --save.`)
   })
-  const report = parseJson(text) as Report | null | undefined
-  const isWhole = (result: Result): boolean => result?.settings && result.runs?.every?.((run) => run?.steps?.length > 0)
+  const report = parseJson(text) as BenchReport | null | undefined
+  const isWhole = (result: BenchResult): boolean =>
+    result?.settings && result.runs?.every?.((run) => run?.steps?.length > 0)
   if (report?.format === reportFormat && report.machine && report.results?.[0] && report.results.every(isWhole))
     return report
-  throw new Failure(2, `${file} is not a report of this version of carillon bench. Make one with --save.`)
+  throw new CommandError(2, `${file} is not a report of this version of carillon bench. Make one with --save.`)
 }

@@ -7,19 +7,19 @@ import { access, constants, stat, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
-import { outcomeOf } from '../src/cli/client.js'
-import { bytesFrom, commandOf, numberFrom, numbersFrom, parseServers, secondsFrom } from '../src/cli/flags.js'
+import { awaitOutcome } from '../src/cli/client.js'
+import { bytesFrom, createCommand, numberFrom, numbersFrom, parseServers, secondsFrom } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
-import { Failure, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
+import { CommandError, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
+import { askAnyNode } from '../src/client/ask-node.js'
 import { optionNames, specOf } from '../src/config/options.js'
-import { clusterOptions, variableOf } from '../src/config/sources.js'
-import { askAnyNode } from '../src/node/ask-node.js'
+import { clusterOptions, toVariableName } from '../src/config/sources.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
 import { alignStep, describeTitle, formatResult, formatSteps, type Judged, stepTitles, summarize } from './report.js'
-import { findBest, type Report, type Result, readMachine, reportFormat, selectRows } from './result.js'
+import { type BenchReport, type BenchResult, findBest, readMachine, reportFormat, selectRows } from './result.js'
 import { isFaulty, type Run, Runner, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
@@ -49,20 +49,20 @@ const comparedRuns = 3
 const nodeVariables = optionNames.filter((name) => !specOf(name).secret && !clusterOptions.includes(name))
 
 /** With these variables, new nodes work with systems that may have real users. Their values may hold passwords. */
-const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(variableOf)
+const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(toVariableName)
 
 /** `catch-up` publishes at most this much to given nodes without `--allow-overload`. */
 const historyBytesMax = 2 ** 25
 
 const listVariables = (): readonly string[] =>
-  ['NODE_OPTIONS', ...nodeVariables.map(variableOf)]
+  ['NODE_OPTIONS', ...nodeVariables.map(toVariableName)]
     .filter((name) => process.env[name])
     .map((name) => (sharedVariables.includes(name) || name.endsWith('URL') ? name : `${name}=${process.env[name]}`))
 
 const workloadNames = Object.keys(workloads) as readonly Workload[]
 
 const refuse = (message: string): never => {
-  throw new Failure(2, message)
+  throw new CommandError(2, message)
 }
 
 const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
@@ -148,7 +148,7 @@ const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Prom
 }
 
 /** Measures all runs, each on new nodes unless servers are given. Ends early if a run fails the check. */
-const measureAll = async (plans: readonly Settings[], repeat: number): Promise<readonly Result[]> => {
+const measureAll = async (plans: readonly Settings[], repeat: number): Promise<readonly BenchResult[]> => {
   const results = plans.map((settings) => ({ settings, runs: [] as Run[] }))
   const line = new ProgressLine()
   let cluster: LocalCluster | undefined
@@ -182,7 +182,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number): Promise<r
 }
 
 /** Returns why a result is not valid, if it is not. */
-const findDefect = (result: Result): string | undefined => {
+const findDefect = (result: BenchResult): string | undefined => {
   const { settings, runs } = result
   if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, repeated or out of order'
   if (selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted')))
@@ -210,10 +210,10 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
     say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
   // Every given node must answer, or the report would count nodes that did nothing.
-  for (const url of server) await outcomeOf(askAnyNode([url], { path: '/readyz', timeoutMs: 5000 }))
+  for (const url of server) await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: 5000 }))
   const variables = server.length > 0 ? [] : listVariables()
 
-  const report: Report = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
+  const report: BenchReport = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
   const results = report.results.map((result, i): Judged => {
     const baseline = baselines[i]
     return { ...result, baseline, comparisons: baseline ? compareResults(result, baseline) : [] }
@@ -226,11 +226,11 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
     .find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > flags.threshold)
   await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
   if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
-  if (defect) throw new Failure(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
+  if (defect) throw new CommandError(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
   // Do not overwrite the baseline with a worse result, or the next run of a CI job would pass despite the regression.
   const wouldHide = worse && flags.save === flags.baseline
   if (flags.save !== undefined && !wouldHide) await writeFile(flags.save, `${json}\n`)
-  if (worse) throw new Failure(1, `${worse.figure} has regressed by more than ${flags.threshold}% (--threshold)`)
+  if (worse) throw new CommandError(1, `${worse.figure} has regressed by more than ${flags.threshold}% (--threshold)`)
 }
 
 const workloadHelp = `
@@ -246,7 +246,7 @@ Workloads (subscribers, channels and publishers by default):
 The rate counts published messages, or for catch-up and connect, subscribers.`
 
 export const command = (): Command =>
-  commandOf('bench', [
+  createCommand('bench', [
     'carillon bench',
     'carillon bench --save before.json',
     'carillon bench --baseline before.json --html report.html',
@@ -304,7 +304,8 @@ export const command = (): Command =>
     .action((given, flags, self) =>
       bench(given, flags, self).catch((error) => {
         // These messages carry advice, and are often longer than a line.
-        if (error instanceof Failure) error.message = wrapped(`carillon: ${error.message}`).replace('carillon: ', '')
+        if (error instanceof CommandError)
+          error.message = wrapped(`carillon: ${error.message}`).replace('carillon: ', '')
         throw error
       }),
     )

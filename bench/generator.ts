@@ -6,13 +6,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../src/client/client.js'
 import { messageOf } from '../src/client/core/failure.js'
 import { optionNames } from '../src/config/options.js'
-import { kebab, variableOf } from '../src/config/sources.js'
+import { kebab, toVariableName } from '../src/config/sources.js'
 import { type Calls, type Counts, type Offer, type Reply, slices } from './generators.js'
 import { histogram, pack, record } from './histogram.js'
 import { clock, createMessage, noFaults, SequenceCheck } from './message.js'
 import { createNetwork, type Trouble } from './network.js'
 import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
-import { MinimalSubscriber, type Subscriber, type Subscription, subscribeWith, tokenFor } from './subscriber.js'
+import {
+  type BenchSubscriber,
+  type BenchSubscription,
+  MinimalSubscriber,
+  subscribeWith,
+  tokenFor,
+} from './subscriber.js'
 
 const limits = {
   /** Subscribers that connect concurrently. An overflowing accept queue would delay each of them by a second. */
@@ -56,7 +62,7 @@ class LoadGenerator implements Calls {
   #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
   readonly #faults = noFaults()
   readonly #open = createNetwork((trouble) => this.#noteTrouble(trouble))
-  readonly #subscribers: Subscriber[] = []
+  readonly #subscribers: BenchSubscriber[] = []
   readonly #publishers: Client[] = []
   /** The lanes that this generator publishes to, and the number of messages in every lane. */
   #lanes: readonly number[] = []
@@ -140,7 +146,7 @@ class LoadGenerator implements Calls {
     return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open)
   }
 
-  #subscribe(id: number, onMessage: Subscription['onMessage']): Subscriber {
+  #subscribe(id: number, onMessage: BenchSubscription['onMessage']): BenchSubscriber {
     const job = this.#job
     const { workload, urls, observers, database, transport, prefix } = job
     const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
@@ -247,7 +253,7 @@ const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and
 
 const adviseOnLimit = (limit: string): string => {
   const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
-  const raise = option && `, or raise --${kebab(option)}. Nodes that this command starts read ${variableOf(option)}`
+  const raise = option && `, or raise --${kebab(option)}. Nodes that this command starts read ${toVariableName(option)}`
   return `Lower the load${raise ?? ''}.`
 }
 

@@ -2,9 +2,9 @@
 
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { Failure } from '../src/cli/terminal.js'
+import { CommandError } from '../src/cli/terminal.js'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
-import type { Faults } from './message.js'
+import type { DeliveryFaults } from './message.js'
 import type { Job } from './plan.js'
 
 /** One step of load: operations per second over all generators, from `startAt` on by the shared clock. */
@@ -29,7 +29,7 @@ export interface Counts {
   readonly acknowledgement: string
   readonly cpuMs: number
   /** The lost, repeated and reordered messages that the generator has seen since it started. */
-  readonly faults: Faults
+  readonly faults: DeliveryFaults
 }
 
 export const slices = 50
@@ -56,7 +56,7 @@ const program = join(createRequire(import.meta.url).resolve('carillon/package.js
 export class Generators {
   readonly #processes: readonly SupervisedProcess[]
   readonly #waiting: ((result: unknown) => void)[] = []
-  #fail: (failure: Failure) => void = () => {}
+  #fail: (failure: CommandError) => void = () => {}
   readonly #failed = new Promise<never>((_, reject) => {
     this.#fail = reject
   })
@@ -69,10 +69,10 @@ export class Generators {
     this.#processes = Array.from({ length: count }, (_, i) => {
       const onMessage = (message: unknown): void => {
         const reply = message as Reply
-        if ('error' in reply) this.#fail(new Failure(1, reply.error))
+        if ('error' in reply) this.#fail(new CommandError(1, reply.error))
         else this.#waiting[i]?.(reply.result)
       }
-      const onCrash = (how: string): void => this.#fail(new Failure(1, `a load generator ended ${how}`))
+      const onCrash = (how: string): void => this.#fail(new CommandError(1, `a load generator ended ${how}`))
       return new SupervisedProcess(plan, { onMessage, onCrash })
     })
   }

@@ -16,10 +16,10 @@ export const record = (into: Histogram, ms: number): void =>
 const percentiles = ['p50', 'p75', 'p90', 'p95', 'p99', 'p99.5', 'p99.9', 'p99.99', 'max'] as const
 
 /** Percentiles in milliseconds, in rising order. */
-export type Times = { readonly [name in (typeof percentiles)[number]]: number }
+export type Percentiles = { readonly [name in (typeof percentiles)[number]]: number }
 
 /** Merges packed histograms and returns their percentiles, or undefined if they are empty. */
-export const mergeTimes = (packed: readonly string[]): Times | undefined => {
+export const mergeTimes = (packed: readonly string[]): Percentiles | undefined => {
   const all = histogram()
   for (const each of packed) all.add(unpack(each))
   const read = (name: string): number => all.getValueAtPercentile(name === 'max' ? 100 : Number(name.slice(1))) / 1000

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { type Dot, type Make, pathsOf, topOf } from '../src/admin/page/chart.js'
+import { type CreateElement, type Dot, drawPaths, topOf } from '../src/admin/page/chart.js'
 import { duration, whole } from '../src/admin/page/format.js'
 import { upTo } from './plan.js'
 import {
@@ -18,11 +18,11 @@ import {
   tabulateNodes,
   tabulateResult,
 } from './report.js'
-import { findHeadline, findTypical, type Report, type Result } from './result.js'
+import { type BenchReport, type BenchResult, findHeadline, findTypical } from './result.js'
 import { isFaulty, type Step } from './run.js'
 
 /** Returns the page for all results. */
-export const renderPage = (results: readonly Judged[], report: Report): string => {
+export const renderPage = (results: readonly Judged[], report: BenchReport): string => {
   const [logo] = /<h1>.*<\/h1>/.exec(readPageFile('page.html')) ?? []
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
@@ -46,7 +46,7 @@ interface Html {
 
 const escapeText = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
 
-const el: Make<Html> = (name, attributes, ...children) => {
+const el: CreateElement<Html> = (name, attributes, ...children) => {
   const list = Object.entries(attributes).map(([key, value]) => ` ${key}="${escapeText(String(value))}"`)
   const content = children.map((child) => (typeof child === 'string' ? escapeText(child) : child.html))
   return { html: `<${name}${list.join('')}>${content.join('')}</${name}>` }
@@ -56,7 +56,7 @@ const el: Make<Html> = (name, attributes, ...children) => {
 const readPageFile = (name: string): string =>
   readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
 
-const renderResult = (result: Judged, report: Report): Html => {
+const renderResult = (result: Judged, report: BenchReport): Html => {
   const isBad = result.runs.some(({ faults }) => isFaulty(faults)) || judge(result) === 'slower'
   const setup = describeSetup(result.settings, report).map(([name, text]) =>
     el('p', {}, el('b', {}, `${name}: `), `${text}`),
@@ -84,14 +84,14 @@ const renderTable = (title: string, [titles, ...rows]: Table): readonly Html[] =
 }
 
 /** A chart of latencies, on a logarithmic scale. */
-interface Chart {
+interface ReportChart {
   readonly title: string
   /** Evenly spaced labels of the horizontal axis. */
   readonly labels: readonly string[]
-  readonly lines: readonly Line[]
+  readonly lines: readonly ChartLine[]
 }
 
-interface Line {
+interface ChartLine {
   readonly name: string
   /** A class of report.css. */
   readonly style: string
@@ -101,9 +101,9 @@ interface Line {
 const spaceEvenly = (values: readonly (number | undefined)[]): readonly Dot[] =>
   values.map((value, i) => ({ x: i / (values.length - 1), value: value || undefined }))
 
-const listCharts = (result: Judged): readonly Chart[] => {
+const listCharts = (result: Judged): readonly ReportChart[] => {
   const { baseline, settings } = result
-  const listSteps = (of: Result | undefined): readonly Step[] => {
+  const listSteps = (of: BenchResult | undefined): readonly Step[] => {
     const steps = of ? findTypical(of).steps.filter(({ hasKill }) => !hasKill) : []
     const worstFirst = steps.toSorted((a, b) => (b.latency?.p99 ?? 0) - (a.latency?.p99 ?? 0))
     // If a search has tried a rate several times, the best attempt counts.
@@ -111,7 +111,7 @@ const listCharts = (result: Judged): readonly Chart[] => {
   }
   const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)
   const rateMax = topOf(Math.max(...rates))
-  const overRate = (of: Result | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
+  const overRate = (of: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
     listSteps(of)
       .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
       .toSorted((a, b) => a.x - b.x)
@@ -145,7 +145,7 @@ const listCharts = (result: Judged): readonly Chart[] => {
 }
 
 /** Returns nothing for a chart without data. */
-const renderChart = ({ title, labels, lines: all }: Chart): readonly Html[] => {
+const renderChart = ({ title, labels, lines: all }: ReportChart): readonly Html[] => {
   const lines = all.filter(({ dots }) => dots.some(({ value }) => value))
   const powers = lines.flatMap(({ dots }) => dots.flatMap(({ value }) => (value ? Math.log10(value) : [])))
   if (powers.length === 0) return []
@@ -153,7 +153,7 @@ const renderChart = ({ title, labels, lines: all }: Chart): readonly Html[] => {
   const decades = Math.floor(Math.max(...powers)) + 1 - bottom
   const paths = lines.map(({ style, dots }) => {
     const scaled = dots.flatMap(({ x, value }) => (value ? { x, value: Math.log10(value) - bottom } : []))
-    return el('path', { class: `line ${style}`, d: pathsOf(scaled, decades).line })
+    return el('path', { class: `line ${style}`, d: drawPaths(scaled, decades).line })
   })
   const levels = upTo(decades + 1)
   const grid = el('path', { class: 'grid', d: levels.map((i) => `M0 ${(100 * i) / decades}H100`).join('') })

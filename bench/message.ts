@@ -37,7 +37,7 @@ export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
 }
 
 /** Deliveries that went wrong. */
-export interface Faults {
+export interface DeliveryFaults {
   /** Missing, although the subscriber received no gap. */
   lost: number
   repeated: number
@@ -46,11 +46,12 @@ export interface Faults {
   evicted: number
 }
 
-export const noFaults = (): Faults => ({ lost: 0, repeated: 0, reordered: 0, evicted: 0 })
+export const noFaults = (): DeliveryFaults => ({ lost: 0, repeated: 0, reordered: 0, evicted: 0 })
 
-export const sumFaults = (all: readonly Faults[]): Faults => {
+export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
   const total = noFaults()
-  for (const faults of all) for (const name of Object.keys(total) as (keyof Faults)[]) total[name] += faults[name]
+  for (const faults of all)
+    for (const name of Object.keys(total) as (keyof DeliveryFaults)[]) total[name] += faults[name]
   return total
 }
 
@@ -63,7 +64,7 @@ export class SequenceCheck {
 
   constructor(
     lanes: readonly number[],
-    private readonly faults: Faults,
+    private readonly faults: DeliveryFaults,
   ) {
     this.#seen = new Map(lanes.map((lane) => [lane, 0]))
   }

@@ -3,9 +3,9 @@
 
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, TLSSocket } from 'node:tls'
-import { type Failure, failureOfFrame, failureOfReply } from '../src/client/core/failure.js'
+import { type Failure, parseErrorFrame, parseErrorReply } from '../src/client/core/failure.js'
 import { type Connect, type Fetch, type Io, type Open, subprotocol, type Tell } from '../src/client/io.js'
-import { failureOfError } from '../src/client/node-errors.js'
+import { describeNetworkError } from '../src/client/node-errors.js'
 
 /** A request or stream that has failed. `limit` is set if a node has refused it because of that limit. */
 export interface Trouble extends Failure {
@@ -18,20 +18,20 @@ export interface Trouble extends Failure {
  * failure, including those that the library hides by retrying.
  */
 export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
-  const pools = new Map<string, Connection[]>()
+  const pools = new Map<string, LeanConnection[]>()
   return (effect, tell) => {
     const pathAt = effect.url.indexOf('/', 'https://'.length)
     const origin = effect.url.slice(0, pathAt).replace(/^ws/, 'http')
     const idle = pools.get(origin) ?? []
     pools.set(origin, idle)
     const reused = effect.type === 'fetch' ? idle.pop() : undefined
-    const connection = reused ?? new Connection(new URL(origin), idle, onTrouble)
+    const connection = reused ?? new LeanConnection(new URL(origin), idle, onTrouble)
     return connection.request(effect, effect.url.slice(pathAt), tell)
   }
 }
 
 /** One request and the part of its response that has been read. */
-interface Exchange {
+interface OpenRequest {
   readonly effect: Fetch | Connect
   readonly tell: Tell
   /** Empty until the head is complete. */
@@ -48,15 +48,15 @@ const readBuffer = Buffer.allocUnsafe(2 ** 16)
 const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
 
 /** An HTTP/1.1 connection that carries one request at a time, an event stream, or a WebSocket. */
-class Connection {
+class LeanConnection {
   readonly #socket: Socket
   /** Received bytes that are not processed yet, one character for each byte. */
   #input = ''
-  #exchange: Exchange | undefined
+  #exchange: OpenRequest | undefined
 
   constructor(
     private readonly server: URL,
-    private readonly idle: Connection[],
+    private readonly idle: LeanConnection[],
     private readonly onTrouble: (trouble: Trouble) => void,
   ) {
     const isTls = server.protocol === 'https:'
@@ -98,7 +98,7 @@ class Connection {
   }
 
   /** Returns false if the head is incomplete. */
-  #readHead(exchange: Exchange): boolean {
+  #readHead(exchange: OpenRequest): boolean {
     const end = this.#input.indexOf('\r\n\r\n')
     if (end < 0) return false
     exchange.head = this.#consume(0, end, 4)
@@ -109,7 +109,7 @@ class Connection {
     return true
   }
 
-  #readBody(exchange: Exchange): void {
+  #readBody(exchange: OpenRequest): void {
     const { effect, status, length, head, tell } = exchange
     let isComplete = length !== undefined && this.#input.length >= length
     if (isComplete) exchange.body = this.#consume(0, this.#input.length)
@@ -130,13 +130,13 @@ class Connection {
       this.#exchange = undefined
       if (/\nconnection: *close/i.test(head)) this.#close()
       else this.idle.push(this)
-      if (status >= 300) this.#report(exchange, failureOfReply('', reply), reply.text)
+      if (status >= 300) this.#report(exchange, parseErrorReply('', reply), reply.text)
       tell({ type: 'response', io: effect.io, reply })
     }
   }
 
   /** Reads WebSocket frames (RFC 6455, section 5.2). A node neither masks nor fragments them. */
-  #readFrames(exchange: Exchange): void {
+  #readFrames(exchange: OpenRequest): void {
     const texts: string[] = []
     let isClosed = false
     while (this.#input.length >= 2) {
@@ -154,10 +154,10 @@ class Connection {
     if (isClosed) this.#fail('the node closed the WebSocket')
   }
 
-  #passFrames(exchange: Exchange, texts: readonly string[]): void {
+  #passFrames(exchange: OpenRequest, texts: readonly string[]): void {
     // An error ends the only subscription of the connection, so no message follows it.
     const last = texts.at(-1)
-    if (last?.includes('"error":{')) this.#report(exchange, failureOfFrame(JSON.parse(last)), last)
+    if (last?.includes('"error":{')) this.#report(exchange, parseErrorFrame(JSON.parse(last)), last)
     if (last) exchange.tell({ type: 'frames', io: exchange.effect.io, texts })
   }
 
@@ -175,7 +175,7 @@ class Connection {
     return part
   }
 
-  #report({ effect }: Exchange, failure: Failure, text = ''): void {
+  #report({ effect }: OpenRequest, failure: Failure, text = ''): void {
     this.onTrouble({ ...failure, url: effect.url, limit: /"limit":"(\w+)"/.exec(text)?.[1] })
   }
 
@@ -183,7 +183,7 @@ class Connection {
     const exchange = this.#exchange
     this.#close()
     if (!exchange) return
-    const failure = failureOfError(exchange.effect.url, error)
+    const failure = describeNetworkError(exchange.effect.url, error)
     this.#report(exchange, failure)
     exchange.tell({ type: 'failed', io: exchange.effect.io, failure })
   }

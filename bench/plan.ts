@@ -18,7 +18,7 @@ export type Workload = keyof typeof workloads
 
 /** `poll` is long polling with many messages per response. `bus` is the long poll of Tryton's clients, with one. */
 export const transports = ['ws', 'sse', 'poll', 'bus'] as const
-export type Transport = (typeof transports)[number]
+export type BenchTransport = (typeof transports)[number]
 
 /** Everything that a user can choose about a measurement. Two results are comparable only if all of it is equal. */
 export interface Settings {
@@ -29,7 +29,7 @@ export interface Settings {
   readonly observers: number
   readonly workers: number
   readonly database: string
-  readonly transport: Transport
+  readonly transport: BenchTransport
   /** True if each subscriber has a token of its own. */
   readonly tokens: boolean
   /** True if each message has an idempotency key. */

@@ -1,6 +1,6 @@
 // Puts the results of a benchmark into words and tables. The terminal and the HTML page show the same ones.
 
-import { countOf } from '../src/admin/page/format.js'
+import { formatCount } from '../src/admin/page/format.js'
 import { bold, whole, wrapped } from '../src/cli/terminal.js'
 import { kebab } from '../src/config/sources.js'
 import type { Comparison } from './baseline.js'
@@ -8,23 +8,23 @@ import { measureSpread, median } from './histogram.js'
 import { sumFaults } from './message.js'
 import { type Settings, sum } from './plan.js'
 import {
+  type BenchReport,
+  type BenchResult,
   collect,
   type Figure,
   figures,
   findBest,
   findHeadline,
   findTypical,
-  type Machine,
-  type Report,
-  type Result,
+  type MachineInfo,
   selectRows,
 } from './result.js'
 import { isFaulty, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
 /** A result with its counterpart in the baseline, if one was given. */
-export interface Judged extends Result {
-  readonly baseline: Result | undefined
+export interface Judged extends BenchResult {
+  readonly baseline: BenchResult | undefined
   readonly comparisons: readonly Comparison[]
 }
 
@@ -44,13 +44,13 @@ const formatMedian = (steps: readonly Step[], figure: Figure): string => {
   return formatFigure(values.length > 0 ? median(values) : undefined)
 }
 
-export const describeMachine = ({ cpu, cores, memoryGiB, node, commit, date }: Machine): string =>
+export const describeMachine = ({ cpu, cores, memoryGiB, node, commit, date }: MachineInfo): string =>
   `${cores} × ${cpu}, ${memoryGiB} GiB, Node.js ${node}, commit ${commit}, ${date}`
 
-export const describeTitle = ({ workload, nodes }: Settings): string => `${workload} on ${countOf(nodes, 'node')}`
+export const describeTitle = ({ workload, nodes }: Settings): string => `${workload} on ${formatCount(nodes, 'node')}`
 
 /** Says whose nodes were measured, and names every setting as its flag does. */
-export const describeSetup = (settings: Settings, { machine, variables }: Report): Table => {
+export const describeSetup = (settings: Settings, { machine, variables }: BenchReport): Table => {
   const { server, nodes, observers, workers, ...load } = settings
   const environment = variables.length > 0 ? `, with ${variables.join(', ')} from the environment` : ''
   const own = `${nodes} started for this benchmark, observers=${observers} workers=${workers}${environment}`
@@ -74,7 +74,7 @@ export const formatSteps = (steps: readonly Step[]): readonly string[] => {
 }
 
 /** Returns the rows of a result. Below the medians of repeated runs is their spread. */
-export const tabulateResult = (result: Result): Table => {
+export const tabulateResult = (result: BenchResult): Table => {
   const rows = selectRows(result).flatMap((steps) => {
     const spreads = figureNames.map((figure) => collect(steps, figure))
     const cells = spreads.map((values) => (values.length > 1 ? `±${formatPercent(measureSpread(values))}` : ''))
@@ -84,7 +84,7 @@ export const tabulateResult = (result: Result): Table => {
 }
 
 /** Shows how the load spread over the nodes. Empty if no node has shown its metrics. */
-export const tabulateNodes = (result: Result): Table => {
+export const tabulateNodes = (result: BenchResult): Table => {
   const nodes = findHeadline(result)?.nodes ?? []
   const rows = nodes.map(({ url, subscribers, published, delivered, cores, memoryMiB }) => [
     new URL(url).host,
@@ -111,7 +111,7 @@ export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
   'within the noise'
 
 /** Says what the subscribers have found. It makes no claim about messages that none of them was to receive. */
-export const describeCheck = ({ runs }: Result): string => {
+export const describeCheck = ({ runs }: BenchResult): string => {
   const faults = sumFaults(runs.map((run) => run.faults))
   const [checked, unchecked] = [sum(runs.map((run) => run.checked)), sum(runs.map((run) => run.unchecked))]
   const { lost, repeated, reordered, evicted } = faults
@@ -120,8 +120,8 @@ export const describeCheck = ({ runs }: Result): string => {
     ? `${whole(lost)} lost, ${whole(repeated)} repeated, ${whole(reordered)} out of order`
     : `none ${evicted > 0 ? 'lost silently' : 'lost'}, repeated or out of order`
   const gaps = evicted > 0 ? ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.` : ''
-  const rest = unchecked > 0 ? ` ${countOf(unchecked, 'message')} had no subscriber and went unchecked.` : ''
-  return `Read back ${countOf(checked, 'message')}: ${found}.${gaps}${rest}`
+  const rest = unchecked > 0 ? ` ${formatCount(unchecked, 'message')} had no subscriber and went unchecked.` : ''
+  return `Read back ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
 }
 
 /** Returns the sentences that accompany the tables of a result. */
@@ -143,7 +143,7 @@ export const listNotes = (result: Judged): readonly string[] => {
 }
 
 /** Returns the result in one sentence: how much, how fast, and what the limit was. */
-export const summarize = (result: Result): string => {
+export const summarize = (result: BenchResult): string => {
   const { workload, nodes, subscribers, maxP99, rate } = result.settings
   if (result.runs.some(({ faults }) => isFaulty(faults))) return 'The nodes failed the check, so there is no result.'
   const run = findTypical(result)
@@ -154,7 +154,7 @@ export const summarize = (result: Result): string => {
   if (!best && rate === 'search') return `No rate was good enough: at ${headline.rate} a second, p99 was ${p99} ms.`
   const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
   const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
-  const sentence = `${countOf(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms`
+  const sentence = `${formatCount(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms`
   const failed = run.steps
     .filter((step) => step.overload && step.rate > (best?.rate ?? 0))
     .toSorted((a, b) => a.rate - b.rate)
@@ -188,7 +188,7 @@ const alignTable = (table: Table): readonly string[] => {
 }
 
 /** Returns the text for the terminal. It ends with the sentence that sums the result up. */
-export const formatResult = (result: Judged, report: Report): string => {
+export const formatResult = (result: Judged, report: BenchReport): string => {
   const blocks = [
     [bold(`Result of ${describeTitle(result.settings)}`)],
     describeSetup(result.settings, report).map(([name, text]) => wrapped(`${name}: ${text}`)),

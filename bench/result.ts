@@ -8,22 +8,22 @@ import type { Run, Step } from './run.js'
 /** Raise this when old reports can no longer serve as a baseline. */
 export const reportFormat = 1
 
-export interface Report {
+export interface BenchReport {
   readonly format: number
-  readonly machine: Machine
+  readonly machine: MachineInfo
   /** The environment variables, as NAME=value, that configured the nodes that this command started. */
   readonly variables: readonly string[]
-  readonly results: readonly Result[]
+  readonly results: readonly BenchResult[]
 }
 
 /** The repeated runs of one workload on one size of cluster. */
-export interface Result {
+export interface BenchResult {
   readonly settings: Settings
   readonly runs: readonly Run[]
 }
 
 /** The machine and the software that generated the load. */
-export interface Machine {
+export interface MachineInfo {
   readonly cpu: string
   readonly cores: number
   readonly memoryGiB: number
@@ -41,7 +41,7 @@ const readCommit = (): string => {
   }
 }
 
-export const readMachine = (): Machine => ({
+export const readMachine = (): MachineInfo => ({
   cpu: cpus()[0]?.model.trim() ?? 'unknown',
   cores: availableParallelism(),
   memoryGiB: Math.round(totalmem() / 2 ** 30),
@@ -79,7 +79,7 @@ export const findBest = ({ steps }: Run): Step | undefined =>
  * Returns the rows of a result, each with the corresponding step of every run. Given rates have one row each. A search
  * has one for its best step, and one for the step with `--kill`.
  */
-export const selectRows = ({ settings, runs }: Result): readonly (readonly Step[])[] => {
+export const selectRows = ({ settings, runs }: BenchResult): readonly (readonly Step[])[] => {
   if (settings.rate !== 'search')
     return settings.rate.map((_, i) => runs.flatMap(({ steps }) => steps[i] ?? [])).filter(({ length }) => length > 0)
   const killed = runs.flatMap(({ steps }) => steps.filter(({ hasKill }) => hasKill))
@@ -87,13 +87,13 @@ export const selectRows = ({ settings, runs }: Result): readonly (readonly Step[
 }
 
 /** Returns the run whose best step has the median throughput. Charts and the table of nodes show this run. */
-export const findTypical = ({ runs }: Result): Run => {
+export const findTypical = ({ runs }: BenchResult): Run => {
   const sorted = runs.toSorted((a, b) => (findBest(a)?.throughput ?? 0) - (findBest(b)?.throughput ?? 0))
   return sorted[sorted.length >> 1] as Run
 }
 
 /** Returns the step that represents a result: the best of its typical run, or else the last. */
-export const findHeadline = (result: Result): Step | undefined => {
+export const findHeadline = (result: BenchResult): Step | undefined => {
   const run = findTypical(result)
   return findBest(run) ?? run.steps.at(-1)
 }

@@ -2,21 +2,21 @@
 
 import { randomBytes } from 'node:crypto'
 import { availableParallelism, cpus } from 'node:os'
-import { countOf } from '../src/admin/page/format.js'
+import { formatCount } from '../src/admin/page/format.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { type Counts, Generators, slices } from './generators.js'
-import { mergeTimes, type Times } from './histogram.js'
-import { clock, type Faults, noFaults, sumFaults } from './message.js'
+import { mergeTimes, type Percentiles } from './histogram.js'
+import { clock, type DeliveryFaults, noFaults, sumFaults } from './message.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
 import { hasGrowingBacklog, type Overload, searchLimits, searchRate } from './search.js'
-import { readUsage, type Usage } from './usage.js'
+import { type NodeUsage, readUsage } from './usage.js'
 
 export interface Run {
   /** All measured steps, in their order. */
   readonly steps: readonly Step[]
   /** Deliveries that were checked, including those of the warm-up, and what was wrong with them. */
   readonly checked: number
-  readonly faults: Faults
+  readonly faults: DeliveryFaults
   /** Messages that were published to channels without a subscriber. Nothing is known about their fate. */
   readonly unchecked: number
 }
@@ -29,8 +29,8 @@ export interface Step {
   readonly published: number
   readonly throughput: number
   /** From the planned time to the delivery, to the end of a visit, or without subscribers to the acknowledgement. */
-  readonly latency: Times | undefined
-  readonly acknowledgement: Times | undefined
+  readonly latency: Percentiles | undefined
+  readonly acknowledgement: Percentiles | undefined
   /** The highest latency in equal parts of the step, or 0 for a part without messages. */
   readonly course: readonly number[]
   /** CPU time of all nodes in microseconds for each message that `throughput` counts. */
@@ -50,7 +50,7 @@ export interface Step {
 }
 
 /** What one node did during a step: messages per second, and CPU time in cores. */
-export interface NodeLoad extends Pick<Usage, 'published' | 'delivered' | 'subscribers' | 'memoryMiB'> {
+export interface NodeLoad extends Pick<NodeUsage, 'published' | 'delivered' | 'subscribers' | 'memoryMiB'> {
   readonly url: string
   readonly cores: number
 }
@@ -145,7 +145,9 @@ export class Runner {
     const machine = readMachineTimes()
     const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
     const after = await this.#readUsages(seconds)
-    const nodes = this.#urls.map((url, i) => compareUsages(url, before[i] as Usage, after[i] as Usage, elapsedMs))
+    const nodes = this.#urls.map((url, i) =>
+      compareUsages(url, before[i] as NodeUsage, after[i] as NodeUsage, elapsedMs),
+    )
     const nodesMs = sum(nodes.map(({ cores }) => cores)) * elapsedMs
     const messages = total(settings.subscribers > 0 ? 'delivered' : 'published')
     const latency = mergeTimes(counts.map((each) => each.latency))
@@ -189,16 +191,16 @@ export class Runner {
     return result.faults.evicted > evictedBefore
   }
 
-  #readUsages(seconds: number): Promise<readonly Usage[]> {
+  #readUsages(seconds: number): Promise<readonly NodeUsage[]> {
     const pids = this.options.cluster?.pids ?? []
     return Promise.all(this.#urls.map((url, i) => readUsage(url, pids[i], seconds)))
   }
 }
 
-export const isFaulty = ({ lost, repeated, reordered }: Faults): boolean => lost + repeated + reordered > 0
+export const isFaulty = ({ lost, repeated, reordered }: DeliveryFaults): boolean => lost + repeated + reordered > 0
 
-const compareUsages = (url: string, before: Usage, after: Usage, elapsedMs: number): NodeLoad => {
-  const perMs = (name: keyof Usage): number =>
+const compareUsages = (url: string, before: NodeUsage, after: NodeUsage, elapsedMs: number): NodeLoad => {
+  const perMs = (name: keyof NodeUsage): number =>
     Object.is(before.startedAt, after.startedAt) ? (after[name] - before[name]) / elapsedMs : Number.NaN
   const { subscribers, memoryMiB } = after
   const rates = { published: perMs('published') * 1000, delivered: perMs('delivered') * 1000 }
@@ -235,7 +237,8 @@ export const judgeUtilization = (
   let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
   if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
   // Given nodes may run elsewhere, so other programs on this machine say nothing about them.
-  if (isMachineFull && (server.length === 0 || isGeneratorFull)) bottleneck = `this machine's ${countOf(cores, 'core')}`
+  if (isMachineFull && (server.length === 0 || isGeneratorFull))
+    bottleneck = `this machine's ${formatCount(cores, 'core')}`
   // Given nodes may run on this machine, and a killed node has no figures. Neither could be told from other programs.
   const isAllKnown = server.length === 0 && nodes.every((node) => node.cores >= 0)
   const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores

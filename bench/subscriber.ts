@@ -6,9 +6,9 @@ import type { Client } from '../src/client/client.js'
 import type { NetworkInput } from '../src/client/core/network.js'
 import type { Io, Open } from '../src/client/io.js'
 import { clock, type Mark, type SequenceCheck, scanMarks } from './message.js'
-import type { Transport } from './plan.js'
+import type { BenchTransport } from './plan.js'
 
-export interface Subscriber {
+export interface BenchSubscriber {
   readonly check: SequenceCheck
   /** Resolves when the subscriber has reached the present, and misses no later message. */
   readonly ready: Promise<void>
@@ -17,7 +17,7 @@ export interface Subscriber {
   close(): void
 }
 
-export interface Subscription {
+export interface BenchSubscription {
   readonly channels: readonly string[]
   readonly check: SequenceCheck
   /** Called for each received message, with its time of arrival by `clock`. */
@@ -25,7 +25,7 @@ export interface Subscription {
 }
 
 /** Subscribes through the client library. */
-export const subscribeWith = (client: Client, { channels, check, onMessage }: Subscription): Subscriber => {
+export const subscribeWith = (client: Client, { channels, check, onMessage }: BenchSubscription): BenchSubscriber => {
   const { ready } = client.subscribe<{ mark: Mark }>(channels, ({ message }) => {
     if (!message) check.hasGap = true
     else {
@@ -37,12 +37,12 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Su
 }
 
 /** Where and how a minimal subscriber connects. */
-export interface Route {
+export interface SubscriberRoute {
   readonly open: Open
   /** The nodes, in the order in which they are tried. */
   readonly servers: readonly string[]
   readonly database: string
-  readonly transport: Transport
+  readonly transport: BenchTransport
   readonly token: string | undefined
   /** Where the subscription starts. `earliest` works only with long polls. */
   readonly from: 'now' | 'earliest'
@@ -56,7 +56,7 @@ const pollSeconds = 20
  * Reads channels by the HTTP interface alone, and does not parse the JSON of its messages. After any failure, it
  * continues at the next node from its last cursor, as the library does.
  */
-export class MinimalSubscriber implements Subscriber {
+export class MinimalSubscriber implements BenchSubscriber {
   readonly check: SequenceCheck
   readonly ready: Promise<void>
   #onReady = (): void => {}
@@ -67,8 +67,8 @@ export class MinimalSubscriber implements Subscriber {
   #retry: NodeJS.Timeout | undefined
 
   constructor(
-    private readonly route: Route,
-    private readonly subscription: Subscription,
+    private readonly route: SubscriberRoute,
+    private readonly subscription: BenchSubscription,
   ) {
     this.check = subscription.check
     this.#cursor = route.from

@@ -2,11 +2,11 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { tokenOfUser } from '../src/cli/client.js'
-import { askNode } from '../src/node/ask-node.js'
+import { askNode } from '../src/client/ask-node.js'
 import { sum } from './plan.js'
 
 /** What one node has used and done since its start. Unknown figures are NaN. */
-export interface Usage extends ProcessUsage {
+export interface NodeUsage extends ProcessUsage {
   /**
    * When the node's process started. It differs between readings if the node has restarted, or if a proxy has chosen
    * another node.
@@ -56,7 +56,7 @@ const metricsTimeoutMs = 2000
 const workerMetricsSeconds = 5
 
 /** Reads the usage of a node before or after a step of `seconds`. `pid` is given if this command has started it. */
-export const readUsage = async (url: string, pid: number | undefined, seconds: number): Promise<Usage> => {
+export const readUsage = async (url: string, pid: number | undefined, seconds: number): Promise<NodeUsage> => {
   const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
   const { text } = await askNode(url, question).catch(() => ({ text: '' }))
   const read = (name: string): number => {

@@ -1,6 +1,6 @@
 // Counts the work and the traffic of simulated clusters. Unlike times, the counts are the same on every machine.
 import { Session } from 'node:inspector/promises'
-import { tableOf, whole } from '../../src/cli/terminal.js'
+import { formatTable, whole } from '../../src/cli/terminal.js'
 import type { CoreOptions } from '../../src/core/options.js'
 
 // V8 counts only in functions that it compiles later, so the measured code is imported after the start.
@@ -96,11 +96,11 @@ const traffic = [
 ]
 
 const tables = [
-  tableOf(
+  formatTable(
     ['members', 'channels', 'retained', 'other subscribers', 'blocks of code a publish'],
     work.map((row) => Object.values(row).map(whole)),
   ),
-  tableOf(
+  formatTable(
     ['members', 'observers', 'frames a message', 'bytes a message and node', 'bytes a second when idle'],
     traffic.map((row) => [row.members, row.observers, row.frames.toFixed(1), whole(row.bytes), whole(row.idleBytes)]),
   ),

@@ -1,13 +1,13 @@
 // Measures the constants in `src/core/channels/usage.ts`.
 import { randomUUID } from 'node:crypto'
-import { tableOf } from '../../src/cli/terminal.js'
+import { formatTable } from '../../src/cli/terminal.js'
 import { ownerCost } from '../../src/core/channels/claim-budget.js'
 import { costs } from '../../src/core/channels/usage.js'
 import { Engine } from '../../src/core/engine.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Input, Poll } from '../../src/core/protocol.js'
+import type { Input, Poll } from '../../src/core/step.js'
 import { createClaim } from '../../src/protocols/publishing.js'
 
 const count = 50_000
@@ -35,7 +35,7 @@ const poll = (channels: readonly string[], more: Partial<Poll> = {}): Input => {
 
 const hundred = Array.from({ length: 100 }, (_, i) => `shared ${i}`)
 
-const heapOf = (make: (i: number) => Input, retentionCount = large): number => {
+const measureHeap = (make: (i: number) => Input, retentionCount = large): number => {
   const options = { ...coreDefaults, retentionCount, retentionBytes: large, databaseShare: 100 }
   const engine = new Engine({ options, random: Math.random, now, Log: MeshLog })
   const fill = (from: number, to: number): void => {
@@ -56,19 +56,19 @@ const heapOf = (make: (i: number) => Input, retentionCount = large): number => {
   return Math.round(bytes)
 }
 
-const message = heapOf(() => publish('a'))
-const subscriber = heapOf(() => poll(['a']))
+const message = measureHeap(() => publish('a'))
+const subscriber = measureHeap(() => poll(['a']))
 const rows = [
-  ['channel', heapOf((i) => publish(`c${i}`)), costs.channel],
+  ['channel', measureHeap((i) => publish(`c${i}`)), costs.channel],
   ['message, on one node', message, costs.message],
-  ['key, with its memory outside the heap', heapOf(() => claiming('', 1), 1), costs.key],
-  ['producer, likewise', heapOf(() => claiming(''), 1), costs.key],
+  ['key, with its memory outside the heap', measureHeap(() => claiming('', 1), 1), costs.key],
+  ['producer, likewise', measureHeap(() => claiming(''), 1), costs.key],
   [
     'producer with a subject of its own, likewise',
-    heapOf(() => claiming(randomUUID()), 1),
+    measureHeap(() => claiming(randomUUID()), 1),
     costs.key * (1 + ownerCost),
   ],
   ['subscriber, without its connection', subscriber, costs.subscriber],
-  ['subscription', Math.round((heapOf(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
+  ['subscription', Math.round((measureHeap(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
 ] as const
-console.log(tableOf(['bytes', 'measured', 'counted'], rows).join('\n'))
+console.log(formatTable(['bytes', 'measured', 'counted'], rows).join('\n'))

@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url'
 import { Argument, Command } from 'commander'
 import { secondsFrom } from '../../src/cli/flags.js'
 import { host, startCluster } from '../../src/cli/local-nodes.js'
-import { tableOf } from '../../src/cli/terminal.js'
+import { formatTable } from '../../src/cli/terminal.js'
 import { freePort } from '../../src/runtime/listening.js'
 import { sum } from '../plan.js'
 import { describeMachine } from '../report.js'
@@ -20,33 +20,33 @@ import { readMachine } from '../result.js'
 import { tokenFor } from '../subscriber.js'
 import { readProcess } from '../usage.js'
 
-interface Running {
+interface RunningServer {
   /** The port for clients. */
   readonly port: number
   readonly pids: readonly number[]
   stop(): Promise<unknown>
 }
 
-type Transport = 'poll' | 'sse' | 'ws'
+type ComparedTransport = 'poll' | 'sse' | 'ws'
 
-interface Server {
+interface ComparedServer {
   readonly name: string
-  start(folder: string): Promise<Running>
+  start(folder: string): Promise<RunningServer>
   /** What each publisher sends after it has connected, if the server's protocol needs a handshake. */
   readonly greeting?: string
   publish(channel: string, message: string): string
   /** Matches a complete acknowledgement. After a refusal, the run ends with an error. */
   readonly acknowledgement: RegExp
   /** Returns the request of a subscriber. A long poll continues after the `last` response. */
-  subscribe?(channel: string, transport: Transport, last: string, token: string): string
+  subscribe?(channel: string, transport: ComparedTransport, last: string, token: string): string
 }
 
-interface Load {
+interface ComparedLoad {
   readonly name: string
   readonly publishers: number
   readonly channels: number
   readonly subscribers: number
-  readonly transport: Transport
+  readonly transport: ComparedTransport
   readonly size: number
   /** After each message, a new user takes the place of its subscriber. So this measures connecting. */
   readonly reconnects?: true
@@ -93,7 +93,7 @@ const threePorts = (): Promise<[number, number, number]> => Promise.all([freePor
 const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(32).toString('hex')]
 const bearer = (token: string, auth: string): string => (auth === 'jwt' ? `Authorization: Bearer ${token}\r\n` : '')
 
-const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): Server => ({
+const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): ComparedServer => ({
   name,
   async start() {
     const credentials = { CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey }
@@ -117,7 +117,7 @@ const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): Serv
 
 const withTokens = carillon('Carillon with tokens', 1, 0, 'jwt')
 
-const ws: Server = {
+const ws: ComparedServer = {
   ...withTokens,
   name: 'ws with tokens',
   async start() {
@@ -127,7 +127,7 @@ const ws: Server = {
   },
 }
 
-const nchan: Server = {
+const nchan: ComparedServer = {
   name: 'nchan',
   async start(folder) {
     const port = await freePort(0)
@@ -158,7 +158,7 @@ const natsGreeting = 'CONNECT {"verbose":false}\r\nSUB ack 1\r\n'
 const natsRequest = (subject: string, body: string): string => `PUB ${subject} ack ${body.length}\r\n${body}\r\n`
 
 /** A stream with three replicas in memory. A message is acknowledged when two of them hold it. */
-const nats: Server = {
+const nats: ComparedServer = {
   name: 'NATS JetStream',
   async start(folder) {
     const [ports, peerPorts] = [await threePorts(), await threePorts()]
@@ -180,7 +180,7 @@ const redisCommand = (...words: readonly string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`
 
 /** A stream on a primary with two replicas. `WAIT` answers when both hold the message. */
-const redis: Server = {
+const redis: ComparedServer = {
   name: 'Redis, WAIT 2',
   async start(folder) {
     const ports = await threePorts()
@@ -197,7 +197,7 @@ const redis: Server = {
 }
 
 /** A publisher sends its next message when the last one is acknowledged and all its subscribers have it. */
-const generate = (server: Server, port: number, load: Load) => {
+const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   const { publishers, channels, subscribers, transport, size } = load
   const message = `{"text":"${'x'.repeat(size - 23)}",${ending}}`
   const sockets = new Set<Socket>()
@@ -267,7 +267,7 @@ interface Seconds {
 }
 
 /** Returns the CPU time of all processes in microseconds for a delivery, or for a publish without subscribers. Without publishers, it is the time of the start. */
-const measure = async (server: Server, load: Load, { warmup, duration }: Seconds): Promise<number> => {
+const measure = async (server: ComparedServer, load: ComparedLoad, { warmup, duration }: Seconds): Promise<number> => {
   const folder = mkdtempSync(join(tmpdir(), 'compare-'))
   const { port, pids, stop } = await server.start(folder)
   const { count, end } = generate(server, port, load)
@@ -337,7 +337,7 @@ const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promis
     rows.push(row)
   }
   const head = ['CPU us a message', ...servers.map((server) => server.name)]
-  console.log([describeMachine(readMachine()), '', ...tableOf(head, rows)].join('\n'))
+  console.log([describeMachine(readMachine()), '', ...formatTable(head, rows)].join('\n'))
 }
 
 await new Command('compare')

@@ -6,7 +6,7 @@ import { gzipSync } from 'node:zlib'
 import { headerList } from '../http/response.js'
 
 /** A response of an admin route. The body is latin1 text, with one character for each byte. */
-export interface View {
+export interface PageView {
   /** The HTTP status code. Default: 200. */
   readonly status?: number
   readonly headers: readonly string[]
@@ -43,7 +43,7 @@ const policy = ({ style, script }: PageParts): string =>
 const bell =
   "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath fill='%232f6fd6' d='M8 1a5 5 0 0 0-5 5v4l-1.5 2h13L13 10V6a5 5 0 0 0-5-5zM6 13a2 2 0 0 0 4 0z'/%3E%3C/svg%3E"
 
-const htmlOf = ({ title, style, body, script }: PageParts): string => `<!doctype html>
+const renderHtml = ({ title, style, body, script }: PageParts): string => `<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
@@ -90,27 +90,27 @@ export class Asset {
   /**
    * Returns the response with the file, or 304 if the request's `If-None-Match` shows that the client already has it.
    */
-  answer(headers: IncomingHttpHeaders): View {
+  answer(headers: IncomingHttpHeaders): PageView {
     const tagged = [...this.#headers, 'ETag', this.etag]
     if (isNamed(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
     return this.#encoded(tagged, headers)
   }
 
   /** Returns the response with the file but without an ETag, for responses that must not be cached. */
-  plain(headers: IncomingHttpHeaders): View {
+  plain(headers: IncomingHttpHeaders): PageView {
     return this.#encoded(this.#headers, headers)
   }
 
-  #encoded(headers: readonly string[], request: IncomingHttpHeaders): View {
+  #encoded(headers: readonly string[], request: IncomingHttpHeaders): PageView {
     if (!takesGzip(request['accept-encoding'])) return { headers, body: this.#text }
     return { headers: [...headers, 'Content-Encoding', 'gzip'], body: this.#gzip }
   }
 }
 
 /** Builds an HTML page with its script and style inlined, so that it loads no other files. */
-export const documentOf = (parts: PageParts): Asset =>
+export const createDocument = (parts: PageParts): Asset =>
   new Asset(
-    htmlOf(parts),
+    renderHtml(parts),
     headerList({
       'Content-Type': 'text/html; charset=utf-8',
       'Cache-Control': 'no-cache',
@@ -133,7 +133,7 @@ const once = (make: () => Asset): (() => Asset) => {
 
 /** The status page. */
 export const page = once(() =>
-  documentOf({
+  createDocument({
     title: 'Carillon',
     style: read('page/page.css'),
     body: read('page/page.html'),
@@ -142,7 +142,7 @@ export const page = once(() =>
 )
 
 const exampleFor = (body: string): Asset =>
-  documentOf({
+  createDocument({
     title: 'Carillon: live chat',
     style: read('page/example.css'),
     body,

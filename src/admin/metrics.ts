@@ -3,7 +3,7 @@
 // takes a value that a client can choose, so the number of series is bounded.
 import { createRequire } from 'node:module'
 import type { Histogram, Registry } from 'prom-client'
-import type { HistogramData, Status } from '../core/protocol.js'
+import type { HistogramData, Status } from '../core/step.js'
 
 export interface Numbers {
   readonly [name: string]: number
@@ -31,7 +31,7 @@ export interface Snapshot {
   readonly traffic: Traffic
 }
 
-export interface Sample {
+export interface MetricSample {
   readonly labels?: { readonly [name: string]: string }
   readonly value: number
 }
@@ -41,10 +41,10 @@ interface Values {
   readonly name: string
   readonly help: string
   readonly labels?: readonly string[]
-  samples(snapshot: Snapshot): readonly Sample[]
+  samples(snapshot: Snapshot): readonly MetricSample[]
 }
 
-interface Times {
+interface HistogramsByName {
   readonly type: 'histogram'
   readonly name: string
   readonly help: string
@@ -52,11 +52,11 @@ interface Times {
   spread(snapshot: Snapshot): HistogramData
 }
 
-export type Family = Values | Times
+export type Family = Values | HistogramsByName
 
-const one = (value: number | undefined): readonly Sample[] => [{ value: value ?? 0 }]
+const one = (value: number | undefined): readonly MetricSample[] => [{ value: value ?? 0 }]
 
-const byLabel = (label: string, values: Iterable<readonly [string, number]>): readonly Sample[] =>
+const byLabel = (label: string, values: Iterable<readonly [string, number]>): readonly MetricSample[] =>
   [...values].map(([name, value]) => ({ labels: { [label]: name }, value }))
 
 const counted = (name: string, counter: string, help: string): Family => ({
@@ -75,17 +75,17 @@ const measured = (name: string, gauge: string, help: string): Family => ({
 
 const memberStates = ['alive', 'suspect', 'down', 'left', 'apart'] as const
 
-const delivered = ({ status, traffic }: Snapshot): readonly Sample[] => {
+const delivered = ({ status, traffic }: Snapshot): readonly MetricSample[] => {
   const { delivered: all = 0, delivered_to_streams: pushed = 0 } = status.counters
   return byLabel('transport', [['poll', all - pushed], ...Object.entries(traffic.delivered)])
 }
 
-const subscribers = ({ status, traffic }: Snapshot): readonly Sample[] => {
+const subscribers = ({ status, traffic }: Snapshot): readonly MetricSample[] => {
   const { subscribers: all = 0, streams = 0 } = status.gauges
   return byLabel('transport', [['poll', all - streams], ...Object.entries(traffic.streams)])
 }
 
-const gaps = ({ status }: Snapshot): readonly Sample[] => {
+const gaps = ({ status }: Snapshot): readonly MetricSample[] => {
   const { gaps: all = 0, gaps_unknown_origin: strange = 0, gaps_other_log: foreign = 0 } = status.counters
   return byLabel('reason', [
     ['evicted', all - strange - foreign],
@@ -94,19 +94,19 @@ const gaps = ({ status }: Snapshot): readonly Sample[] => {
   ])
 }
 
-const members = ({ status }: Snapshot): readonly Sample[] =>
+const members = ({ status }: Snapshot): readonly MetricSample[] =>
   byLabel(
     'state',
     memberStates.map((state) => [state, status.members.filter((member) => member.state === state).length] as const),
   )
 
-const lag = ({ status }: Snapshot): readonly Sample[] =>
+const lag = ({ status }: Snapshot): readonly MetricSample[] =>
   byLabel(
     'peer',
     status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag] as const),
   )
 
-const hasQuorum = ({ status }: Snapshot): readonly Sample[] => {
+const hasQuorum = ({ status }: Snapshot): readonly MetricSample[] => {
   const known = status.members.filter(({ state }) => state !== 'left')
   // Count only reachable members: a node that lacks `--min-members` keeps its last view, which may list members that
   // are gone.
@@ -114,13 +114,13 @@ const hasQuorum = ({ status }: Snapshot): readonly Sample[] => {
   return one(Number(!!status.observer || present.length * 2 > known.length))
 }
 
-const feeds = ({ status }: Snapshot): readonly Sample[] =>
+const feeds = ({ status }: Snapshot): readonly MetricSample[] =>
   byLabel(
     'database',
     (status.feeds ?? []).map(({ database, state }) => [database, Number(state === 'listening')]),
   )
 
-const certificates = ({ status: { gauges } }: Snapshot): readonly Sample[] =>
+const certificates = ({ status: { gauges } }: Snapshot): readonly MetricSample[] =>
   byLabel(
     'file',
     ['tls-cert', 'peer-ca'].flatMap((file) => {
@@ -129,7 +129,7 @@ const certificates = ({ status: { gauges } }: Snapshot): readonly Sample[] =>
     }),
   )
 
-const build = ({ version }: Snapshot): readonly Sample[] => [
+const build = ({ version }: Snapshot): readonly MetricSample[] => [
   { labels: { version, node_version: process.version }, value: 1 },
 ]
 
@@ -192,16 +192,16 @@ export const families: readonly Family[] = [
     help: 'Always 1.' },
 ]
 
-interface Line {
+interface MetricLine {
   readonly metricName: string
   readonly labels: { readonly le?: number | '+Inf' }
   readonly value: number
 }
 
 /** Converts a histogram to Prometheus's form, in which each bucket counts all values up to its bound, in seconds. */
-const linesOf = (name: string, { bounds, counts, sum }: HistogramData): readonly Line[] => {
+const formatHistogram = (name: string, { bounds, counts, sum }: HistogramData): readonly MetricLine[] => {
   let total = 0
-  const buckets = counts.map((count, i): Line => {
+  const buckets = counts.map((count, i): MetricLine => {
     total += count
     const bound = bounds[i]
     return { metricName: `${name}_bucket`, labels: { le: bound === undefined ? '+Inf' : bound / 1000 }, value: total }
@@ -222,13 +222,18 @@ const library = (): typeof import('prom-client') => createRequire(import.meta.ur
 /**
  * Builds a prom-client registry from a snapshot. The library's own counters are too slow to increment for each message.
  */
-const registryOf = (snapshot: Snapshot): Registry => {
+const createRegistry = (snapshot: Snapshot): Registry => {
   const { Registry, Gauge, Counter } = library()
   const registry = new Registry()
   for (const family of families) {
     const { name, help, type } = family
     if (type === 'histogram') {
-      const get = async (): Promise<object> => ({ name, help, type, values: linesOf(name, family.spread(snapshot)) })
+      const get = async (): Promise<object> => ({
+        name,
+        help,
+        type,
+        values: formatHistogram(name, family.spread(snapshot)),
+      })
       registry.registerMetric({ name, help, type, get } as unknown as Histogram)
       continue
     }
@@ -260,7 +265,7 @@ export class Metrics {
 
   /** Returns all metrics in Prometheus's text format. Throws BusError while the node is starting. */
   async text(): Promise<string> {
-    const registry = registryOf(this.snapshot())
+    const registry = createRegistry(this.snapshot())
     const processes = await this.ofAllProcesses?.()
     const ofProcesses = processes
       ? library().AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))

@@ -3,17 +3,17 @@
 // URLs of the nodes, and behind a proxy not even those.
 import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
-import type { ObserverStatus, Status } from '../core/protocol.js'
+import type { ObserverStatus, Status } from '../core/step.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isForwarded } from '../http/access/client-address.js'
 import { isSameOrigin } from '../http/access/cors.js'
-import { errorResponseFor } from '../http/errors.js'
+import { toErrorResponse } from '../http/errors.js'
 import type { HttpRequest, RequestContext, Route } from '../http/request.js'
 import { json } from '../http/response.js'
-import { bodyOf } from '../json/latin1.js'
+import { toByteString } from '../json/latin1.js'
 import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
-import { client, example, openapi, page, trialExample, type View } from './assets.js'
+import { client, example, openapi, type PageView, page, trialExample } from './assets.js'
 import { Metrics, type Snapshot } from './metrics.js'
 
 /**
@@ -48,7 +48,7 @@ const observerReason = ({ source, behindMs }: ObserverStatus): string => {
     : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
 }
 
-const reasonOf = ({ log, refusals = [], observer, unready }: Status): string => {
+const explainUnready = ({ log, refusals = [], observer, unready }: Status): string => {
   if (observer?.source) return observerReason(observer)
   if (log.kind === 'jetstream' && log.reason) return log.reason
   const [refusal] = refusals
@@ -89,8 +89,8 @@ const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Statu
  * Turns a refusal into the status page with the error's status code. A browser cannot send a token with a typed URL, so
  * the page asks the user for one. The page itself reveals nothing about the node.
  */
-const loginPage = (error: unknown, request: HttpRequest): View => {
-  const refusal = errorResponseFor(error)
+const loginPage = (error: unknown, request: HttpRequest): PageView => {
+  const refusal = toErrorResponse(error)
   const needsToken = refusal.status === 401 || refusal.status === 403
   if (!needsToken || !/\btext\/html\b/i.test(request.headers.accept ?? '')) throw error
   request.context.counters.refuse(refusal, request.clientAddress)
@@ -98,14 +98,14 @@ const loginPage = (error: unknown, request: HttpRequest): View => {
   return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
 }
 
-const asJson = (value: unknown, replacer?: typeof withoutPeerFields): View => ({
+const asJson = (value: unknown, replacer?: typeof withoutPeerFields): PageView => ({
   headers: json,
-  body: bodyOf(JSON.stringify(value, replacer)),
+  body: toByteString(JSON.stringify(value, replacer)),
 })
 
 const route = (
   path: string,
-  show: (request: HttpRequest) => View | Promise<View>,
+  show: (request: HttpRequest) => PageView | Promise<PageView>,
   methods = ['GET', 'HEAD'],
 ): Route => {
   const answer = async (request: HttpRequest): Promise<void> => {
@@ -185,10 +185,11 @@ export class Admin {
   }
 
   #routes(isAdmin: IsAdmin, showsReason = (_request: HttpRequest) => true): readonly Route[] {
-    const forAdmins = (show: (request: HttpRequest) => View | Promise<View>) => async (request: HttpRequest) => {
-      if (!(await isAdmin(request))) throw new BusError('forbidden', forAdminsOnly)
-      return show(request)
-    }
+    const forAdmins =
+      (show: (request: HttpRequest) => PageView | Promise<PageView>) => async (request: HttpRequest) => {
+        if (!(await isAdmin(request))) throw new BusError('forbidden', forAdminsOnly)
+        return show(request)
+      }
     const statusPage = forAdmins(({ headers }) => page().answer(headers))
     const channels = forAdmins(({ query }) =>
       asJson(this.context.bus.listChannels(new URLSearchParams(query).get('match') ?? '')),
@@ -225,10 +226,10 @@ export class Admin {
   get unready(): Refusal | undefined {
     const { bus } = this.context
     if (this.isStopping || bus.draining) return { code: 'draining', reason: 'the node is stopping' }
-    return bus.ready ? undefined : { code: 'not_ready', reason: reasonOf(bus.status()) }
+    return bus.ready ? undefined : { code: 'not_ready', reason: explainUnready(bus.status()) }
   }
 
-  #readiness(showsReason: boolean): View {
+  #readiness(showsReason: boolean): PageView {
     this.isChecked = true
     const refusal = this.othersUnready ?? this.unready
     if (refusal)
@@ -236,12 +237,12 @@ export class Admin {
     return asJson({ status: 'ready' })
   }
 
-  #liveness(): View {
+  #liveness(): PageView {
     if (this.isMemberHung) throw new BusError('not_ready', 'the main process of the node hangs: restart the node')
     return asJson({ status: 'ok' })
   }
 
-  #cluster(request: HttpRequest, isAdmin: boolean): View {
+  #cluster(request: HttpRequest, isAdmin: boolean): PageView {
     const { status } = this.snapshot()
     if (!isAdmin) {
       const shown = knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }
@@ -261,7 +262,7 @@ export class Admin {
    * Handles `DELETE /cluster/members?name=…`. Requests from web pages are refused, because without `--auth` any page in
    * a local browser would count as an admin.
    */
-  #remove({ query, headers }: HttpRequest): View {
+  #remove({ query, headers }: HttpRequest): PageView {
     if (headers.origin !== undefined) throw new BusError('forbidden', 'web pages may not remove nodes')
     const name = new URLSearchParams(query).get('name') ?? ''
     const { members, observers = [], observer } = this.snapshot().status
@@ -278,16 +279,19 @@ export class Admin {
     return asJson({ name })
   }
 
-  async #metrics(): Promise<View> {
+  async #metrics(): Promise<PageView> {
     const text = await this.metrics.text()
-    return { headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'], body: bodyOf(text) }
+    return {
+      headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'],
+      body: toByteString(text),
+    }
   }
 
   /**
    * Stops a node of a trial cluster. Only this node's own pages, opened on this machine, may do so; other sites cannot
    * forge the headers checked here.
    */
-  #stop(request: HttpRequest): View {
+  #stop(request: HttpRequest): PageView {
     const { headers, query } = request
     if (!this.stopNode) throw new BusError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')
     const isOwnPage =

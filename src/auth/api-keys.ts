@@ -3,11 +3,11 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import { BusError } from '../core/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
-import { bearerOf, insufficient, invalidToken } from './bearer.js'
-import { type Claims, Permissions } from './permissions.js'
+import { insufficient, invalidToken, readBearer } from './bearer.js'
+import { Permissions, type RawClaims } from './permissions.js'
 import type { Secrets } from './secrets.js'
 
-const digestOf = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
+const hashKey = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
 
 /** The API key of a trusted backend, with the permissions that its line in the key file grants. */
 export class ApiKey extends Permissions {
@@ -18,10 +18,10 @@ export class ApiKey extends Permissions {
     /** The key's line in the key file. After a reload, an unchanged line keeps the same `ApiKey` object. */
     readonly line: string,
     key: string,
-    claims: Claims,
+    claims: RawClaims,
   ) {
     super({ databases: '*', ...claims })
-    this.digest = digestOf(key)
+    this.digest = hashKey(key)
   }
 }
 
@@ -37,7 +37,7 @@ const refuse = (rule: string): never => {
   throw new BusError('bad_option', rule)
 }
 
-const claimsOf = (settings: readonly string[]): Claims => {
+const parseClaims = (settings: readonly string[]): RawClaims => {
   const claims: { [name: string]: unknown } = {}
   for (const setting of settings) {
     const [name = '', value] = setting.split(/=(.*)/s)
@@ -61,7 +61,7 @@ const claimsOf = (settings: readonly string[]): Claims => {
  */
 export const readApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)
-  const { name, ...claims } = claimsOf(settings)
+  const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? {} : { sub: `api-key:${name}` }
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
   const namesRight = claims.publish !== undefined || claims.subscribe !== undefined || claims.admin !== undefined
@@ -84,8 +84,8 @@ export class ApiKeyAuthenticator implements Authenticator {
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     // A WebSocket is admitted again for each publish. If it did not connect with an API key, skip the key comparison.
     if (caller.known && !(caller.known instanceof ApiKey)) return this.next.admit(caller)
-    const token = bearerOf(caller.headers)
-    const key = token === undefined ? undefined : this.#keyOf(token)
+    const token = readBearer(caller.headers)
+    const key = token === undefined ? undefined : this.#findKey(token)
     if (!key) return this.next.admit(caller)
     key.checkRequest(caller)
     return key
@@ -118,7 +118,7 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   renew(secrets: Secrets): void {
     const before = this.#keys
-    this.#keys = secrets.tokens.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
+    this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
     this.next.renew?.(secrets)
     this.#changed()
   }
@@ -139,8 +139,8 @@ export class ApiKeyAuthenticator implements Authenticator {
    * Finds the API key that equals `token`. All digests are compared in constant time, so that the duration reveals
    * nothing about a key.
    */
-  #keyOf(token: string): ApiKey | undefined {
-    const given = digestOf(token)
+  #findKey(token: string): ApiKey | undefined {
+    const given = hashKey(token)
     const [key] = this.#keys.filter(({ digest }) => timingSafeEqual(digest, given))
     return key
   }

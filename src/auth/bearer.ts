@@ -16,7 +16,7 @@ const offeredToken = (protocols: string | undefined): string | undefined => {
 }
 
 /** Returns the token from `Authorization: Bearer …`, or from the subprotocols of a WebSocket. */
-export const bearerOf = ({
+export const readBearer = ({
   authorization = '',
   'sec-websocket-protocol': protocols,
 }: IncomingHttpHeaders): string | undefined => /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? offeredToken(protocols)
@@ -30,7 +30,7 @@ const cookiesMax = 8
  * Returns the unquoted values of the cookies with this name. A browser sends several if they were set for different
  * paths or domains, and an outdated one may come first.
  */
-export const cookiesOf = ({ cookie = '' }: IncomingHttpHeaders, name: string): readonly string[] => {
+export const readCookies = ({ cookie = '' }: IncomingHttpHeaders, name: string): readonly string[] => {
   if (name === '') return []
   const pairs = cookie.split(';').map((pair) => pair.trim())
   const values = pairs.filter((pair) => pair.startsWith(`${name}=`)).map((pair) => pair.slice(name.length + 1).trim())
@@ -39,7 +39,7 @@ export const cookiesOf = ({ cookie = '' }: IncomingHttpHeaders, name: string): r
 }
 
 /** Returns the ticket from a query string. Tickets contain no characters that need decoding. */
-export const ticketOf = (query = ''): string | undefined => /(?:^|&)ticket=([\w.-]+)(?:&|$)/.exec(query)?.[1]
+export const readTicket = (query = ''): string | undefined => /(?:^|&)ticket=([\w.-]+)(?:&|$)/.exec(query)?.[1]
 
 /** True if the client uses HTTPS, as far as this node and the proxies in front of it know. */
 const isSecure = ({ 'x-forwarded-proto': protocol, forwarded }: IncomingHttpHeaders, isTls: boolean): boolean =>

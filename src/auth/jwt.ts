@@ -3,7 +3,7 @@ import { KeyObject } from 'node:crypto'
 import { createRequire } from 'node:module'
 import type * as FastJwt from 'fast-jwt'
 import { invalidToken } from './bearer.js'
-import type { Claims } from './permissions.js'
+import type { RawClaims } from './permissions.js'
 import type { Key, TokenHeader } from './secrets.js'
 
 /** Loads fast-jwt on first use, because loading it would add a fifth to the start-up time of every node. */
@@ -26,7 +26,7 @@ const exported = (key: Key): string | Buffer => {
 }
 
 /** Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not an integer number of seconds. */
-export const sign = (claims: Claims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
+export const sign = (claims: RawClaims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
   const algorithm = algorithmOf(key)
   const options = { key: exported(key), algorithm, header: { alg: algorithm, ...header } }
   return library().createSigner({ ...options, noTimestamp: claims.iat === undefined })(claims)
@@ -37,7 +37,7 @@ const malformed = 'the token is malformed'
 /**
  * Parses the header of a token without verifying the token. Throws BusError `unauthorized` if the header is malformed.
  */
-export const headerOf = (token: string): TokenHeader => {
+export const parseHeader = (token: string): TokenHeader => {
   try {
     const { alg, kid } = JSON.parse(Buffer.from(token.slice(0, token.indexOf('.')), 'base64url').toString())
     return { alg, kid: typeof kid === 'string' ? kid : undefined }
@@ -77,7 +77,7 @@ export interface Checks {
 /** Verifies tokens synchronously, with one cached fast-jwt verifier for each key. */
 export class Verifier {
   readonly #options: Partial<FastJwt.VerifierOptions>
-  readonly #byKey = new WeakMap<Key, (token: string) => Claims>()
+  readonly #byKey = new WeakMap<Key, (token: string) => RawClaims>()
 
   constructor({ issuer, audience, typ, leewaySeconds }: Checks) {
     this.#options = {
@@ -94,10 +94,10 @@ export class Verifier {
    * Returns the token's claims and the key that signed it. Several keys are tried during a key rotation. Throws
    * BusError `unauthorized`.
    */
-  verify(token: string, keys: readonly Key[]): { readonly claims: Claims; readonly key: Key } {
+  verify(token: string, keys: readonly Key[]): { readonly claims: RawClaims; readonly key: Key } {
     let why = 'the token is signed with a key that is not known here'
     for (const key of keys) {
-      const verify = this.#verifierOf(key)
+      const verify = this.#getVerifier(key)
       try {
         return { claims: verify(token), key }
       } catch (error) {
@@ -108,7 +108,7 @@ export class Verifier {
     throw invalidToken(why)
   }
 
-  #verifierOf(key: Key): (token: string) => Claims {
+  #getVerifier(key: Key): (token: string) => RawClaims {
     const verify =
       this.#byKey.get(key) ??
       library().createVerifier({ ...this.#options, key: exported(key), algorithms: [algorithmOf(key)] })
@@ -121,7 +121,7 @@ export class Verifier {
  * Returns a time claim such as `exp`, in seconds since 1970. Throws BusError `unauthorized` if the claim is not a
  * number.
  */
-export const timeOf = (claims: Claims, name: string): number | undefined => {
+export const readTimeClaim = (claims: RawClaims, name: string): number | undefined => {
   const value = claims[name]
   if (value === undefined || typeof value === 'number') return value
   throw invalidToken(wrongClaim(name))

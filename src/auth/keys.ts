@@ -22,7 +22,7 @@ const fingerprints = new WeakMap<Key, string>()
  * Returns a hash that identifies a key without revealing it. Equal keys have equal fingerprints, also after a reload
  * and on other nodes.
  */
-export const fingerprintOf = (key: Key): string => {
+export const computeFingerprint = (key: Key): string => {
   const known = fingerprints.get(key)
   if (known !== undefined) return known
   const bytes = key instanceof KeyObject ? key.export({ type: 'spki', format: 'der' }) : key
@@ -57,7 +57,7 @@ const pemKeys = (text: string, file: string): KeySource => {
  * Imports a JSON Web Key for verifying signatures. Returns undefined if the key is private, broken, or meant for
  * another use (RFC 7517, section 4).
  */
-const signatureKeyOf = (jwk: JsonWebKey): KeyObject | undefined => {
+const importSignatureKey = (jwk: JsonWebKey): KeyObject | undefined => {
   const { use = 'sig', key_ops: operations = ['verify'], d: privatePart } = jwk
   if (use !== 'sig' || !Array.isArray(operations) || !operations.includes('verify') || privatePart) return undefined
   try {
@@ -73,7 +73,7 @@ type KeySet = readonly { readonly kid: unknown; readonly key: KeyObject | undefi
 
 const keySetIn = (text: string): KeySet | undefined => {
   try {
-    return JSON.parse(text).keys.map((jwk: JsonWebKey) => ({ kid: jwk.kid, key: signatureKeyOf(jwk) }))
+    return JSON.parse(text).keys.map((jwk: JsonWebKey) => ({ kid: jwk.kid, key: importSignatureKey(jwk) }))
   } catch {
     return undefined
   }

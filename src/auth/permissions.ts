@@ -4,7 +4,7 @@ import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
 import { fits } from '../json/fields.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
-import type { TokenClaims } from './revoked-tokens.js'
+import type { RevocableClaims } from './revoked-tokens.js'
 
 /**
  * A list of up to this many names is searched linearly, because a Set would take more memory than the rest of the
@@ -37,11 +37,11 @@ const nothing = new Patterns([])
 const mainOnly = new Patterns(['main'])
 
 /** The claims of a token, or the settings of an API key. */
-export interface Claims {
+export interface RawClaims {
   readonly [name: string]: unknown
 }
 
-const patternsOf = (claims: Claims, name: string): Patterns | undefined => {
+const readPatternsClaim = (claims: RawClaims, name: string): Patterns | undefined => {
   const value = claims[name]
   if (value === undefined) return undefined
   if (typeof value === 'string') return new Patterns([value])
@@ -52,7 +52,7 @@ const patternsOf = (claims: Claims, name: string): Patterns | undefined => {
 /**
  * Returns the claim `sub` or `jti` as a string. RFC 7519 asks for a string, but applications also use numeric user ids.
  */
-export const idOf = (claims: Claims, name: 'sub' | 'jti'): string | undefined => {
+export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | undefined => {
   const value = claims[name] ?? undefined
   if (value === undefined || typeof value === 'string') return value
   if (Number.isSafeInteger(value)) return String(value)
@@ -63,8 +63,8 @@ export const idOf = (claims: Claims, name: 'sub' | 'jti'): string | undefined =>
  * Throws BusError if a user's `sub` has the form reserved for API keys. The user would otherwise share the key's
  * budget, idempotency keys and name in the log.
  */
-export const checkUserSubject = (claims: Claims): void => {
-  if (/^api-key(:|$)/.test(idOf(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
+export const checkUserSubject = (claims: RawClaims): void => {
+  if (/^api-key(:|$)/.test(readIdClaim(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
 }
 
 const quoted = (channel: string): string => JSON.stringify(channel)
@@ -85,14 +85,14 @@ export class Permissions implements Identity {
   readonly payer: string | undefined
 
   /** Throws BusError `unauthorized` if a claim has the wrong type. */
-  constructor(claims: Claims) {
-    this.publish = patternsOf(claims, 'publish') ?? nothing
-    this.subscribe = patternsOf(claims, 'subscribe') ?? nothing
-    this.databases = patternsOf(claims, 'databases') ?? mainOnly
+  constructor(claims: RawClaims) {
+    this.publish = readPatternsClaim(claims, 'publish') ?? nothing
+    this.subscribe = readPatternsClaim(claims, 'subscribe') ?? nothing
+    this.databases = readPatternsClaim(claims, 'databases') ?? mainOnly
     this.readsPatterns = claims.patterns === true
     this.info = claims.info
     this.isAdmin = claims.admin === true
-    this.subject = idOf(claims, 'sub')
+    this.subject = readIdClaim(claims, 'sub')
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.subject ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
@@ -146,7 +146,7 @@ export class Permissions implements Identity {
  * Identifies a token and the key that signed it. A ticket carries this, so that revoking the token or its key also ends
  * the ticket.
  */
-export interface TokenSource extends Omit<TokenClaims, 'sub'> {
+export interface TokenSource extends Omit<RevocableClaims, 'sub'> {
   readonly alg: string
   readonly kid?: string | undefined
   /** The fingerprint of the key that signed the token. */
@@ -175,7 +175,7 @@ export class TokenPermissions extends Permissions {
    */
   generation = 0
 
-  constructor(claims: Claims, { expires, untilMs, source, ticketKey }: TokenOptions) {
+  constructor(claims: RawClaims, { expires, untilMs, source, ticketKey }: TokenOptions) {
     super(claims)
     this.expires = expires
     this.untilMs = untilMs

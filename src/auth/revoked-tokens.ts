@@ -1,7 +1,7 @@
 import { BusError } from '../core/errors.js'
 
 /** Claims that identify a token for revocation. */
-export interface TokenClaims {
+export interface RevocableClaims {
   readonly sub?: string | undefined
   readonly jti?: string | undefined
   /** When the token was issued, in seconds since 1970. */
@@ -35,7 +35,7 @@ const unquoted = (value: string): string | undefined => {
 }
 
 /** Converts an ISO 8601 time with a time zone to seconds since 1970. Returns undefined for any other text. */
-const secondsOf = (text: string): number | undefined => {
+const parseTime = (text: string): number | undefined => {
   if (!/^\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)$/.test(text)) return undefined
   const ms = Date.parse(text)
   return Number.isNaN(ms) ? undefined : ms / 1000
@@ -51,7 +51,7 @@ export class RevokedTokens {
   /** Adds one line of the file. Returns false if it has none of the known forms. */
   add(line: string): boolean {
     const [, claim, written = '', time] = rulePattern.exec(line) ?? []
-    const before = time === undefined ? Number.POSITIVE_INFINITY : secondsOf(time)
+    const before = time === undefined ? Number.POSITIVE_INFINITY : parseTime(time)
     const value = unquoted(written)
     if (before === undefined || value === undefined) return false
     if (claim === 'jti' && time === undefined) this.#ids.add(value)
@@ -62,7 +62,7 @@ export class RevokedTokens {
   }
 
   /** True if a rule revokes the token. A token without `iat` is treated as older than any time in a rule. */
-  has({ jti, sub, iat = Number.NEGATIVE_INFINITY }: TokenClaims): boolean {
+  has({ jti, sub, iat = Number.NEGATIVE_INFINITY }: RevocableClaims): boolean {
     if (jti !== undefined && this.#ids.has(jti)) return true
     const before = sub === undefined ? undefined : this.#subjects.get(sub)
     return iat < this.#before || (before !== undefined && iat < before)

@@ -37,7 +37,7 @@ export interface Secrets {
   /** A random secret that signs tickets if the cluster has no shared secret. All workers of a node use the same one. */
   readonly ticketSecret?: Uint8Array
   /** API keys of trusted backends. */
-  readonly tokens: readonly string[]
+  readonly apiKeys: readonly string[]
   /** The keys that verify user tokens. */
   readonly jwt?: KeySource | undefined
   readonly revoked?: RevokedTokens | undefined

@@ -1,12 +1,12 @@
 // Authentication for an embedded node by a function of the host program, which looks up the client's session.
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../core/errors.js'
-import type { Report } from '../core/protocol.js'
+import type { Report } from '../core/step.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
 import { messageOf } from '../runtime/error-message.js'
-import { bearerOf, foreignCookie, invalidToken, tokenNeeded, withOwnCookies } from './bearer.js'
-import { timeOf } from './jwt.js'
-import { type Claims, checkUserSubject, Permissions } from './permissions.js'
+import { foreignCookie, invalidToken, readBearer, tokenNeeded, withOwnCookies } from './bearer.js'
+import { readTimeClaim } from './jwt.js'
+import { checkUserSubject, Permissions, type RawClaims } from './permissions.js'
 import type { TokenClaims } from './sign-token.js'
 import { clockMs } from './tickets.js'
 
@@ -32,7 +32,7 @@ export type Authenticate = (
 /** A long poll may wait at least this long even with `authCache: 0`. Otherwise clients would poll in a tight loop. */
 const waitMinMs = 1000
 
-class Session extends Permissions {
+class SessionPermissions extends Permissions {
   readonly untilMs: number
   /**
    * The claims as JSON, without those that may differ on each call, such as `exp`. If this text changes, the session's
@@ -42,12 +42,12 @@ class Session extends Permissions {
 
   /** Throws BusError if a claim has the wrong type. */
   constructor(
-    claims: Claims,
+    claims: RawClaims,
     readonly waitMaxMs: number,
   ) {
     super(claims)
     checkUserSubject(claims)
-    this.untilMs = clockMs(timeOf(claims, 'exp') ?? Number.POSITIVE_INFINITY)
+    this.untilMs = clockMs(readTimeClaim(claims, 'exp') ?? Number.POSITIVE_INFINITY)
     this.text = JSON.stringify({ ...claims, exp: undefined, iat: undefined, nbf: undefined, jti: undefined })
   }
 }
@@ -56,7 +56,7 @@ class Session extends Permissions {
  * Copies the claims through JSON, as a token would carry them. An id object such as MongoDB's ObjectId thus becomes a
  * string.
  */
-const copyClaims = (result: unknown): Claims => {
+const copyClaims = (result: unknown): RawClaims => {
   const claims = JSON.parse(
     JSON.stringify(result, (name, value) => {
       if (typeof value === 'bigint') throw new TypeError(`the claim ${name} is a BigInt: convert it to a string`)
@@ -92,7 +92,7 @@ export class SessionAuthenticator implements Authenticator {
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { known, right } = caller
-    if (!(known instanceof Session) || right !== 'publish') return this.#lookUp(caller)
+    if (!(known instanceof SessionPermissions) || right !== 'publish') return this.#lookUp(caller)
     // A WebSocket's publishes use the known session. If each waited for `authenticate`, they could overtake each other.
     known.checkRequest(caller)
     return known
@@ -100,13 +100,13 @@ export class SessionAuthenticator implements Authenticator {
 
   async #lookUp(caller: AuthRequest): Promise<Identity> {
     const headers = withOwnCookies(caller, this.#isTls)
-    const token = headers.authorization === undefined && bearerOf(headers)
+    const token = headers.authorization === undefined && readBearer(headers)
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
     const session = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
     // End the connection if the rights have changed. The client reconnects and gets the channels that it may still
     // read.
-    if (caller.known instanceof Session && caller.known.text !== session.text)
+    if (caller.known instanceof SessionPermissions && caller.known.text !== session.text)
       throw invalidToken('the rights of the session have changed')
     session.checkRequest(caller)
     return session
@@ -116,7 +116,7 @@ export class SessionAuthenticator implements Authenticator {
    * Calls `authenticate`, and returns undefined if the client has no valid session. Invalid claims are logged like an
    * exception.
    */
-  async #ask(request: SessionRequest): Promise<Session | undefined> {
+  async #ask(request: SessionRequest): Promise<SessionPermissions | undefined> {
     let timer: NodeJS.Timeout | undefined
     // If `authenticate` never returned, a stream would stay open after its session has ended, so the call has a
     // timeout.
@@ -127,8 +127,9 @@ export class SessionAuthenticator implements Authenticator {
       const result = await Promise.race([this.authenticate(request), late])
       if (!result) return undefined
       const claims = copyClaims(result)
-      const session = new Session(claims, Math.max(this.validMs, waitMinMs))
-      const isValidNow = clockMs(timeOf(claims, 'nbf') ?? 0) <= performance.now() && performance.now() < session.untilMs
+      const session = new SessionPermissions(claims, Math.max(this.validMs, waitMinMs))
+      const isValidNow =
+        clockMs(readTimeClaim(claims, 'nbf') ?? 0) <= performance.now() && performance.now() < session.untilMs
       return isValidNow ? session : undefined
     } catch (error) {
       this.report({ event: 'authenticate_failed', detail: { reason: messageOf(error) } })

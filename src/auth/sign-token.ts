@@ -34,7 +34,7 @@ export interface SignOptions {
 /**
  * Returns the first line of a secret file, trimmed. That is how a node reads the secret with which tokens are signed.
  */
-const firstSecretOf = (text: string): Buffer => {
+const parseFirstSecret = (text: string): Buffer => {
   const [secret = ''] = text.trim().split('\n')
   if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
   return Buffer.from(secret.trim())
@@ -59,5 +59,5 @@ export const signToken = async (
   if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
   const iat = Math.floor(Date.now() / 1000)
   const all = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
-  return sign(all, typeof key === 'string' ? firstSecretOf(key) : key, keyId === undefined ? {} : { kid: keyId })
+  return sign(all, typeof key === 'string' ? parseFirstSecret(key) : key, keyId === undefined ? {} : { kid: keyId })
 }

@@ -1,7 +1,7 @@
 import { hkdfSync, randomBytes } from 'node:crypto'
 import type { Ticket } from '../http/access/authenticator.js'
-import { sign, timeOf, Verifier } from './jwt.js'
-import { fingerprintOf } from './keys.js'
+import { readTimeClaim, sign, Verifier } from './jwt.js'
+import { computeFingerprint } from './keys.js'
 import { TokenPermissions, type TokenSource } from './permissions.js'
 
 const typ = 'carillon-ticket'
@@ -67,7 +67,7 @@ export class Tickets {
 
   /** True if the secret that signed a ticket is still in use. */
   hasKey(fingerprint: string): boolean {
-    return this.#keys.some((key) => fingerprintOf(key) === fingerprint)
+    return this.#keys.some((key) => computeFingerprint(key) === fingerprint)
   }
 
   /**
@@ -76,9 +76,9 @@ export class Tickets {
    */
   read(ticket: string): TokenPermissions {
     const { claims, key } = this.#verifier.verify(ticket, this.#keys)
-    const expires = timeOf(claims, 'until') ?? 0
+    const expires = readTimeClaim(claims, 'until') ?? 0
     const source = (claims.source ?? unknownSource) as TokenSource
     const untilMs = clockMs(expires + this.options.jwtLeeway)
-    return new TokenPermissions(claims, { expires, untilMs, source, ticketKey: fingerprintOf(key) })
+    return new TokenPermissions(claims, { expires, untilMs, source, ticketKey: computeFingerprint(key) })
   }
 }

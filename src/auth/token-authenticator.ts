@@ -4,22 +4,22 @@
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
-import type { Report } from '../core/protocol.js'
+import type { Report } from '../core/step.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import {
-  bearerOf,
-  cookiesOf,
   foreignCookie,
   insufficient,
   invalidToken,
+  readBearer,
+  readCookies,
+  readTicket,
   refusing,
-  ticketOf,
   tokenNeeded,
   withOwnCookies,
 } from './bearer.js'
-import { headerOf, timeOf, Verifier, wrongAlgorithm } from './jwt.js'
-import { fingerprintOf, KeysUnavailable } from './keys.js'
-import { checkUserSubject, idOf, TokenPermissions } from './permissions.js'
+import { parseHeader, readTimeClaim, Verifier, wrongAlgorithm } from './jwt.js'
+import { computeFingerprint, KeysUnavailable } from './keys.js'
+import { checkUserSubject, readIdClaim, TokenPermissions } from './permissions.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
 import { clockMs, type TicketOptions, Tickets } from './tickets.js'
@@ -82,10 +82,10 @@ export class TokenAuthenticator implements Authenticator {
         ? this.#allow(known, caller)
         : this.confirm(known).then(() => this.#allow(known, caller))
     const headers = withOwnCookies(caller, this.#isTls)
-    const bearer = bearerOf(headers)
-    const ticket = bearer === undefined ? ticketOf(query) : undefined
+    const bearer = readBearer(headers)
+    const ticket = bearer === undefined ? readTicket(query) : undefined
     const given = bearer ?? ticket
-    const tokens = given === undefined ? cookiesOf(headers, this.options.jwtCookie) : [given]
+    const tokens = given === undefined ? readCookies(headers, this.options.jwtCookie) : [given]
     const [first] = tokens
     if (first === undefined) throw tokenNeeded(headers === caller.headers ? undefined : foreignCookie)
     if (ticket !== undefined) return this.#readTicket(ticket).then((read) => this.#allow(read, caller))
@@ -171,7 +171,7 @@ export class TokenAuthenticator implements Authenticator {
   async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
       const keys = await this.#keys.keysFor(source)
-      return keys.some((key) => fingerprintOf(key) === source.key)
+      return keys.some((key) => computeFingerprint(key) === source.key)
     } catch (error) {
       if (generation === 0 && (error instanceof KeysUnavailable || error instanceof BusError)) throw error
       return false
@@ -217,7 +217,7 @@ export class TokenAuthenticator implements Authenticator {
     const cached = this.#permissions.get(name)
     if (cached && this.isUnchanged(cached)) return cached
     this.#checks++
-    const header = headerOf(token)
+    const header = parseHeader(token)
     if (!this.#keys.algorithms.includes(header.alg)) throw invalidToken(wrongAlgorithm)
     const keys = this.#keys.keysFor(header)
     if (keys instanceof Promise) return this.#readLater(token, header, keys)
@@ -240,8 +240,14 @@ export class TokenAuthenticator implements Authenticator {
     this.#reportAvailable()
     const { claims, key } = this.#verifier.verify(token, keys)
     checkUserSubject(claims)
-    const source = { alg, kid, key: fingerprintOf(key), jti: idOf(claims, 'jti'), iat: timeOf(claims, 'iat') }
-    const expires = timeOf(claims, 'exp') ?? 0
+    const source = {
+      alg,
+      kid,
+      key: computeFingerprint(key),
+      jti: readIdClaim(claims, 'jti'),
+      iat: readTimeClaim(claims, 'iat'),
+    }
+    const expires = readTimeClaim(claims, 'exp') ?? 0
     const untilMs = clockMs(expires + this.options.jwtLeeway)
     const permissions = new TokenPermissions(claims, { expires, untilMs, source })
     this.#refuseRevoked(permissions)

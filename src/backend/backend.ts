@@ -2,7 +2,7 @@
 import type { Engine } from '../core/engine.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { CoreOptions } from '../core/options.js'
-import type { Effect, Input, Report } from '../core/protocol.js'
+import type { Effect, Input, Report } from '../core/step.js'
 import type { Address } from '../runtime/address.js'
 import type { Tls } from '../runtime/tls.js'
 

@@ -1,5 +1,7 @@
 // What the commands that talk to running nodes share: creating a client, and turning its errors into messages and exit
 // codes.
+
+import { askAnyNode, type NodeAnswer } from '../client/ask-node.js'
 import {
   CarillonError,
   type Client,
@@ -9,8 +11,7 @@ import {
   type Status,
   UnreachableError,
 } from '../client/index.js'
-import { type Answer, askAnyNode } from '../node/ask-node.js'
-import { Failure, say } from './terminal.js'
+import { CommandError, say } from './terminal.js'
 
 /**
  * Returns the token or API key in CARILLON_TOKEN. There is no flag for it, because every user can read a process's
@@ -25,7 +26,7 @@ export const clientFor = (options: ConnectOptions): Client => {
 }
 
 /** Requests `/cluster` from each server in turn, and returns the first answer. */
-export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<Answer> => {
+export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<NodeAnswer> => {
   const isAnswer = (json: unknown): boolean =>
     Array.isArray((json as { readonly members?: unknown } | undefined)?.members)
   return askAnyNode(servers, { path: '/cluster', token: tokenOfUser(), timeoutMs, isAnswer })
@@ -35,9 +36,9 @@ export const askCluster = (servers: readonly string[], timeoutMs: number): Promi
 type Where = (error: CarillonError) => string | undefined
 
 /**
- * Awaits a call of the client library, and converts its error into a `Failure`, which ends the command with a message.
+ * Awaits a call of the client library, and converts its error into a `CommandError`, which ends the command with a message.
  */
-export const outcomeOf = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
+export const awaitOutcome = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
   asked.catch((error) => Promise.reject(failureFor(error, where)))
 
 export const adminAdvice = 'set CARILLON_TOKEN to an API key, or give the address of --admin-listen'
@@ -58,7 +59,7 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   const words = place === undefined ? (needsToken ? tokenHint : '') : ` (${place})`
   const isDown =
     error instanceof UnreachableError && error.why.split('; ').every((why) => why.includes('connection refused'))
-  return new Failure(error.code === 'unreachable' ? 3 : 1, message + words + (isDown ? startHint : ''), {
+  return new CommandError(error.code === 'unreachable' ? 3 : 1, message + words + (isDown ? startHint : ''), {
     cause: error,
   })
 }

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { type OptionName, type Options, optionNames, specOf } from '../config/options.js'
-import { clusterOptions, givenOptions, kebab, variableOf } from '../config/sources.js'
+import { clusterOptions, givenOptions, kebab, toVariableName } from '../config/sources.js'
 import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
-import { addNodeFlags, commandOf, configOption, localServers, numberFrom } from './flags.js'
-import { host, type Layout, placesFor, plansFor, runNodes, viewOf } from './local-nodes.js'
+import { addNodeFlags, configOption, createCommand, localServers, numberFrom } from './flags.js'
+import { fetchView, host, type Layout, placesFor, plansFor, runNodes } from './local-nodes.js'
 import { ignoreClosedOutput, print, say } from './terminal.js'
 
 interface ClusterFlags extends Layout {
@@ -69,7 +69,7 @@ const watchViews = async (urls: readonly string[], hint: string, signal: AbortSi
   let shown = ''
   let hinted = false
   for (; !signal.aborted; await sleep(checkMs)) {
-    const views = new Set((await Promise.all(urls.map(viewOf))).map((names) => names.join(', ')))
+    const views = new Set((await Promise.all(urls.map(fetchView))).map((names) => names.join(', ')))
     views.delete('')
     const [view = ''] = views
     if (signal.aborted || views.size !== 1 || view === shown) continue
@@ -124,7 +124,7 @@ const withKey = (options: Partial<Options>): Partial<Options> => {
 /** Puts the cluster's API key into CARILLON_TOKEN, so that this process's own status requests send it. */
 const useKey = async ({ token = '', tokenFile = '' }: Partial<Options>): Promise<void> => {
   const key = tokenFile === '' ? token : (await readText(tokenFile)).trim().split(/\s/)[0]
-  if (key) process.env[variableOf('token')] = key
+  if (key) process.env[toVariableName('token')] = key
 }
 
 const cluster = async (flags: ClusterFlags): Promise<void> => {
@@ -143,7 +143,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
     peerListen: `${host}:0`,
     join: places.map(({ peerPort }) => `${host}:${peerPort}`),
   }
-  const secret = plans[0]?.env?.[variableOf('secret')] ?? ''
+  const secret = plans[0]?.env?.[toVariableName('secret')] ?? ''
   const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
   const joining = prepareJoining(own, `node-${places.length + 1}`)
   await useKey(shared)
@@ -168,7 +168,7 @@ const parsePort = numberFrom(0, 65_535, true)
 
 export const command = (): Command =>
   addNodeFlags(
-    commandOf('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
+    createCommand('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
       .description('Run several nodes on this machine, to try or develop. Restarts nodes that crash. Ctrl-C ends all.')
       .option('--nodes <number>', 'number of nodes', numberFrom(1, 15, true), 3)
       .option('--port <number>', 'client port of the first node; 0 takes free ports', parsePort, 7400)

@@ -1,6 +1,6 @@
 // `carillon completion`: prints a completion script for a shell, generated from the commands' definitions.
 import { Argument, type Command } from 'commander'
-import { commandOf } from './flags.js'
+import { createCommand } from './flags.js'
 import { print } from './terminal.js'
 
 const shells = ['bash', 'zsh', 'fish'] as const
@@ -16,7 +16,7 @@ interface Words {
   readonly choices: readonly string[]
 }
 
-const wordsOf = (root: Command): readonly Words[] =>
+const listWords = (root: Command): readonly Words[] =>
   root.commands.map((command) => ({
     name: command.name(),
     names: [command.name(), ...command.aliases()],
@@ -60,7 +60,7 @@ const scripts: { readonly [Name in Shell]: (commands: readonly Words[]) => strin
 }
 
 export const command = (): Command =>
-  commandOf('completion', ['source <(carillon completion bash)', 'carillon completion fish | source'])
+  createCommand('completion', ['source <(carillon completion bash)', 'carillon completion fish | source'])
     .description('Print a script that completes commands and options in your shell.')
     .addArgument(new Argument('<shell>').choices(shells))
-    .action((shell: Shell, _, self: Command) => print(scripts[shell](wordsOf(self.parent ?? self))))
+    .action((shell: Shell, _, self: Command) => print(scripts[shell](listWords(self.parent ?? self))))

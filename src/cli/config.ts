@@ -11,28 +11,28 @@ import {
   givenOptions,
   isPrivate,
   kebab,
-  sourcesOf,
-  variableOf,
+  listSources,
+  toVariableName,
 } from '../config/sources.js'
 import { didYouMean, resolveOptions } from '../config/validate.js'
 import { trytondOf } from '../protocols/tryton/authenticator.js'
 import { isLoopback, parseAddress } from '../runtime/address.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../runtime/tls.js'
-import { addNodeFlags, commandOf, configOption, placeholderOf, shownValue } from './flags.js'
+import { addNodeFlags, choosePlaceholder, configOption, createCommand, shownValue } from './flags.js'
 import { asFailure } from './start.js'
-import { Failure, print, say } from './terminal.js'
+import { CommandError, print, say } from './terminal.js'
 
-const lineOf = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
+const formatLine = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
 
-const limitsOf = (name: OptionName): string => {
+const describeLimits = (name: OptionName): string => {
   const { kind, min, max, choices } = specOf(name)
   if (choices) return choices.join(', ')
   if (max === undefined || !['count', 'bytes', 'seconds'].includes(kind)) return ''
   return `${shownValue(name, min ?? 0)} to ${shownValue(name, max)}`
 }
 
-const helpOf = (name: OptionName): string => `${specOf(name).help}${specOf(name).reload ? ' Reloaded.' : ''}`
+const formatHelp = (name: OptionName): string => `${specOf(name).help}${specOf(name).reload ? ' Reloaded.' : ''}`
 
 /** Returns a configuration file with all defaults as comments. */
 export const defaultConfig = (): string =>
@@ -41,8 +41,8 @@ export const defaultConfig = (): string =>
       const options = names
         .filter((name) => !specOf(name).secret)
         .map((name) => {
-          const limits = limitsOf(name)
-          return `# ${helpOf(name)}${limits === '' ? '' : ` (${limits})`}\n# ${lineOf(name, defaults[name])}\n`
+          const limits = describeLimits(name)
+          return `# ${formatHelp(name)}${limits === '' ? '' : ` (${limits})`}\n# ${formatLine(name, defaults[name])}\n`
         })
       return `# ${title}\n\n${options.join('\n')}`
     })
@@ -57,7 +57,7 @@ export const effectiveConfig = (options: Options, sources: Sources): string =>
       const lines = names.map((name) => {
         const from = sources.get(name)
         const note = from === undefined ? '' : ` # ${from}`
-        if (!isPrivate(name)) return `${lineOf(name, options[name])}${note}`
+        if (!isPrivate(name)) return `${formatLine(name, options[name])}${note}`
         return from === undefined ? `# ${kebab(name)}: none` : `# ${kebab(name)}: given${note.replace(' #', ',')}`
       })
       return `# ${title}\n${lines.join('\n')}\n`
@@ -66,12 +66,12 @@ export const effectiveConfig = (options: Options, sources: Sources): string =>
 
 const cell = (text: string): string => text.replaceAll('|', '\\|').replaceAll('*', '\\*')
 
-const rowOf = (name: OptionName): string => {
+const formatRow = (name: OptionName): string => {
   const { secret, default: value } = specOf(name)
-  const flag = secret ? `\`${variableOf(name)}\`` : `\`--${kebab(name)}\``
+  const flag = secret ? `\`${toVariableName(name)}\`` : `\`--${kebab(name)}\``
   const shown = typeof value === 'boolean' || Array.isArray(value) ? '' : shownValue(name, value as string | number)
-  const unit = placeholderOf(name) === 'seconds' ? ' s' : ''
-  return `| ${flag} | ${shown === '' ? '' : `${cell(shown)}${unit}`} | ${cell(limitsOf(name))} | ${cell(helpOf(name))} |`
+  const unit = choosePlaceholder(name) === 'seconds' ? ' s' : ''
+  return `| ${flag} | ${shown === '' ? '' : `${cell(shown)}${unit}`} | ${cell(describeLimits(name))} | ${cell(formatHelp(name))} |`
 }
 
 /** The options that most deployments set. */
@@ -93,18 +93,18 @@ const common: readonly OptionName[] = [
   'retentionSeconds',
 ]
 
-const tableOf = (title: string, names: readonly OptionName[]): string =>
-  `| ${title} | default | limits | |\n| --- | --- | --- | --- |\n${names.map(rowOf).join('\n')}\n`
+const formatOptionTable = (title: string, names: readonly OptionName[]): string =>
+  `| ${title} | default | limits | |\n| --- | --- | --- | --- |\n${names.map(formatRow).join('\n')}\n`
 
 /** Returns the tables of docs/options.md: common options first, then the others by group. */
 export const optionTable = (): string => {
   const others = optionGroups.map(({ title, names }) =>
-    tableOf(
+    formatOptionTable(
       title,
       names.filter((name) => !common.includes(name)),
     ),
   )
-  return ['## Common options\n', tableOf('Option', common), '## More options\n', ...others].join('\n')
+  return ['## Common options\n', formatOptionTable('Option', common), '## More options\n', ...others].join('\n')
 }
 
 interface Check {
@@ -215,7 +215,7 @@ const otherVariables = ['CARILLON_SERVER', 'CARILLON_DATABASE', 'CARILLON_CONFIG
  * may define their own.
  */
 const warnOfVariables = (environment: Environment): void => {
-  const known = [...optionNames.map(variableOf), ...otherVariables]
+  const known = [...optionNames.map(toVariableName), ...otherVariables]
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('CARILLON_') || known.includes(name)) continue
     say(`carillon: ${name} is not a known variable${didYouMean(name, known)}`)
@@ -229,7 +229,7 @@ const checkedOptions = async (flags: GivenFlags): Promise<Options> => {
     return options
   } catch (error) {
     const failure = asFailure(error)
-    throw failure instanceof Failure ? new Failure(2, failure.message) : failure
+    throw failure instanceof CommandError ? new CommandError(2, failure.message) : failure
   }
 }
 
@@ -242,7 +242,10 @@ const checkForProduction = async (options: Options): Promise<void> => {
   const missing = missingForProduction(options)
   if (missing.length === 0) return
   await print(missing.map((each) => `- ${each}`).join('\n'))
-  throw new Failure(1, `for production, ${missing.length} ${missing.length === 1 ? 'thing is' : 'things are'} missing`)
+  throw new CommandError(
+    1,
+    `for production, ${missing.length} ${missing.length === 1 ? 'thing is' : 'things are'} missing`,
+  )
 }
 
 const config = async (what: string, flags: ConfigFlags): Promise<void> => {
@@ -253,7 +256,7 @@ const config = async (what: string, flags: ConfigFlags): Promise<void> => {
   const options = await checkedOptions(flags)
   warnOfVariables(process.env)
   if (what === 'show') {
-    await print(effectiveConfig(options, sourcesOf(flags, process.env)).trimEnd())
+    await print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
     return
   }
   if (flags.production) await checkForProduction(options)
@@ -262,7 +265,7 @@ const config = async (what: string, flags: ConfigFlags): Promise<void> => {
 
 export const command = (): Command =>
   addNodeFlags(
-    commandOf('config', [
+    createCommand('config', [
       'carillon config default > carillon.toml',
       'carillon config check --config carillon.toml --production',
       'CARILLON_LOG_LEVEL=warn carillon config show --config carillon.toml --retention-count 5000',

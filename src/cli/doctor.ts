@@ -2,23 +2,23 @@
 // node that an answer names, for `/cluster`, compares the answers, and tests a stream through any proxy. Each finding
 // says what is wrong and what to do. It reports what it could not check, and never calls that healthy.
 import type { Command } from 'commander'
+import { headersFor } from '../client/ask-node.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
-import { headersFor } from '../node/ask-node.js'
-import { check, examine, type Finding, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
-import { askCluster, outcomeOf, tokenOfUser } from './client.js'
-import { clientCommandOf, localServers, parseServers, type ServerFlags } from './flags.js'
-import { Failure, print } from './terminal.js'
+import { check, type DoctorFinding, examine, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
+import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
+import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
+import { CommandError, print } from './terminal.js'
 
 /** A node's answer to `/cluster`. Clients without admin rights get only a few of these fields. */
-export interface Report extends NodeStatus {
+export interface DoctorReport extends NodeStatus {
   readonly version?: string
   /** The id of the oldest member of the view. It is the same at all nodes of one cluster. */
   readonly oldest?: string
   readonly isAlone?: boolean
 }
 
-const wrong = (text: string): Finding => ({ state: 'wrong', text })
+const wrong = (text: string): DoctorFinding => ({ state: 'wrong', text })
 
 interface EventsTarget {
   readonly url: string
@@ -40,7 +40,7 @@ const isAdminPort = async (response: Response): Promise<boolean> =>
   response.status === 404 && /"code":"not_found"/.test(await response.text())
 
 /** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
-const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly Finding[]> => {
+const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly DoctorFinding[]> => {
   const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
   try {
@@ -64,9 +64,9 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
   }
 }
 
-type Member = Pick<Status['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
+type ReportedNode = Pick<Status['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
 
-type Answer = Report | CarillonError
+type SurveyAnswer = DoctorReport | CarillonError
 
 const withheld = new CarillonError(
   'forbidden',
@@ -77,7 +77,7 @@ const withheld = new CarillonError(
  * Requests a node's report, and returns the error if that fails. A token that was given for HTTPS is never sent to a
  * plain HTTP URL.
  */
-const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<Answer> => {
+const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<SurveyAnswer> => {
   if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
   try {
     return JSON.parse((await askCluster([url], timeoutMs)).text)
@@ -87,12 +87,13 @@ const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Pro
 }
 
 /** True if the node answers, but shows its state to admins only. */
-const isHidden = (answer: Answer): boolean =>
+const isHidden = (answer: SurveyAnswer): boolean =>
   answer instanceof CarillonError
     ? answer.code === 'unauthorized' || answer.code === 'forbidden'
     : answer.counters === undefined
 
-const isReport = (answer: Answer): answer is Report => !(answer instanceof CarillonError) && !isHidden(answer)
+const isReport = (answer: SurveyAnswer): answer is DoctorReport =>
+  !(answer instanceof CarillonError) && !isHidden(answer)
 
 const remedyFor = ({ message }: CarillonError, url: string): string =>
   /certificate/i.test(message)
@@ -103,7 +104,7 @@ const remedyFor = ({ message }: CarillonError, url: string): string =>
  * Returns the findings about one node. `answer` is undefined if the node has no client URL to ask, as with an embedded
  * node.
  */
-const checkMember = (member: Member, answer: Answer | undefined): readonly Finding[] => {
+const checkMember = (member: ReportedNode, answer: SurveyAnswer | undefined): readonly DoctorFinding[] => {
   const { name, url, state } = member
   const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
   if (answer && isHidden(answer) && state === 'down') return [cutOff]
@@ -134,8 +135,8 @@ const checkMember = (member: Member, answer: Answer | undefined): readonly Findi
  * Returns the nodes in a report that should be checked. It leaves out nodes that have left or restarted, and nodes that
  * the cluster refuses, because the refusal is reported as a finding of its own.
  */
-const nodesNamedBy = ({ members, observers = [], refusals = [] }: Report): readonly Member[] => {
-  const isExplained = ({ url, address }: Member): boolean =>
+const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
+  const isExplained = ({ url, address }: ReportedNode): boolean =>
     refusals.some((refusal) => refusal.address === address) ||
     members.some((other) => other.state !== 'down' && other.url === url)
   return [
@@ -145,14 +146,14 @@ const nodesNamedBy = ({ members, observers = [], refusals = [] }: Report): reado
 }
 
 /** Checks the connections between nodes, as the answering node knows them. */
-const checkLinks = ({ members }: Status): readonly Finding[] => {
+const checkLinks = ({ members }: Status): readonly DoctorFinding[] => {
   const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
   return members.flatMap(({ name, unheard }) =>
     unheard.map((id) => wrong(`${name} hears nothing from ${nameOf(id)}. Check the network and the peer ports.`)),
   )
 }
 
-const checkVersions = (reports: readonly Report[]): readonly Finding[] => {
+const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
   const versions = new Set(reports.flatMap(({ version }) => version ?? []))
   if (versions.size < 2) return []
   const list = reports.map(({ name, version = 'unknown' }) => `${name} ${version}`).join(', ')
@@ -163,7 +164,7 @@ const checkVersions = (reports: readonly Report[]): readonly Finding[] => {
  * Checks that all nodes use the same cluster secret. During a rotation, a node that has not been reloaded still uses
  * the old one.
  */
-const checkSecrets = (reports: readonly Report[]): readonly Finding[] => {
+const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
   const known = reports.filter(({ secretFingerprint }) => secretFingerprint !== undefined)
   if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
   const list = known.map(({ name, secretFingerprint }) => `${name} ${secretFingerprint}`).join(', ')
@@ -174,7 +175,7 @@ const checkSecrets = (reports: readonly Report[]): readonly Finding[] => {
   return [wrong(`The nodes prove different secrets (${list}). ${advice.join(' ')}`)]
 }
 
-const checkMajority = ({ minMembers = 1, view }: Report): readonly Finding[] =>
+const checkMajority = ({ minMembers = 1, view }: DoctorReport): readonly DoctorFinding[] =>
   minMembers > 1 && 2 * minMembers <= view.members.length
     ? [
         check(
@@ -186,13 +187,13 @@ const checkMajority = ({ minMembers = 1, view }: Report): readonly Finding[] =>
 /**
  * Warns if the cluster has only one node, unless an error that keeps the node from its peers is already being reported.
  */
-const checkCopies = ({ isAlone, refusals = [], warnings = [] }: Report): readonly Finding[] =>
+const checkCopies = ({ isAlone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
   isAlone && refusals.length + warnings.length === 0
     ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
     : []
 
 /** The answers to `/cluster`, by URL. A URL has several answers if it is a proxy in front of several nodes. */
-type Survey = Map<string, readonly Answer[]>
+type Survey = Map<string, readonly SurveyAnswer[]>
 
 /** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
 const probes = 8
@@ -214,7 +215,7 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Surv
 /**
  * Reports ready nodes that are in different views. They form separate clusters, and do not see each other's messages.
  */
-const checkClusters = (answers: Survey): readonly Finding[] => {
+const checkClusters = (answers: Survey): readonly DoctorFinding[] => {
   const clusters = new Map<string, string>()
   for (const [url, own] of answers)
     for (const answer of own) {
@@ -229,7 +230,7 @@ const checkClusters = (answers: Survey): readonly Finding[] => {
 }
 
 /** Checks every node that any report mentions, using the node's own report where one was received. */
-const checkNodes = (reports: readonly Report[], answers: Survey): readonly Finding[] => {
+const checkNodes = (reports: readonly DoctorReport[], answers: Survey): readonly DoctorFinding[] => {
   // Several reports may describe the same node; keep the first description. Nodes are also matched by id, because
   // gossip does not always carry a dead node's URL.
   const all = reports.flatMap(nodesNamedBy)
@@ -246,7 +247,11 @@ const checkNodes = (reports: readonly Report[], answers: Survey): readonly Findi
 }
 
 /** Reports the given URLs that neither answer nor belong to a known node, and lists what could not be checked. */
-const checkReach = (given: readonly string[], reports: readonly Report[], answers: Survey): readonly Finding[] => {
+const checkReach = (
+  given: readonly string[],
+  reports: readonly DoctorReport[],
+  answers: Survey,
+): readonly DoctorFinding[] => {
   const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
   const describe = (error: CarillonError): string =>
@@ -263,12 +268,12 @@ const checkReach = (given: readonly string[], reports: readonly Report[], answer
 }
 
 /** Checks a running cluster from outside. Changes nothing. */
-export const examineCluster = async ({ server, database, timeout }: ServerFlags): Promise<readonly Finding[]> => {
+export const examineCluster = async ({ server, database, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
   const timeoutMs = timeout * 1000
   const answers = await survey(server, timeoutMs)
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
   // If no URL answers, ask once more only to fail with the same error as the other commands.
-  if (answering.length === 0) await outcomeOf(askCluster(server, timeoutMs))
+  if (answering.length === 0) await awaitOutcome(askCluster(server, timeoutMs))
   const all = [...answers.values()].flat()
   const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
   const separate = checkClusters(answers)
@@ -303,7 +308,7 @@ interface DoctorFlags extends ServerFlags {
 
 const examineTryton = (flags: ServerFlags, tryton: string) =>
   examine({ ...flags, tryton }).catch((error) => {
-    throw error instanceof NoAnswerError ? new Failure(3, error.message) : error
+    throw error instanceof NoAnswerError ? new CommandError(3, error.message) : error
   })
 
 /**
@@ -314,11 +319,11 @@ const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
   const findings = await (tryton === undefined ? examineCluster(flags) : examineTryton(flags, tryton))
   for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)
   if (findings.some(({ state }) => state === 'missing' || state === 'wrong'))
-    throw new Failure(1, `see docs/${tryton === undefined ? 'troubleshooting' : 'tryton'}.md`)
+    throw new CommandError(1, `see docs/${tryton === undefined ? 'troubleshooting' : 'tryton'}.md`)
 }
 
 export const command = (): Command =>
-  clientCommandOf('doctor', [
+  createClientCommand('doctor', [
     'carillon doctor',
     'carillon doctor --server https://push.example.org',
     'carillon doctor --tryton https://tryton.example.org --database mysite',

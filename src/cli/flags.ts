@@ -4,15 +4,15 @@ import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } f
 import { parseJson } from '../client/core/failure.js'
 import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
 import { kebab } from '../config/sources.js'
-import { brokenRule, bytesOf, kinds, numberOf, parseOption, secondsOf, splitList } from '../config/validate.js'
+import { brokenRule, kinds, parseBytes, parseNumber, parseOption, parseSeconds, splitList } from '../config/validate.js'
 
-const sizeOf = (bytes: number): string => {
+const formatSize = (bytes: number): string => {
   if (bytes % 2 ** 30 === 0 && bytes > 0) return `${bytes / 2 ** 30}GiB`
   if (bytes % 2 ** 20 === 0) return `${bytes / 2 ** 20}MiB`
   return bytes % 2 ** 10 === 0 ? `${bytes / 2 ** 10}KiB` : String(bytes)
 }
 
-export const placeholderOf = (name: OptionName): string => {
+export const choosePlaceholder = (name: OptionName): string => {
   const { kind, choices } = specOf(name)
   return choices?.join('|') ?? kinds[kind].placeholder
 }
@@ -20,7 +20,7 @@ export const placeholderOf = (name: OptionName): string => {
 /** Formats an option's value for `--help` and the documents, for example 67108864 as `64MiB`. */
 export const shownValue = (name: OptionName, value: string | number): string => {
   if (typeof value === 'string') return value
-  return specOf(name).kind === 'bytes' ? sizeOf(value) : String(value)
+  return specOf(name).kind === 'bytes' ? formatSize(value) : String(value)
 }
 
 const shownDefault = (name: OptionName): string => {
@@ -36,9 +36,9 @@ const samples: { readonly [kind: string]: string } = { seconds: ', such as 30 or
  * Creates the flag for an option. The flag has no default value, because that would override the environment and the
  * configuration file.
  */
-const flagOf = (name: OptionName): Option => {
+const createFlag = (name: OptionName): Option => {
   const spec = specOf(name)
-  const placeholder = placeholderOf(name)
+  const placeholder = choosePlaceholder(name)
   const flags = placeholder === '' ? `--${kebab(name)}` : `--${kebab(name)} <${placeholder}>`
   const option = new Option(flags, `${spec.help}${shownDefault(name)}`)
   if (spec.kind === 'flag') return option
@@ -70,7 +70,7 @@ export const helpLayout: HelpConfiguration = {
 const wrapExample = (line: string): string => line.replace(/(?=.{77})(.{1,74}) (?=--|\| |carillon )/g, '$1 \\\n    ')
 
 /** Creates a command whose help begins with examples. */
-export const commandOf = (name: string, examples: readonly string[]): Command =>
+export const createCommand = (name: string, examples: readonly string[]): Command =>
   new Command(name).addHelpText('before', `Examples:\n${examples.map((line) => `  $ ${wrapExample(line)}\n`).join('')}`)
 
 export const configOption = new Option(
@@ -83,7 +83,7 @@ export const addNodeFlags = (command: Command, wanted: readonly OptionName[] = o
   const advanced: Option[] = []
   for (const { title, names } of optionGroups) {
     for (const name of names.filter((each) => wanted.includes(each) && !specOf(each).secret)) {
-      const option = flagOf(name).helpGroup(`${title}:`)
+      const option = createFlag(name).helpGroup(`${title}:`)
       if (specOf(name).advanced) advanced.push(option.hideHelp())
       command.addOption(option)
     }
@@ -113,7 +113,7 @@ export const parseServers = (text: string): readonly string[] =>
 export const numberFrom =
   (min: number, max: number, whole: boolean) =>
   (text: string): number => {
-    const value = numberOf(text)
+    const value = parseNumber(text)
     if (value >= min && value <= max && (!whole || Number.isInteger(value))) return value
     throw new InvalidArgumentError(`It must be a ${whole ? 'whole ' : ''}number from ${min} to ${max}.`)
   }
@@ -122,7 +122,7 @@ export const numberFrom =
 export const secondsFrom =
   (min: number, max: number) =>
   (text: string): number => {
-    const value = secondsOf(text)
+    const value = parseSeconds(text)
     if (value >= min && value <= max) return value
     throw new InvalidArgumentError(`It must be a time from ${min} to ${max} seconds, such as 30 or 5m.`)
   }
@@ -131,7 +131,7 @@ export const secondsFrom =
 export const bytesFrom =
   (min: number, max: number) =>
   (text: string): number => {
-    const value = bytesOf(text)
+    const value = parseBytes(text)
     if (value >= min && value <= max && Number.isInteger(value)) return value
     throw new InvalidArgumentError(`It must be a whole number from ${min} to ${max} bytes, such as 200 or 4KiB.`)
   }
@@ -172,5 +172,5 @@ export const databaseOption = new Option('--database <name>', 'database (tenant)
   .default('main')
 
 /** Creates a command that talks to running nodes, with the flags `--server`, `--timeout` and `--database`. */
-export const clientCommandOf = (name: string, examples: readonly string[]): Command =>
-  addServerFlags(commandOf(name, examples)).addOption(databaseOption)
+export const createClientCommand = (name: string, examples: readonly string[]): Command =>
+  addServerFlags(createCommand(name, examples)).addOption(databaseOption)

@@ -7,8 +7,8 @@ import { wordsFor } from '../client/node-errors.js'
 import { defaults } from '../config/options.js'
 import { givenOptions } from '../config/sources.js'
 import { formatAddress, parseAddress } from '../runtime/address.js'
-import { addNodeFlags, commandOf, configOption, parseServers, secondsFrom } from './flags.js'
-import { Failure } from './terminal.js'
+import { addNodeFlags, configOption, createCommand, parseServers, secondsFrom } from './flags.js'
+import { CommandError } from './terminal.js'
 
 interface HealthFlags {
   readonly server?: readonly string[]
@@ -44,7 +44,7 @@ const ownUrl = (): string => {
  * Returns why the node is not ready, or undefined if it is. The local node's certificate is not verified, because it is
  * issued for a public name and the request carries no secret.
  */
-const problemOf = (url: string, timeoutMs: number, isOwn: boolean): Promise<string | undefined> =>
+const findProblem = (url: string, timeoutMs: number, isOwn: boolean): Promise<string | undefined> =>
   new Promise((resolve) => {
     const options = {
       signal: AbortSignal.timeout(timeoutMs),
@@ -63,13 +63,13 @@ const problemOf = (url: string, timeoutMs: number, isOwn: boolean): Promise<stri
  * used.
  */
 const health = async ({ server, timeout }: HealthFlags): Promise<void> => {
-  const problems = await Promise.all((server ?? [ownUrl()]).map((url) => problemOf(url, timeout * 1000, !server)))
+  const problems = await Promise.all((server ?? [ownUrl()]).map((url) => findProblem(url, timeout * 1000, !server)))
   const words = problems.filter((problem) => problem !== undefined).join('; ')
-  if (words !== '') throw new Failure(1, words)
+  if (words !== '') throw new CommandError(1, words)
 }
 
 export const command = (): Command =>
-  commandOf('health', ['carillon health', 'carillon health --server http://10.0.0.1:7400 --timeout 1'])
+  createCommand('health', ['carillon health', 'carillon health --server http://10.0.0.1:7400 --timeout 1'])
     .description('Exit with status 0 if the node is ready, else with 1. For health checks of containers.')
     .addOption(
       new Option('--server <url,…>', 'URLs of nodes; all must be ready. Default: the node here, found by its options')

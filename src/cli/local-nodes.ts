@@ -3,13 +3,13 @@ import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { Options } from '../config/options.js'
-import { asArguments, asVariables, clusterOptions, variableOf } from '../config/sources.js'
-import type { Status } from '../core/protocol.js'
+import { asArguments, asVariables, clusterOptions, toVariableName } from '../config/sources.js'
+import type { Status } from '../core/step.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { freePort } from '../runtime/listening.js'
 import { execArgvOfNode } from '../runtime/supervised-process.js'
 import { askCluster } from './client.js'
-import { Failure, say } from './terminal.js'
+import { CommandError, say } from './terminal.js'
 
 export const host = '127.0.0.1'
 
@@ -25,7 +25,7 @@ export interface Layout {
 }
 
 /** Name and ports of a node on this machine. */
-interface Place {
+interface LocalPlacement {
   readonly name: string
   readonly port: number
   readonly peerPort: number
@@ -35,16 +35,24 @@ interface Place {
 const checkedPort = (port: number): Promise<number> =>
   freePort(port).catch(({ code }: NodeJS.ErrnoException) => {
     const problem = code === 'EADDRINUSE' ? 'is in use' : `can't be used (${code})`
-    throw new Failure(1, `port ${port} of ${host} ${problem}. Choose others: npm start -- --port 7410 --peer-port 7510`)
+    throw new CommandError(
+      1,
+      `port ${port} of ${host} ${problem}. Choose others: npm start -- --port 7410 --peer-port 7510`,
+    )
   })
 
 /** Chooses the name and ports of each member, and then of each observer. Fails if one of the ports is in use. */
-export const placesFor = async ({ nodes, observers = 0, port = 0, peerPort = 0 }: Layout): Promise<Place[]> => {
+export const placesFor = async ({
+  nodes,
+  observers = 0,
+  port = 0,
+  peerPort = 0,
+}: Layout): Promise<LocalPlacement[]> => {
   const count = nodes + observers
   const ports = [port, peerPort].flatMap((first) => Array.from({ length: count }, (_, i) => first && first + i))
   const fixed = ports.filter((each) => each !== 0)
-  if (new Set(fixed).size < fixed.length) throw new Failure(2, 'the ranges of --port and --peer-port overlap')
-  if (fixed.some((each) => each > 65_535)) throw new Failure(2, 'there are no ports above 65535')
+  if (new Set(fixed).size < fixed.length) throw new CommandError(2, 'the ranges of --port and --peer-port overlap')
+  if (fixed.some((each) => each > 65_535)) throw new CommandError(2, 'there are no ports above 65535')
   const free = await Promise.all(ports.map(checkedPort))
   return Array.from({ length: count }, (_, i) => ({
     name: i < nodes ? `node-${i + 1}` : `observer-${i + 1 - nodes}`,
@@ -60,9 +68,9 @@ export const placesFor = async ({ nodes, observers = 0, port = 0, peerPort = 0 }
  */
 const environmentFor = (given: Partial<Options>, inherited: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
   const env: NodeJS.ProcessEnv = { ...inherited }
-  for (const name of clusterOptions) delete env[variableOf(name)]
+  for (const name of clusterOptions) delete env[toVariableName(name)]
   delete env.CARILLON_CONFIG
-  return { ...env, [variableOf('secret')]: randomBytes(32).toString('base64url'), ...asVariables(given) }
+  return { ...env, [toVariableName('secret')]: randomBytes(32).toString('base64url'), ...asVariables(given) }
 }
 
 const startProgram = [...execArgvOfNode, fileURLToPath(new URL('../../bin/carillon.js', import.meta.url)), 'start']
@@ -84,15 +92,16 @@ interface PlanOptions {
  * process.
  */
 export const plansFor = (
-  places: readonly Place[],
+  places: readonly LocalPlacement[],
   given: Partial<Options>,
   { env: inherited = process.env, program = startProgram, proxyPortOf }: PlanOptions = {},
 ): readonly NodePlan[] => {
   const env = environmentFor(given, inherited)
   const members = places.filter(({ observes }) => !observes)
-  const directAddress = ({ peerPort }: Place): string => `${host}:${peerPort}`
-  const address = (place: Place): string => (proxyPortOf ? `${host}:${proxyPortOf(place.name)}` : directAddress(place))
-  const peersOf = (place: Place): Partial<Options> => {
+  const directAddress = ({ peerPort }: LocalPlacement): string => `${host}:${peerPort}`
+  const address = (place: LocalPlacement): string =>
+    proxyPortOf ? `${host}:${proxyPortOf(place.name)}` : directAddress(place)
+  const peersOf = (place: LocalPlacement): Partial<Options> => {
     const peerListen = directAddress(place)
     if (place.observes) return { peerListen, observe: members.map(directAddress) }
     if (given.jetstream) return {}
@@ -110,7 +119,7 @@ export const plansFor = (
 
 /** Starts the nodes and prints their output. `failed` rejects if one cannot be started. */
 export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknown) => void = () => {}) => {
-  let fail: (failure: Failure) => void = () => {}
+  let fail: (failure: CommandError) => void = () => {}
   const failed = new Promise<never>((_, reject) => {
     fail = reject
   })
@@ -120,7 +129,7 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
     onLine: (line) => say(`${name} | ${line}`),
     onMessage,
     onCrash: (how, restartMs) => {
-      if (restartMs === undefined) fail(new Failure(1, `${name} ended ${how} before it was ready`))
+      if (restartMs === undefined) fail(new CommandError(1, `${name} ended ${how} before it was ready`))
       else say(`carillon: ${name} ended ${how}; starting it again in ${restartMs / 1000} s`)
     },
   }))
@@ -129,7 +138,7 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
 }
 
 /** Returns the names of the members in a node's view, or an empty list if the node does not respond or is not ready. */
-export const viewOf = async (url: string): Promise<readonly string[]> => {
+export const fetchView = async (url: string): Promise<readonly string[]> => {
   try {
     const { ready, view }: Status = JSON.parse((await askCluster([url], 1000)).text)
     return ready ? view.members.toSorted() : []
@@ -146,8 +155,8 @@ export const startCluster = async (layout: Layout, options: Partial<Options> = {
   const { cluster, failed } = runNodes(plansFor(await placesFor(layout), { logLevel: 'warn', ...options }))
   const deadline = performance.now() + formMs
   try {
-    while (!(await Promise.all(cluster.urls.map(viewOf))).every(({ length }) => length === layout.nodes)) {
-      if (performance.now() > deadline) throw new Failure(1, 'the nodes did not find each other')
+    while (!(await Promise.all(cluster.urls.map(fetchView))).every(({ length }) => length === layout.nodes)) {
+      if (performance.now() > deadline) throw new CommandError(1, 'the nodes did not find each other')
       await Promise.race([sleep(checkMs), failed])
     }
     return cluster

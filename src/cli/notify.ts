@@ -1,22 +1,22 @@
 import type { Command } from 'commander'
 import { messagesFor, type Notification } from '../protocols/tryton/notification.js'
-import { clientFor, outcomeOf } from './client.js'
-import { clientCommandOf, numberFrom, type ServerFlags } from './flags.js'
-import { Failure, print } from './terminal.js'
+import { awaitOutcome, clientFor } from './client.js'
+import { createClientCommand, numberFrom, type ServerFlags } from './flags.js'
+import { CommandError, print } from './terminal.js'
 
 /** Runs `carillon notify`, which makes Tryton show a notification to a user, or in one particular client. */
 const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
   const { timeout, database, server: servers } = flags
-  if (!flags.user === !flags.client) throw new Failure(2, 'give either --user ID or --client ID')
+  if (!flags.user === !flags.client) throw new CommandError(2, 'give either --user ID or --client ID')
   const client = clientFor({ servers, database, discover: false })
   const ids: string[] = []
   for (const [channel, message] of messagesFor(title, flags))
-    ids.push((await outcomeOf(client.publish(channel, message, { timeoutMs: timeout * 1000 }))).message_id)
+    ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: timeout * 1000 }))).message_id)
   await print(ids[0] ?? '')
 }
 
 export const command = (): Command =>
-  clientCommandOf('notify', [
+  createClientCommand('notify', [
     `carillon notify 'Backup done' --user 1 --database tryton`,
     `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --database tryton`,
   ])

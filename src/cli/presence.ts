@@ -1,8 +1,8 @@
 import type { Command } from 'commander'
 import type { Member, PresenceOptions, Room } from '../client/index.js'
-import { clientFor, outcomeOf, statusReporter } from './client.js'
-import { clientCommandOf, objectFrom, type ServerFlags } from './flags.js'
-import { Failure, onInterrupt, print } from './terminal.js'
+import { awaitOutcome, clientFor, statusReporter } from './client.js'
+import { createClientCommand, objectFrom, type ServerFlags } from './flags.js'
+import { CommandError, onInterrupt, print } from './terminal.js'
 
 interface PresenceFlags extends ServerFlags {
   readonly watch: boolean
@@ -25,7 +25,7 @@ const printers = (): PresenceOptions<object> => {
 
 const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
   const { server: servers, database, timeout, member, info, state } = flags
-  if ((info ?? state) && member === undefined) throw new Failure(2, `--${info ? 'info' : 'state'} needs --member`)
+  if ((info ?? state) && member === undefined) throw new CommandError(2, `--${info ? 'info' : 'state'} needs --member`)
   const stays = flags.watch || member !== undefined
   // The command reports the error that ends it.
   const client = clientFor({ servers, database, discover: stays, onError: () => {} })
@@ -34,8 +34,8 @@ const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
   const release = onInterrupt(() => client.close())
   try {
     const watched = client.presence<object>(room, { member, info, connectMs: timeout * 1000, ...listeners })
-    if (state) await outcomeOf(watched.ready.then(() => watched.update(state)))
-    await outcomeOf(stays ? watched.done : watched.ready)
+    if (state) await awaitOutcome(watched.ready.then(() => watched.update(state)))
+    await awaitOutcome(stays ? watched.done : watched.ready)
     if (!stays) await print(JSON.stringify({ count: watched.count, members: watched.members }))
   } finally {
     release()
@@ -44,7 +44,7 @@ const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
 }
 
 export const command = (): Command =>
-  clientCommandOf('presence', [
+  createClientCommand('presence', [
     'carillon presence room:1',
     'carillon presence room:1 --watch',
     `carillon presence room:1 --member ann --info '{"name":"Ann"}'`,

@@ -2,8 +2,8 @@
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
 import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
-import { commandOf, helpLayout } from './flags.js'
-import { exitOnClosedOutput, Failure, say } from './terminal.js'
+import { createCommand, helpLayout } from './flags.js'
+import { CommandError, exitOnClosedOutput, say } from './terminal.js'
 
 /** For each command's name, a function that imports the command's module. */
 type Commands = { readonly [name: string]: () => Promise<{ command(): Command }> }
@@ -42,7 +42,7 @@ const neededFor = (word: string, all: Commands): Commands => {
  * also throws the errors of commands.
  */
 export const program = async (wanted = commands, output: OutputConfiguration = {}): Promise<Command> => {
-  const root = commandOf('carillon', ['carillon cluster', 'carillon subscribe hello', 'carillon publish hello hi'])
+  const root = createCommand('carillon', ['carillon cluster', 'carillon subscribe hello', 'carillon publish hello hi'])
     .description('Live updates for web pages and services, from a cluster that needs no Redis and no broker.')
     .version(version)
     .helpOption('-h, --help', 'show this')
@@ -61,7 +61,7 @@ export const exitFor = (error: unknown): { readonly exitCode: number; readonly m
   if (error instanceof CommanderError) return { exitCode: error.exitCode === 0 ? 0 : 2, message: '' }
   if (error instanceof BusError && error.code === 'bad_option')
     return { exitCode: 2, message: `carillon: ${error.message}` }
-  if (error instanceof Failure) return { exitCode: error.exitCode, message: `carillon: ${error.message}` }
+  if (error instanceof CommandError) return { exitCode: error.exitCode, message: `carillon: ${error.message}` }
   return { exitCode: 1, message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
 }
 

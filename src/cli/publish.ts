@@ -7,9 +7,9 @@ import { type Command, Option } from 'commander'
 import { type Published, UnknownOutcomeError } from '../client/index.js'
 import { messageOf } from '../runtime/error-message.js'
 import { decoderFor } from '../runtime/text-file.js'
-import { clientFor, failureFor, outcomeOf } from './client.js'
-import { clientCommandOf, collect, isObject, numberFrom, type ServerFlags, secondsFrom } from './flags.js'
-import { Failure, ignoreClosedOutput, print, say } from './terminal.js'
+import { awaitOutcome, clientFor, failureFor } from './client.js'
+import { collect, createClientCommand, isObject, numberFrom, type ServerFlags, secondsFrom } from './flags.js'
+import { CommandError, ignoreClosedOutput, print, say } from './terminal.js'
 
 interface PublishFlags extends ServerFlags {
   readonly also?: readonly string[]
@@ -27,14 +27,14 @@ const batchMax = 1000
 const lineMax = 64 * 2 ** 20
 
 /** Yields the lines of a stream as they arrive: typed lines one by one, and the lines of a file in large batches. */
-async function* linesOf(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
+async function* readLines(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
   let rest = ''
   let decoder: TextDecoder | undefined
   for await (const chunk of input) {
     decoder ??= decoderFor(chunk, { fatal: true })
     const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
     rest = lines.pop() ?? ''
-    if (rest.length > lineMax) throw new Failure(1, `a line is longer than ${lineMax} characters`)
+    if (rest.length > lineMax) throw new CommandError(1, `a line is longer than ${lineMax} characters`)
     yield lines
   }
   const last = rest + (decoder?.decode() ?? '')
@@ -79,7 +79,7 @@ class LinePublisher {
 
   async run(): Promise<void> {
     const interrupt = (): void => {
-      this.#stop.abort(new Failure(130, 'interrupted'))
+      this.#stop.abort(new CommandError(130, 'interrupted'))
       process.stdin.destroy()
     }
     process.once('SIGINT', interrupt)
@@ -87,9 +87,9 @@ class LinePublisher {
       await this.#publishAll()
     } catch (error) {
       const cause = this.#stop.signal.reason ?? error
-      const { exitCode, message } = cause instanceof Failure ? cause : new Failure(1, messageOf(cause))
+      const { exitCode, message } = cause instanceof CommandError ? cause : new CommandError(1, messageOf(cause))
       const unknown = this.#unknown.length > 0 ? ` Perhaps published: ${this.#unknown.join(', ')}.` : ''
-      throw new Failure(
+      throw new CommandError(
         exitCode,
         `${message}\nPublished lines: ${this.#published}.${unknown} No other line is published.`,
       )
@@ -99,7 +99,7 @@ class LinePublisher {
   }
 
   async #publishAll(): Promise<void> {
-    for await (const lines of linesOf(process.stdin)) {
+    for await (const lines of readLines(process.stdin)) {
       // Trimming also removes byte order marks, which appear in the middle of the input when files have been
       // concatenated.
       for (const text of lines.map((each) => each.trim())) {
@@ -107,7 +107,7 @@ class LinePublisher {
         if (text === '') continue
         if (!isObject(text)) {
           await this.#flush()
-          throw new Failure(1, `line ${line} is not a JSON object`)
+          throw new CommandError(1, `line ${line} is not a JSON object`)
         }
         const result = this.send(text, this.#stop.signal).catch((error: Error) => error)
         this.#pending.push({ line, after: this.#lastSent, result })
@@ -153,11 +153,11 @@ The command line of Windows (cmd) needs double quotes: carillon publish hello "{
  * Converts the argument to a message. Plain text becomes `{"text": …}`, but text that looks like broken JSON is an
  * error.
  */
-const jsonOf = (given: string): string => {
+const toMessageJson = (given: string): string => {
   const text = given.trim()
   if (isObject(text)) return text
   // The pattern allows a leading single quote, because Windows' cmd passes single quotes on to the program.
-  if (/^'?[[{]/.test(text)) throw new Failure(2, `${text} is not a JSON object. ${quotesHint}`)
+  if (/^'?[[{]/.test(text)) throw new CommandError(2, `${text} is not a JSON object. ${quotesHint}`)
   return JSON.stringify({ text: given })
 }
 
@@ -168,11 +168,11 @@ const jsonOf = (given: string): string => {
 const publish = async (channel: string, words: readonly string[], flags: PublishFlags): Promise<void> => {
   ignoreClosedOutput()
   const [given] = words
-  if (words.length > 1) throw new Failure(2, `the message has ${words.length} arguments. ${quotesHint}`)
+  if (words.length > 1) throw new CommandError(2, `the message has ${words.length} arguments. ${quotesHint}`)
   const { server: servers, database, key, timeout, ack, minCopies, also, ttl } = flags
   const channels = also ? [channel, ...also] : channel
-  if (given === undefined && key !== undefined) throw new Failure(2, '--key needs a message as argument')
-  const json = given === undefined ? undefined : jsonOf(given)
+  if (given === undefined && key !== undefined) throw new CommandError(2, '--key needs a message as argument')
+  const json = given === undefined ? undefined : toMessageJson(given)
   const onPublishTrouble = (why: string): void => say(`carillon: not published yet, trying for ${timeout} s: ${why}`)
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
   const client = clientFor({ servers, database, discover: json === undefined, onPublishTrouble })
@@ -191,7 +191,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
       await new LinePublisher(send).run()
       return
     }
-    const { message_id, copies } = await outcomeOf(send(json), (error) => keyWords(error, key))
+    const { message_id, copies } = await awaitOutcome(send(json), (error) => keyWords(error, key))
     if (process.stderr.isTTY)
       say(`published to ${channels}; ${copies} ${copies === 1 ? 'node holds' : 'nodes hold'} it`)
     await print(message_id)
@@ -201,7 +201,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
 }
 
 export const command = (): Command =>
-  clientCommandOf('publish', [
+  createClientCommand('publish', [
     `carillon publish hello '{"text":"hi"}'`,
     'carillon publish hello hi',
     'carillon publish events < events.ndjson',

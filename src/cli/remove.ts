@@ -1,13 +1,13 @@
 // `carillon remove`: makes a cluster forget nodes that have crashed and will not return.
 import type { Command } from 'commander'
-import type { Status } from '../core/protocol.js'
-import { askAnyNode } from '../node/ask-node.js'
-import { askCluster, outcomeOf, tokenOfUser } from './client.js'
-import { addServerFlags, commandOf, type ServerFlags } from './flags.js'
-import { Failure, print } from './terminal.js'
+import { askAnyNode } from '../client/ask-node.js'
+import type { Status } from '../core/step.js'
+import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
+import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
+import { CommandError, print } from './terminal.js'
 
 const askStatus = async (servers: readonly string[], timeoutMs: number): Promise<Status> =>
-  JSON.parse((await outcomeOf(askCluster(servers, timeoutMs))).text)
+  JSON.parse((await awaitOutcome(askCluster(servers, timeoutMs))).text)
 
 /**
  * Refuses to remove a node that still answers at its URL. To its peers, a node that is merely cut off looks as if it
@@ -16,7 +16,7 @@ const askStatus = async (servers: readonly string[], timeoutMs: number): Promise
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
   const own = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)
   if (own?.id === id)
-    throw new Failure(1, `${name} is running, but cut off from the others: mend the network or stop it`)
+    throw new CommandError(1, `${name} is running, but cut off from the others: mend the network or stop it`)
 }
 
 const remove = async (names: readonly string[], { server, timeout }: ServerFlags): Promise<void> => {
@@ -25,13 +25,13 @@ const remove = async (names: readonly string[], { server, timeout }: ServerFlags
   for (const name of names) {
     const path = `/cluster/members?name=${encodeURIComponent(name)}`
     const question = { method: 'DELETE', path, token: tokenOfUser(), timeoutMs: timeout * 1000 }
-    await outcomeOf(askAnyNode(server, question))
+    await awaitOutcome(askAnyNode(server, question))
     await print(`${name} is removed. It joins the cluster again if it is ever started.`)
   }
 }
 
 export const command = (): Command =>
-  addServerFlags(commandOf('remove', ['carillon remove node-3', 'carillon remove c --server http://10.0.0.1:7400']))
+  addServerFlags(createCommand('remove', ['carillon remove node-3', 'carillon remove c --server http://10.0.0.1:7400']))
     .description('Make all nodes forget a node that has crashed. Needs admin rights, and refuses a node that answers.')
     .argument('<name...>', 'the name that carillon status shows')
     .action(remove)

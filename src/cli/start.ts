@@ -7,12 +7,12 @@ import { type GivenFlags, givenOptions, unreadableFile } from '../config/sources
 import { resolveOptions } from '../config/validate.js'
 import { BusError } from '../core/errors.js'
 import { startNode } from '../node/create-node.js'
-import type { Node } from '../node/node.js'
+import type { NodeRuntime } from '../node/node.js'
 import { startWorker } from '../node/worker.js'
 import type { Workers } from '../node/workers.js'
 import { messageOf } from '../runtime/error-message.js'
-import { addNodeFlags, commandOf, configOption } from './flags.js'
-import { Failure, ignoreClosedOutput, say } from './terminal.js'
+import { addNodeFlags, configOption, createCommand } from './flags.js'
+import { CommandError, ignoreClosedOutput, say } from './terminal.js'
 
 type StartFlags = GivenFlags & {
   /** The node exits when its parent process does. */
@@ -36,11 +36,11 @@ const portWords: { readonly [code: string]: string } = {
  * trace.
  */
 export const asFailure = (error: unknown): unknown => {
-  if (error instanceof BusError) return new Failure(2, error.message, { cause: error })
+  if (error instanceof BusError) return new CommandError(2, error.message, { cause: error })
   const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
     error instanceof Error ? error : {}
   const words = portWords[code ?? '']
-  if (syscall === 'listen' && words) return new Failure(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
+  if (syscall === 'listen' && words) return new CommandError(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
   if (syscall === 'open' && path && code) return asFailure(unreadableFile(path, code))
   return error
 }
@@ -48,10 +48,10 @@ export const asFailure = (error: unknown): unknown => {
 /** How long to wait before stopping a node on request, so that the response to that request has been sent. */
 const responseMs = 50
 
-type Make = (given: Partial<Options>) => Promise<Node>
+type StartFunction = (given: Partial<Options>) => Promise<NodeRuntime>
 
-interface Running {
-  readonly node: Node
+interface RunningNode {
+  readonly node: NodeRuntime
   readonly workers?: Workers
 }
 
@@ -63,7 +63,7 @@ interface Running {
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
 /** Starts a node with all its processes, or one of its workers. */
-const create = async (flags: StartFlags, make: Make): Promise<Running> => {
+const create = async (flags: StartFlags, make: StartFunction): Promise<RunningNode> => {
   setFlagsFromString(markingFlag)
   try {
     if (flags.asWorker) return { node: await startWorker() }
@@ -95,7 +95,7 @@ const askedToEnd = (tethered: boolean): Promise<number> =>
  * Reloads the options on SIGHUP; invalid options change nothing. A worker ignores the signal, because its main process
  * reloads for it.
  */
-const reload = async ({ node }: Running, flags: StartFlags): Promise<void> => {
+const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> => {
   if (flags.asWorker) return
   try {
     await node.reload(resolveOptions(givenOptions(flags, process.env)))
@@ -106,12 +106,13 @@ const reload = async ({ node }: Running, flags: StartFlags): Promise<void> => {
 }
 
 /** Runs a node until a signal stops it. Tests pass their own `make` to start a modified node. */
-export const start = async (flags: StartFlags, make: Make = startNode): Promise<void> => {
+export const start = async (flags: StartFlags, make: StartFunction = startNode): Promise<void> => {
   ignoreClosedOutput()
   const tethered = flags.tethered === true
   // Exit if the parent process has already ended while this process was starting.
   if (tethered && process.send && !process.connected) process.exit(1)
-  if (tethered && !process.connected) throw new Failure(2, '--tethered is for a process started with an IPC channel')
+  if (tethered && !process.connected)
+    throw new CommandError(2, '--tethered is for a process started with an IPC channel')
   const ended = askedToEnd(tethered)
   const starting = create(flags, make)
   // A SIGHUP during a slow start must not kill the process, so reload once the start is done. A failed start is thrown
@@ -143,7 +144,7 @@ export const start = async (flags: StartFlags, make: Make = startNode): Promise<
 
 export const command = (): Command =>
   addNodeFlags(
-    commandOf('start', [
+    createCommand('start', [
       'carillon start',
       'carillon start --peer-listen 10.0.0.1:7500 --join 10.0.0.2:7500,10.0.0.3:7500 --secret-file /etc/carillon/secret',
       'carillon start --config /etc/carillon.toml',

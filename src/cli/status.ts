@@ -4,18 +4,21 @@ import type { Command } from 'commander'
 import { duration } from '../admin/page/format.js'
 import type { NodeInfo } from '../core/peer-messages.js'
 import type { NodeStatus, Status } from '../index.js'
-import { adminAdvice, adminAdviceFor, askCluster, outcomeOf } from './client.js'
-import { addServerFlags, commandOf, type ServerFlags, secondsFrom } from './flags.js'
-import { bold, type Cells, Failure, fitted, onInterrupt, print, say, tableOf, whole } from './terminal.js'
+import { adminAdvice, adminAdviceFor, askCluster, awaitOutcome } from './client.js'
+import { addServerFlags, createCommand, type ServerFlags, secondsFrom } from './flags.js'
+import { bold, type Cells, CommandError, fitted, formatTable, onInterrupt, print, say, whole } from './terminal.js'
 
 const titled = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
-  const [title = '', ...lines] = tableOf(head, rows)
+  const [title = '', ...lines] = formatTable(head, rows)
   return rows.length > 0 ? [bold(title), ...lines, ''] : []
 }
 
 const count = (number: number, noun: string): string => `${number} ${noun}${number === 1 ? '' : 's'}`
 
-const stateOf = ({ state, ready, inView, self, heardMs }: Status['members'][number], isObserver: boolean): string => {
+const describeState = (
+  { state, ready, inView, self, heardMs }: Status['members'][number],
+  isObserver: boolean,
+): string => {
   if (state === 'apart') return ready ? 'separated' : 'joining'
   if (state !== 'alive') return heardMs > 0 ? `${state} ${duration(heardMs)}` : state
   if (self && isObserver && ready) return 'observer'
@@ -40,7 +43,7 @@ const formatFigures = (node: Figures): Cells => {
 const membersTable = ({ members, observer }: Status): readonly string[] => {
   const rows = members.map((member) => [
     `${member.name}${member.self ? ' *' : ''}`,
-    stateOf(member, observer !== undefined),
+    describeState(member, observer !== undefined),
     ...formatFigures(member.state === 'alive' || member.state === 'apart' ? member : { url: member.url }),
   ])
   return titled(['NAME', 'STATE', ...figureTitles], rows)
@@ -86,7 +89,7 @@ const clockLines = ({ clockAheadSeconds: ahead }: Status): readonly string[] =>
     ? []
     : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: set all clocks by NTP`]
 
-const placeOf = ({ view, observer }: Status): string => {
+const describePlace = ({ view, observer }: Status): string => {
   if (!observer) return count(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
 }
@@ -95,7 +98,7 @@ const placeOf = ({ view, observer }: Status): string => {
 export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
   return [
-    `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${placeOf(status)}`}`,
+    `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${describePlace(status)}`}`,
     ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `not linked with ${address}: ${reason}`),
     ...clockLines(status),
@@ -119,7 +122,7 @@ interface StatusFlags extends ServerFlags {
 }
 
 /** The answer of one node to `/cluster`. */
-interface Answer {
+interface StatusAnswer {
   readonly server: string
   readonly text: string
   readonly status: NodeStatus
@@ -127,13 +130,13 @@ interface Answer {
 
 const attemptMs = 2000
 
-const ask = async (servers: readonly string[]): Promise<Answer> => {
-  const { server, text } = await outcomeOf(askCluster(servers, attemptMs), adminAdviceFor)
+const ask = async (servers: readonly string[]): Promise<StatusAnswer> => {
+  const { server, text } = await awaitOutcome(askCluster(servers, attemptMs), adminAdviceFor)
   const json: unknown = JSON.parse(text)
   // An answer without counters is the reduced one for clients without admin rights, which is not enough for this
   // command.
   if ((json as Partial<NodeStatus>).counters === undefined)
-    throw new Failure(
+    throw new CommandError(
       1,
       `${server} shows its state to admins only: ${adminAdvice}. Without --auth, ask on the machine of the node`,
     )
@@ -166,7 +169,7 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
       else await show(lines)
     } catch (error) {
       // With `--watch`, show the failure and keep trying, so that the user sees the cluster come back.
-      if (!(error instanceof Failure)) throw error
+      if (!(error instanceof CommandError)) throw error
       if (process.stdout.isTTY && !flags.json) await show([`carillon: ${error.message}`, '', ...lines])
       else say(`carillon: ${error.message}`)
     }
@@ -180,7 +183,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
     if (flags.watch !== undefined) await watch(flags, (flags.watch === true ? 1 : flags.watch) * 1000)
     const now = await ask(flags.server)
     await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n').trimEnd())
-    if (!now.status.ready) throw new Failure(3, `${now.status.name} is not ready`)
+    if (!now.status.ready) throw new CommandError(3, `${now.status.name} is not ready`)
   } finally {
     release()
   }
@@ -188,7 +191,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
 
 export const command = (): Command =>
   addServerFlags(
-    commandOf('status', [
+    createCommand('status', [
       'carillon status',
       'carillon status --watch',
       'carillon status --json --server http://10.0.0.1:7400',

@@ -1,9 +1,9 @@
 // `carillon subscribe`: prints the messages of channels as lines of JSON, and the cursor with which to resume.
 import { type Command, Option } from 'commander'
 import type { ConnectOptions, Gap, Message, Subscription } from '../client/index.js'
-import { clientFor, outcomeOf, statusReporter } from './client.js'
-import { clientCommandOf, collect, numberFrom, type ServerFlags } from './flags.js'
-import { Failure, onInterrupt, print, say } from './terminal.js'
+import { awaitOutcome, clientFor, statusReporter } from './client.js'
+import { collect, createClientCommand, numberFrom, type ServerFlags } from './flags.js'
+import { CommandError, onInterrupt, print, say } from './terminal.js'
 
 interface SubscribeFlags extends ServerFlags {
   readonly pattern?: readonly string[]
@@ -31,7 +31,7 @@ const reportGap = ({ reason, oldest }: Gap): void => {
 }
 
 /** Prints the message exactly as published. Parsing and serializing would change large numbers. */
-const lineOf = ({ channel, channels, text = '', late, traceparent, sender }: Message): string => {
+const formatLine = ({ channel, channels, text = '', late, traceparent, sender }: Message): string => {
   // Line breaks occur only between the tokens of JSON, because strings escape them.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
   const rest = JSON.stringify({ late: late || undefined, traceparent, sender }).slice(1)
@@ -44,7 +44,7 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
     if (event.type === 'gap') reportGap(event)
     else {
       // Await each line, so that the cursor printed at exit covers only messages that were really written.
-      await print(lineOf(event))
+      await print(formatLine(event))
       if (++printed === count) return
     }
   }
@@ -53,7 +53,7 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
 const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
   const { server: servers, database, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
   const channels = [...new Set(given)]
-  if (channels.length + patterns.length === 0) throw new Failure(2, 'name a channel, or give --pattern')
+  if (channels.length + patterns.length === 0) throw new CommandError(2, 'name a channel, or give --pattern')
   for (const name of channels.filter((each) => each.includes('*')))
     say(`carillon: ${name} is one channel with * in its name. For all that match, use --pattern '${name}'`)
   const client = clientFor({ servers, database, transport, checkMs })
@@ -64,7 +64,7 @@ const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promi
     if (!quiet) say(`carillon: continue with --from ${subscription.cursor}`)
   })
   try {
-    await outcomeOf(follow(subscription, count))
+    await awaitOutcome(follow(subscription, count))
   } finally {
     release()
     await client.close()
@@ -72,7 +72,7 @@ const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promi
 }
 
 export const command = (): Command =>
-  clientCommandOf('subscribe', [
+  createClientCommand('subscribe', [
     'carillon subscribe hello',
     'carillon subscribe orders invoices --from earliest --count 10',
     `carillon subscribe --pattern 'sensor:*' --from last`,

@@ -9,7 +9,7 @@ import { stripVTControlCharacters } from 'node:util'
 type ExitCode = 1 | 2 | 3 | 130
 
 /** Thrown to end a command with an exit status and a message on standard error. An empty message prints nothing. */
-export class Failure extends Error {
+export class CommandError extends Error {
   override readonly name = 'Failure'
   constructor(
     readonly exitCode: ExitCode,
@@ -83,7 +83,7 @@ export const wrapped = (line: string): string => {
 export type Cells = readonly (string | number)[]
 
 /** Aligns rows in columns. Numbers are aligned to the right. */
-export const tableOf = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
+export const formatTable = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
   const texts = rows.map((row) => row.map(String))
   const widths = head.map((title, i) => Math.max(title.length, ...texts.map((row) => (row[i] ?? '').length)))
   const numeric = head.map((_, i) => texts.every((row) => /^[\d.,-]*$/.test(row[i] ?? '')))

@@ -2,8 +2,8 @@ import { createPrivateKey, type KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken } from '../auth/sign-token.js'
 import { readText } from '../runtime/text-file.js'
-import { commandOf, objectFrom, secondsFrom } from './flags.js'
-import { Failure, print, say } from './terminal.js'
+import { createCommand, objectFrom, secondsFrom } from './flags.js'
+import { CommandError, print, say } from './terminal.js'
 
 interface TokenFlags {
   readonly secretFile?: string
@@ -28,13 +28,13 @@ const read = async (file: string): Promise<string> => {
   try {
     return await readText(file)
   } catch (error) {
-    throw new Failure(1, `the file ${file} can't be read (${(error as NodeJS.ErrnoException).code})`)
+    throw new CommandError(1, `the file ${file} can't be read (${(error as NodeJS.ErrnoException).code})`)
   }
 }
 
 const secretIn = async (file: string): Promise<string> => {
   const text = await read(file)
-  if (text.trim() === '') throw new Failure(1, `there is no secret in ${file}`)
+  if (text.trim() === '') throw new CommandError(1, `there is no secret in ${file}`)
   return text
 }
 
@@ -43,14 +43,14 @@ const keyIn = async (file: string): Promise<KeyObject> => {
   try {
     return createPrivateKey(text)
   } catch {
-    throw new Failure(1, `${file} holds no private key as PEM`)
+    throw new CommandError(1, `${file} holds no private key as PEM`)
   }
 }
 
 const keyFor = ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
   if (secretFile !== undefined && keyFile === undefined) return secretIn(secretFile)
   if (keyFile !== undefined && secretFile === undefined) return keyIn(keyFile)
-  throw new Failure(2, 'give either --secret-file or --key-file')
+  throw new CommandError(2, 'give either --secret-file or --key-file')
 }
 
 /** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
@@ -76,7 +76,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
 }
 
 export const command = (): Command =>
-  commandOf('token', [
+  createCommand('token', [
     `carillon token --secret-file jwt-secret --publish 'orders.*' --subscribe '*'`,
     `CARILLON_TOKEN=$(carillon token --secret-file jwt-secret --subscribe hello) carillon subscribe hello`,
     'carillon token --key-file private.pem --admin --expires 300',

@@ -7,15 +7,15 @@ import { RefusedError } from '../client/index.js'
 import { splitList } from '../config/validate.js'
 import { readHistory } from '../verify/checker/history.js'
 import { judge, type Verdict } from '../verify/checker/verdict.js'
-import type { Kind } from '../verify/checker/violation.js'
+import type { ViolationKind } from '../verify/checker/violation.js'
 import { UnavailableError } from '../verify/context.js'
 import { ProxyNetwork } from '../verify/fault-network.js'
 import { type FaultKind, faultKinds } from '../verify/faults.js'
-import { type Progress, probe, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
+import { probe, type RunProgress, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
 import { tokenOfUser } from './client.js'
-import { commandOf, databaseOption, numberFrom, parseServers, secondsFrom } from './flags.js'
+import { createCommand, databaseOption, numberFrom, parseServers, secondsFrom } from './flags.js'
 import { placesFor, plansFor } from './local-nodes.js'
-import { bar, Failure, ProgressLine, print, say, tableOf, whole, wrapped } from './terminal.js'
+import { bar, CommandError, formatTable, ProgressLine, print, say, whole, wrapped } from './terminal.js'
 
 /**
  * The options of the nodes under test. Retention is so generous that nothing is evicted, so every missing message is a
@@ -76,7 +76,7 @@ const listed = (counts: { readonly [name: string]: number }): string =>
     .join(', ')
 
 /** Formats the progress line. */
-const progressText = ({ phase, share, published, delivered, faults }: Progress): string =>
+const progressText = ({ phase, share, published, delivered, faults }: RunProgress): string =>
   `${phase} [${bar(share)}] ${whole(published)} published, ${whole(delivered)} delivered, ${faults} faults`
 
 const aboutLoad = ({ counts }: Verdict): readonly string[] => {
@@ -93,7 +93,7 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
   ]
 }
 
-const meanings: { readonly [kind in Kind]: string } = {
+const meanings: { readonly [kind in ViolationKind]: string } = {
   lost: 'acknowledged, never delivered, and no gap reported',
   'unsignalled gap': 'only others received it, and no gap reported',
   doubled: 'delivered more than once',
@@ -110,7 +110,7 @@ const meanings: { readonly [kind in Kind]: string } = {
 }
 
 const checks = ({ rows }: Verdict): readonly string[] =>
-  tableOf(
+  formatTable(
     ['check', 'found', ''],
     rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]]),
   )
@@ -124,7 +124,7 @@ const evidence = ({ rows }: Verdict): readonly string[] =>
   })
 
 const waits = (verdict: Verdict): readonly string[] =>
-  tableOf(
+  formatTable(
     ['until all had a message, ms', 'times', 'median', 'longest'],
     verdict.waits.map(({ during, count, median, most }) => [during, whole(count), whole(median), whole(most)]),
   )
@@ -176,9 +176,9 @@ const judgeFile = async (path: string): Promise<Verdict> => {
     return judge(readHistory(await readFile(path, 'utf8')))
   } catch (error) {
     if (error instanceof Error && 'code' in error)
-      throw new Failure(1, `the file ${path} can't be read (${error.code})`)
+      throw new CommandError(1, `the file ${path} can't be read (${error.code})`)
     if (error instanceof SyntaxError)
-      throw new Failure(2, `${path} is not a history: ${error.message}`, { cause: error })
+      throw new CommandError(2, `${path} is not a history: ${error.message}`, { cause: error })
     throw error
   }
 }
@@ -189,21 +189,22 @@ const nodesFor = async (
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
   const { server, nodes, observers = 0, faults, database, minMembers = 1, jetstream } = flags
-  if (!server && minMembers > nodes) throw new Failure(2, '--min-members must not exceed --nodes')
-  if (nodes < 2 && faults.includes('cut')) throw new Failure(2, '--faults cut needs at least 2 nodes')
+  if (!server && minMembers > nodes) throw new CommandError(2, '--min-members must not exceed --nodes')
+  if (nodes < 2 && faults.includes('cut')) throw new CommandError(2, '--faults cut needs at least 2 nodes')
   const areCut = faults.includes('cut')
   if (jetstream && (areCut || observers > 0 || minMembers > 1))
-    throw new Failure(2, 'nodes on JetStream have no links, observers or --min-members: use --faults kill,pause')
+    throw new CommandError(2, 'nodes on JetStream have no links, observers or --min-members: use --faults kill,pause')
   if (!server) return ownNodes({ members: nodes, observers, minMembers, areCut, jetstream }, program)
-  if (faults.length > 0) throw new Failure(2, '--faults cannot be used with --server')
+  if (faults.length > 0) throw new CommandError(2, '--faults cannot be used with --server')
   return { targets: await probe(server, database, token) }
 }
 
 /** Converts errors that users can correct to a plain message. */
 const asFailure = (error: unknown): unknown => {
-  if (error instanceof UnavailableError) return new Failure(3, error.message, { cause: error })
-  if (error instanceof RefusedError) return new Failure(1, error.message, { cause: error })
-  if (error instanceof Error && 'syscall' in error && error.syscall === 'open') return new Failure(1, error.message)
+  if (error instanceof UnavailableError) return new CommandError(3, error.message, { cause: error })
+  if (error instanceof RefusedError) return new CommandError(1, error.message, { cause: error })
+  if (error instanceof Error && 'syscall' in error && error.syscall === 'open')
+    return new CommandError(1, error.message)
   return error
 }
 
@@ -242,7 +243,7 @@ export const verify = async (flags: VerifyFlags, program?: Program): Promise<voi
   const verdict = check === undefined ? await run(flags, signal, program) : await judgeFile(check)
   await print(json ? JSON.stringify(verdict) : verdictLines(verdict).join('\n'))
   if (history !== undefined) say(`carillon: the history is in ${history}; check it again with --check`)
-  if (!verdict.ok) throw new Failure(signal.aborted ? 130 : 1, `guarantees were broken: ${summary(verdict)}`)
+  if (!verdict.ok) throw new CommandError(signal.aborted ? 130 : 1, `guarantees were broken: ${summary(verdict)}`)
   say(`carillon: no violations found${verdict.complete ? '' : ' before the interruption'}`)
   if (signal.aborted) process.exitCode = 130
 }
@@ -256,7 +257,7 @@ const faultsFrom = (text: string): readonly FaultKind[] => {
 }
 
 export const command = (): Command =>
-  commandOf('verify', [
+  createCommand('verify', [
     'carillon verify',
     'carillon verify --faults all --duration 60',
     'carillon verify --observers 4 --faults kill',

@@ -2,11 +2,11 @@
 import { type AnyChannels, Client } from './client.js'
 import { messageOf } from './core/failure.js'
 import type { ConnectOptions } from './core/options.js'
-import { overNetwork, type Platform, type Socket } from './io.js'
+import { overNetwork, type Platform, type WebSocketLike } from './io.js'
 
 export * from './public.js'
 
-declare const WebSocket: new (url: string, protocols: string[]) => Socket
+declare const WebSocket: new (url: string, protocols: string[]) => WebSocketLike
 
 const platform: Platform = {
   openSocket: (url, protocols) => new WebSocket(url, protocols),

@@ -1,14 +1,14 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 // The public `Client`, and the shell around the client's pure core. It checks the user's arguments, feeds calls and
-// network events to `Machine` as inputs, and carries out the effects with one timer and the functions of io.ts.
+// network events to `ClientMachine` as inputs, and carries out the effects with one timer and the functions of io.ts.
 // Applications create it with `connect`; an embedded node uses it over an in-process transport.
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event, Gap, Message } from './core/event.js'
-import type { Interest, PageState } from './core/feed.js'
-import { type Input, Machine } from './core/machine.js'
-import type { Effect } from './core/network.js'
+import type { PageState, SubscriptionInterest } from './core/feed.js'
+import { type ClientInput, ClientMachine } from './core/machine.js'
+import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
-import { checkJson, jsonOf, type Publish, type Published, type PublishOptions } from './core/outbox.js'
+import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
 import type { Io, Open } from './io.js'
 import { Presence, type PresenceOptions, type Session } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
@@ -76,7 +76,7 @@ const knownOptions = {
   selection: ['channels', 'patterns'],
 }
 
-const listOf = (what: string, given: unknown): readonly string[] => {
+const checkNames = (what: string, given: unknown): readonly string[] => {
   const all: readonly unknown[] = Array.isArray(given) ? given : [given]
   if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
   throw new TypeError(
@@ -87,13 +87,13 @@ const listOf = (what: string, given: unknown): readonly string[] => {
 /**
  * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if it is neither.
  */
-const interestOf = (given: Names<string> | Selection): Interest => {
+const parseInterest = (given: Names<string> | Selection): SubscriptionInterest => {
   const { channels, patterns } = (given ?? {}) as Selection
-  if (channels === undefined && patterns === undefined) return { channels: listOf('channel', given) }
+  if (channels === undefined && patterns === undefined) return { channels: checkNames('channel', given) }
   checkOptions('a selection', given as Selection, knownOptions.selection)
   return {
-    channels: listOf('channel', channels ?? []),
-    patterns: patterns === undefined ? undefined : listOf('pattern', patterns),
+    channels: checkNames('channel', channels ?? []),
+    patterns: patterns === undefined ? undefined : checkNames('pattern', patterns),
   }
 }
 
@@ -130,7 +130,7 @@ const timerMaxMs = 2 ** 31 - 1
  * connection. Without subscriptions and publishes, the client has no connection and no timer.
  */
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
-  readonly #machine: Machine
+  readonly #machine: ClientMachine
   readonly #options: ConnectOptions
   readonly #openIo: Open
   readonly #lacksPage: boolean
@@ -154,7 +154,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
     this.#lacksPage = page === undefined && options.servers.some(isPath)
-    this.#machine = new Machine({ ...options, servers }, Math.random, randomText, given.onPublishTrouble)
+    this.#machine = new ClientMachine({ ...options, servers }, Math.random, randomText, given.onPublishTrouble)
     this.#options = given
     this.#openIo = open
     this.#owner = {
@@ -184,7 +184,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     message: AnyChannels extends Channels ? object : Channels[Name],
     options: PublishOptions = {},
   ): Promise<Published> {
-    return this.#publish(channel, () => jsonOf(message), options)
+    return this.#publish(channel, () => encodeMessage(message), options)
   }
 
   /** Publishes a message that is already JSON text. Subscribers receive exactly these bytes. */
@@ -196,7 +196,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     channel: Names<string>,
     json: () => string,
     options: PublishOptions,
-    presence?: Publish['presence'],
+    presence?: PublishCall['presence'],
   ): Promise<Published> {
     const { signal } = options
     let cancel = (): void => {}
@@ -205,7 +205,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       this.#checkPage()
       signal?.throwIfAborted()
       checkOptions('publish', options, knownOptions.publish)
-      const publish: Publish = { channel, json: json(), options, presence, resolve, reject }
+      const publish: PublishCall = { channel, json: json(), options, presence, resolve, reject }
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })
@@ -244,7 +244,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const [handler, options = {}] =
       typeof first === 'function' ? [first as Handler<unknown>, second] : [undefined, first]
     checkOptions('subscribe', options, knownOptions.subscribe)
-    return this.#subscribe(interestOf(channels), handler, options)
+    return this.#subscribe(parseInterest(channels), handler, options)
   }
 
   /**
@@ -269,7 +269,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       cursor = subscription.cursor
       void subscription.close()
     }
-    const subscription = this.#subscribe<Event>(interestOf(channels), undefined, {
+    const subscription = this.#subscribe<Event>(parseInterest(channels), undefined, {
       from,
       connectMs,
       text,
@@ -319,7 +319,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   #subscribe<Events>(
-    interest: Interest,
+    interest: SubscriptionInterest,
     handler: Handler<Events> | undefined,
     options: SubscribeOptions,
   ): Subscription<Events> {
@@ -360,7 +360,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       throw new TypeError('only a page may give a path as a server: use a URL like http://127.0.0.1:7400')
   }
 
-  #step(input: Input): void {
+  #step(input: ClientInput): void {
     const ms = performance.now()
     for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#carryOut(effect)
     this.#wakeAt(this.#machine.wakeAt, ms)
@@ -391,8 +391,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#step({ type: 'tick' })
   }
 
-  #carryOut(effect: Effect): void {
-    const tell = (input: Input): void => this.#step(input)
+  #carryOut(effect: ClientEffect): void {
+    const tell = (input: ClientInput): void => this.#step(input)
     if (effect.type === 'fetch' || effect.type === 'connect') this.#open.set(effect.io, this.#openIo(effect, tell))
     else if (effect.type === 'send') this.#open.get(effect.io)?.send?.(effect.text)
     else if (effect.type === 'abort') {
@@ -403,7 +403,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     else queueMicrotask(effect.notify)
   }
 
-  #getToken({ call, isRefused }: Extract<Effect, { type: 'getToken' }>): void {
+  #getToken({ call, isRefused }: Extract<ClientEffect, { type: 'getToken' }>): void {
     const { token: source } = this.#options
     Promise.resolve()
       .then(() => (typeof source === 'function' ? source(isRefused) : source))

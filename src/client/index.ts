@@ -1,12 +1,12 @@
 // The entry point of the client library in Node.js.
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
-import { overNetwork, type Platform, type Socket } from './io.js'
-import { failureOfError } from './node-errors.js'
+import { overNetwork, type Platform, type WebSocketLike } from './io.js'
+import { describeNetworkError } from './node-errors.js'
 
 export * from './public.js'
 
-type SocketClass = new (url: string, protocols: string[], options: object) => Socket
+type SocketClass = new (url: string, protocols: string[], options: object) => WebSocketLike
 
 /**
  * Loads the WebSocket class. `ws` is CommonJS and cannot load inside an ES module bundle; the built-in WebSocket of
@@ -31,4 +31,4 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
  * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, overNetwork({ openSocket, failureOf: failureOfError }))
+  new Client(options, overNetwork({ openSocket, failureOf: describeNetworkError }))

@@ -1,9 +1,9 @@
 // Carries out the network effects of the client's core with `fetch` and WebSockets, in browsers and in Node.js.
 import type { Failure, HttpReply } from './core/failure.js'
-import type { Effect, NetworkInput } from './core/network.js'
+import type { ClientEffect, NetworkInput } from './core/network.js'
 
 /** A WebSocket of a browser or of the package `ws`. */
-export interface Socket {
+export interface WebSocketLike {
   onopen: ((event: never) => void) | null
   onmessage: ((event: never) => void) | null
   onclose: ((event: never) => void) | null
@@ -19,7 +19,7 @@ export interface Socket {
 
 /** What differs between browsers and Node.js. */
 export interface Platform {
-  openSocket(url: string, protocols: string[]): Socket | Promise<Socket>
+  openSocket(url: string, protocols: string[]): WebSocketLike | Promise<WebSocketLike>
   failureOf(url: string, error: unknown): Failure
 }
 
@@ -30,8 +30,8 @@ export interface Io {
 }
 
 export type Tell = (input: NetworkInput) => void
-export type Fetch = Extract<Effect, { type: 'fetch' }>
-export type Connect = Extract<Effect, { type: 'connect' }>
+export type Fetch = Extract<ClientEffect, { type: 'fetch' }>
+export type Connect = Extract<ClientEffect, { type: 'connect' }>
 
 /** Opens a request or a socket, and reports its events to `tell`. It must not call `tell` before it has returned. */
 export type Open = (effect: Fetch | Connect, tell: Tell) => Io
@@ -55,7 +55,7 @@ const tooLarge = {
 }
 
 const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Tell): Io => {
-  let socket: Socket | undefined
+  let socket: WebSocketLike | undefined
   let isAborted = false
   const texts: string[] = []
   const flush = (): void => {
@@ -113,7 +113,7 @@ const readParts = async ({ body }: Response, take: (part: string) => boolean): P
   while (chunk?.value && take(decoder.decode(chunk.value, { stream: true }))) chunk = await reader?.read()
 }
 
-export const replyOf = (response: Response, text: string): HttpReply => ({
+export const createReply = (response: Response, text: string): HttpReply => ({
   status: response.status,
   text,
   retryAfter: response.headers.get('retry-after'),
@@ -133,9 +133,9 @@ const readEvents = (response: Response, received: (texts: string[]) => void): Pr
   return readParts(response, (part) => {
     const events = (rest + part).split('\n\n')
     rest = events.pop() ?? ''
-    const dataOf = (event: string): string[] =>
+    const readData = (event: string): string[] =>
       event.split('\n').flatMap((line) => (line.startsWith('data: ') ? line.slice(6) : []))
-    received(events.map((event) => dataOf(event).join('\n')).filter(Boolean))
+    received(events.map((event) => readData(event).join('\n')).filter(Boolean))
     return rest.length < eventMax
   })
 }
@@ -159,7 +159,7 @@ const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
       return text.length < 4 * eventMax
     })
     isDone = true
-    tell({ type: 'response', io, reply: replyOf(response, text) })
+    tell({ type: 'response', io, reply: createReply(response, text) })
   }
   run().catch((error) => tell({ type: 'failed', io, failure: platform.failureOf(url, error) }))
   return { abort: () => isDone || controller.abort() }

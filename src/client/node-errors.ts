@@ -52,7 +52,7 @@ export const wordsFor = (server: string, error: unknown): string => {
 }
 
 /** Describes an error of `fetch` or of `ws`. Unlike browsers, Node.js tells why a connection has failed. */
-export const failureOfError = (url: string, error: unknown): Failure => ({
+export const describeNetworkError = (url: string, error: unknown): Failure => ({
   why: wordsFor(url, error),
   inDoubt: !notSent.has(codeOf(error)),
 })

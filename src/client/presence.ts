@@ -1,7 +1,7 @@
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import { jsonOf, type PublishOptions } from './core/outbox.js'
+import { encodeMessage, type PublishOptions } from './core/outbox.js'
 import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
 /** Someone who is present in a room. All connections with the same `id` are one member. */
@@ -35,9 +35,9 @@ export interface PresenceOptions<Info = Content>
 }
 
 /** The message of a presence channel. It has no `members` if there are too many. */
-type List<Info> = Pick<Room<Info>, 'count'> & Partial<Room<Info>>
+type ListMessage<Info> = Pick<Room<Info>, 'count'> & Partial<Room<Info>>
 
-type Subscribe = (handler: Handler, options: SubscribeOptions) => Subscription
+type SubscribeFunction = (handler: Handler, options: SubscribeOptions) => Subscription
 
 /** A room that is opened again within this time is not left, as when React runs an effect again. */
 const leaveDelayMs = 100
@@ -79,14 +79,14 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   #hasGrace = false
 
   /** Use `Client.presence` to create it. */
-  constructor(owner: Owner, subscribe: Subscribe, options: PresenceOptions<Info>, session?: Session) {
+  constructor(owner: Owner, subscribe: SubscribeFunction, options: PresenceOptions<Info>, session?: Session) {
     const { signal, connectMs, onStatus, onError } = options
     this.#owner = owner
     this.#options = options
     this.#session = session
     // A gap comes without a later list only if the node has none, and then the room is empty.
     const handler = (event: Event): void => {
-      if (event.type === 'message') this.#show(event.message as Content as List<Info>)
+      if (event.type === 'message') this.#show(event.message as Content as ListMessage<Info>)
       else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
     }
     const end = async (error?: unknown): Promise<void> => {
@@ -125,7 +125,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   async update(state: object): Promise<void> {
     if (!this.#session) throw new TypeError('update needs the option member')
     if (this.#isClosed) throw new ClosedError('this room is closed')
-    const json = jsonOf(state)
+    const json = encodeMessage(state)
     this.#updates++
     try {
       await this.#session.send('state', json, {})
@@ -157,7 +157,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     if (leaves) await session.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
   }
 
-  #show({ count, members }: List<Info>): void {
+  #show({ count, members }: ListMessage<Info>): void {
     const { onJoin, onLeave, onUpdate, onChange } = this.#options
     const room = { count, members: members ?? [] }
     const text = JSON.stringify(room)

@@ -5,8 +5,8 @@ import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import type { Interest, Status, Subscriber } from './core/feed.js'
-import type { Input } from './core/machine.js'
+import type { FeedSubscriber, Status, SubscriptionInterest } from './core/feed.js'
+import type { ClientInput } from './core/machine.js'
 
 /** Stores a cursor, so that a subscription continues where it stopped before a restart. */
 export interface Store {
@@ -55,7 +55,7 @@ export type Handler<Events = Event> = (event: Events) => unknown
 
 /** What a subscription needs of its client. */
 export interface Owner {
-  step(input: Input): void
+  step(input: ClientInput): void
   /**
    * Passes an error to `onError`, or else to the client's `onError`. If `isHandled`, the error is not logged to the
    * console as a last resort.
@@ -88,7 +88,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   readonly #ready = deferred()
   readonly #done = deferred()
   #backlog: Backlog
-  #subscriber: Subscriber | undefined
+  #subscriber: FeedSubscriber | undefined
   /** In the state `failed`, no further events arrive, but those already in the backlog are still delivered. */
   #state: 'open' | 'failed' | 'closed' = 'open'
   #error: CarillonError | undefined
@@ -106,7 +106,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   readonly #abort = (): void => void this.close()
 
   /** Use `Client.subscribe` to create a subscription. */
-  constructor(owner: Owner, interest: Interest, options: SubscribeOptions, handler?: Handler<Events>) {
+  constructor(owner: Owner, interest: SubscriptionInterest, options: SubscribeOptions, handler?: Handler<Events>) {
     this.#owner = owner
     this.#options = options
     this.#backlog = this.#backlogFrom(options.from ?? 'now')
@@ -185,7 +185,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     return new Backlog(cursor, Math.max(1, this.#options.backlog ?? 1000))
   }
 
-  async #start(interest: Interest): Promise<void> {
+  async #start(interest: SubscriptionInterest): Promise<void> {
     const { store, text = false, connectMs } = this.#options
     try {
       const stored = store && (await store.load())

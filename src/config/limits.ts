@@ -54,28 +54,28 @@ export interface Limits {
 export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[Part]> }
 
 /** Converts seconds to milliseconds, rounded to microseconds to remove floating-point errors. */
-const msOf = (seconds: number): number => Math.round(seconds * 1e6) / 1000
+const toMs = (seconds: number): number => Math.round(seconds * 1e6) / 1000
 
 /**
  * Returns the duration of a presence lease. A lease is stored as a message, so it cannot last longer than the retention
  * time.
  */
 const presenceTimeoutMsOf = (options: Options): number =>
-  msOf(Math.min(options.presenceTimeout, options.retentionSeconds))
+  toMs(Math.min(options.presenceTimeout, options.retentionSeconds))
 
 const coreLimitsFor = (options: Options): CoreOptions => ({
   ...coreDefaults,
   minMembers: options.minMembers,
-  observerLagMs: msOf(options.observerLag),
-  suspectMs: msOf(options.suspectTimeout),
-  goneMs: msOf(options.goneTimeout),
-  publishTimeoutMs: msOf(options.publishTimeout),
+  observerLagMs: toMs(options.observerLag),
+  suspectMs: toMs(options.suspectTimeout),
+  goneMs: toMs(options.goneTimeout),
+  publishTimeoutMs: toMs(options.publishTimeout),
   retentionCount: options.retentionCount,
   channelRetention: options.channelRetention,
   presenceMembersMax: options.presenceMembers,
   presenceTimeoutMs: presenceTimeoutMsOf(options),
-  presenceGraceMs: msOf(options.presenceGrace),
-  retentionMs: msOf(options.retentionSeconds),
+  presenceGraceMs: toMs(options.presenceGrace),
+  retentionMs: toMs(options.retentionSeconds),
   retentionBytes: options.retentionBytes,
   memoryBytes: options.maxMemory,
   channelsMax: options.maxChannels,
@@ -116,10 +116,10 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   urlBytes: options.maxUrlBytes,
   publishRate: options.publishRate,
   publishBurst: options.publishBurst,
-  longPollTimeoutMs: msOf(options.longPollTimeout),
+  longPollTimeoutMs: toMs(options.longPollTimeout),
   presenceTimeoutMs: presenceTimeoutMsOf(options),
-  heartbeatMs: msOf(options.streamHeartbeat),
-  keepAliveMs: msOf(options.keepAliveTimeout),
+  heartbeatMs: toMs(options.streamHeartbeat),
+  keepAliveMs: toMs(options.keepAliveTimeout),
   streamsMax: options.maxStreams,
   connectionsMax: options.maxConnections,
   connectionsPerAddressMax: options.maxConnectionsPerAddress,

@@ -3,7 +3,7 @@
 import { coreDefaults as core } from '../core/options.js'
 import { httpDefaults as http } from '../http/limits.js'
 
-export type Kind =
+export type OptionKind =
   | 'text'
   | 'word'
   | 'choice'
@@ -28,7 +28,7 @@ export type Kind =
  * guide tells users to change it.
  */
 export interface Spec {
-  readonly kind: Kind
+  readonly kind: OptionKind
   readonly default: string | number | boolean | readonly string[]
   readonly min?: number
   readonly max?: number

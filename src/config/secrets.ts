@@ -10,7 +10,7 @@ import type { NatsLogin } from '../backend/backend.js'
 import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readText } from '../runtime/text-file.js'
-import { certificateEnds, certificatesIn, dayOf, type Tls } from '../runtime/tls.js'
+import { certificateEnds, certificatesIn, formatDay, type Tls } from '../runtime/tls.js'
 import type { Options } from './options.js'
 import { brokenRule } from './validate.js'
 
@@ -165,7 +165,7 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
   const tokens = await readLines('token', token, tokenFile, read)
   return {
     secrets: secrets.map((each) => Buffer.from(each)),
-    tokens,
+    apiKeys: tokens,
     jwt: await readJwt(options, read),
     revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
     tls: await readTls(options, read),
@@ -184,7 +184,7 @@ export const rereadSecrets = async (options: Options, before: Secrets): Promise<
   const oldEnds = before.tls ? certificateEnds(before.tls) : []
   for (const [i, { option, endMs }] of (tls ? certificateEnds(tls) : []).entries())
     if (endMs < Math.min(Date.now(), oldEnds[i]?.endMs ?? 0))
-      refuseFile(`the new certificate of ${option}`, `expired on ${dayOf(endMs)}`)
+      refuseFile(`the new certificate of ${option}`, `expired on ${formatDay(endMs)}`)
   if (!(jwt instanceof RemoteKeys)) return secrets
   const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
   jwt.adopt(old?.known)

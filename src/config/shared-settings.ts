@@ -28,7 +28,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
   const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl } = options
   const access = (value: unknown): number => (checksAccess ? digest(value) : irrelevant)
   const jwt = (value: unknown): number => (auth === 'jwt' ? access(value) : irrelevant)
-  const apiKeys = secrets.tokens.map((line) => line.split(/\s+/).sort()).sort()
+  const apiKeys = secrets.apiKeys.map((line) => line.split(/\s+/).sort()).sort()
   return new Map([
     // Only the kind of authentication is compared, because each node may use the URL of a different trytond.
     ['--auth', access(auth.split('=')[0])],

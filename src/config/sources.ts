@@ -16,7 +16,7 @@ export type Environment = { readonly [name: string]: string | undefined }
 export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 
 /** Returns an option's environment variable: `retentionCount` becomes `CARILLON_RETENTION_COUNT`. */
-export const variableOf = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
+export const toVariableName = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
 
 /** True for options that must not be arguments, because every user can read the arguments of a process. */
 export const isPrivate = (name: OptionName): boolean => specOf(name).secret === true || specOf(name).masked === true
@@ -34,7 +34,7 @@ export const asVariables = (given: Partial<Options>): { readonly [name: string]:
   Object.fromEntries(
     Object.entries(given)
       .filter(([name]) => isPrivate(name as OptionName))
-      .map(([name, value]) => [variableOf(name as OptionName), String(value)]),
+      .map(([name, value]) => [toVariableName(name as OptionName), String(value)]),
   )
 
 const badOption = (message: string): BusError => new BusError('bad_option', message)
@@ -70,7 +70,7 @@ const read = (file: string): string => {
  * Returns a text such as ` line 3:` that locates a key of the configuration file in an error. Returns '' if the key is
  * not found.
  */
-const lineOf = (key: string, text: string): string => {
+const findLine = (key: string, text: string): string => {
   const lines = text.split('\n').map((line) => line.trimStart().replace(/^\[|^['"{\s]+/, ''))
   const index = lines.findIndex((line) => line.startsWith(key) && /^['"]?\s*[=:\]]/.test(line.slice(key.length)))
   return index < 0 ? '' : ` line ${index + 1}:`
@@ -82,7 +82,7 @@ const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
  * Returns the option that a key of the configuration file names, or throws an error that begins with `place`, the file
  * and line.
  */
-const optionOf = (key: string, place: string): OptionName => {
+const findOption = (key: string, place: string): OptionName => {
   const name = byKey.get(key)
   if (!name) throw badOption(`${place} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
   if (!specOf(name).secret) return name
@@ -118,8 +118,8 @@ export const readConfig = (file: string): Partial<Options> => {
     throw badOption(`${file}: must hold options, each with its value`)
   const given: { [name: string]: unknown } = {}
   for (const [key, raw] of Object.entries(content)) {
-    const place = `${file}:${lineOf(key, text)}`
-    const name = optionOf(key, place)
+    const place = `${file}:${findLine(key, text)}`
+    const name = findOption(key, place)
     // A string value is parsed like a flag, so that `"64MiB"` becomes a number and `"a,b"` becomes a list.
     const value = typeof raw === 'string' ? parseOption(name, raw) : raw
     const rule = brokenRule(name, value)
@@ -152,25 +152,25 @@ const ways: readonly (readonly [OptionName, OptionName])[] = [
 const fromEnvironment = (environment: Environment): { readonly [name: string]: unknown } => {
   const given: { [name: string]: unknown } = {}
   for (const name of optionNames) {
-    const text = environment[variableOf(name)]
+    const text = environment[toVariableName(name)]
     if (text === undefined) continue
     const value = parseOption(name, text)
     const rule = brokenRule(name, value)
-    if (rule) throw badOption(`${variableOf(name)} ${rule}${isSensitive(name, text) ? '' : `, not "${text}"`}`)
+    if (rule) throw badOption(`${toVariableName(name)} ${rule}${isSensitive(name, text) ? '' : `, not "${text}"`}`)
     given[name] = value
   }
   return given
 }
 
 /** Returns the sources of options in rising priority: the file, the environment, the flags. */
-const layersOf = (flags: GivenFlags, environment: Environment): readonly Layer[] => {
+const readLayers = (flags: GivenFlags, environment: Environment): readonly Layer[] => {
   const file = flags.config ?? environment.CARILLON_CONFIG
   const flagged = Object.fromEntries(
     optionNames.map((name) => [name, flags[name]]).filter(([, value]) => value !== undefined),
   )
   return [
     ...(file ? [{ source: () => file, given: readConfig(file) }] : []),
-    { source: variableOf, given: fromEnvironment(environment) },
+    { source: toVariableName, given: fromEnvironment(environment) },
     { source: (name) => `--${kebab(name)}`, given: flagged },
   ]
 }
@@ -181,7 +181,7 @@ const otherWays = (name: string): readonly OptionName[] =>
 /** Combines the sources: flags override variables, which override the file. Missing options are left out. */
 const combined = (flags: GivenFlags, environment: Environment) => {
   const options = new Map<OptionName, { readonly value: unknown; readonly source: string }>()
-  for (const { source, given } of layersOf(flags, environment)) {
+  for (const { source, given } of readLayers(flags, environment)) {
     const names = Object.keys(given) as OptionName[]
     for (const other of names.flatMap(otherWays)) options.delete(other)
     for (const name of names) options.set(name, { value: given[name], source: source(name) })
@@ -193,7 +193,7 @@ export const givenOptions = (flags: GivenFlags, environment: Environment): Parti
   Object.fromEntries(combined(flags, environment).map(([name, { value }]) => [name, value]))
 
 /** Returns, for each option that was set, the flag, variable or file that set it. */
-export const sourcesOf = (flags: GivenFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
+export const listSources = (flags: GivenFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
   new Map(combined(flags, environment).map(([name, { source }]) => [name, source]))
 
 export interface Reload {
@@ -219,7 +219,7 @@ const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '
  * Compares the old and the new options, and returns which changes a running node can apply. Throws BusError
  * `bad_option` if the resulting mix of old and new options is invalid, or if a protection would be turned off.
  */
-export const reloadOf = (before: Options, after: Options): Reload => {
+export const planReload = (before: Options, after: Options): Reload => {
   const changed = optionNames.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
   const isSwitched = (name: OptionName): boolean => (before[name] === '') !== (after[name] === '')
   const fixed = certificateGroups.filter((group) => group.some(isSwitched)).flat()

@@ -6,7 +6,7 @@ import { BusError } from '../core/errors.js'
 import { isOrigin } from '../http/access/cors.js'
 import { trytondOf } from '../protocols/tryton/authenticator.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
-import { defaults, type Kind, type OptionName, type Options, optionNames, type Spec, specOf } from './options.js'
+import { defaults, type OptionKind, type OptionName, type Options, optionNames, type Spec, specOf } from './options.js'
 
 type Range = Pick<Spec, 'min' | 'max'>
 
@@ -61,22 +61,22 @@ export const splitList = (text: string): readonly string[] =>
     .map((item) => item.trim())
     .filter((item) => item !== '')
 
-export const numberOf = (text: string): number => (text.trim() === '' ? Number.NaN : Number(text))
+export const parseNumber = (text: string): number => (text.trim() === '' ? Number.NaN : Number(text))
 
 const timeUnits = new Map(Object.entries({ ms: 0.001, '': 1, s: 1, m: 60, min: 60, h: 3600, d: 86_400 }))
 const byteUnits = new Map(Object.entries({ '': 1, k: 1024, m: 2 ** 20, g: 2 ** 30 }))
 
 /** Parses a number followed by one of these units, and returns it in the base unit. Returns NaN for any other text. */
-const amountOf = (text: string, units: ReadonlyMap<string, number>): number => {
+const parseAmount = (text: string, units: ReadonlyMap<string, number>): number => {
   const [, number, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(text.trim()) ?? []
   return Number(number) * (units.get(unit.toLowerCase()) ?? Number.NaN)
 }
 
 /** Parses a duration such as 90, 1.5s, 500ms, 5m, 2h or 1d, and returns it in seconds. */
-export const secondsOf = (text: string): number => amountOf(text, timeUnits)
+export const parseSeconds = (text: string): number => parseAmount(text, timeUnits)
 
 /** Parses a size such as 65536, 64k or 64KiB, and returns it in bytes. */
-export const bytesOf = (text: string): number => amountOf(text.trim().replace(/i?b$/i, ''), byteUnits)
+export const parseBytes = (text: string): number => parseAmount(text.trim().replace(/i?b$/i, ''), byteUnits)
 
 const truths = new Map(Object.entries({ true: true, 1: true, yes: true, false: false, 0: false, no: false }))
 
@@ -98,14 +98,14 @@ interface KindRules {
 }
 
 /** Returns the rules for an option that is a list of strings. In a flag or variable, commas separate the items. */
-const listOf = (item: string, holds: (item: string) => boolean, rule: string): KindRules => ({
+const createListRules = (item: string, holds: (item: string) => boolean, rule: string): KindRules => ({
   placeholder: `${item},…`,
   parse: splitList,
   holds: (value) => Array.isArray(value) && value.every((each) => isText(each) && holds(each)),
   rule: () => `a list of ${rule}`,
 })
 
-export const kinds: { readonly [Name in Kind]: KindRules } = {
+export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   text: {
     placeholder: 'text',
     holds: (value, spec) => isText(value) && inRange(value.length, spec),
@@ -123,22 +123,27 @@ export const kinds: { readonly [Name in Kind]: KindRules } = {
     holds: (value) => typeof value === 'boolean',
     rule: () => 'true or false',
   },
-  count: { placeholder: 'number', parse: numberOf, holds: isInteger, rule: (spec) => `a whole number ${range(spec)}` },
+  count: {
+    placeholder: 'number',
+    parse: parseNumber,
+    holds: isInteger,
+    rule: (spec) => `a whole number ${range(spec)}`,
+  },
   bytes: {
     placeholder: 'bytes',
-    parse: bytesOf,
+    parse: parseBytes,
     holds: isInteger,
     rule: (spec) => `a whole number of bytes ${range(spec)}`,
   },
   seconds: {
     placeholder: 'seconds',
-    parse: secondsOf,
+    parse: parseSeconds,
     holds: inRange,
     rule: (spec) => `a number of seconds ${range(spec)}`,
   },
   processes: {
     placeholder: 'number|auto',
-    parse: (text) => (text === 'auto' ? text : numberOf(text)),
+    parse: (text) => (text === 'auto' ? text : parseNumber(text)),
     holds: (value, spec) => value === 'auto' || isInteger(value, spec),
     rule: (spec) => `auto or a whole number ${range(spec)}`,
   },
@@ -154,16 +159,16 @@ export const kinds: { readonly [Name in Kind]: KindRules } = {
     rule: () => 'nats://host:port,… or tls://host:port,…',
   },
   auth: { placeholder: 'none|jwt|trytond=url', holds: isAuth, rule: () => 'none, jwt, or trytond=URL' },
-  addresses: listOf('host:port', isAddress, addressForm),
-  origins: listOf('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
-  hosts: listOf('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
-  networks: listOf('network', isNetwork, 'addresses or networks such as 10.0.0.0/8'),
-  retentions: listOf(
+  addresses: createListRules('host:port', isAddress, addressForm),
+  origins: createListRules('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
+  hosts: createListRules('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
+  networks: createListRules('network', isNetwork, 'addresses or networks such as 10.0.0.0/8'),
+  retentions: createListRules(
     'rule',
     (text) => parseRetentionRule(text) !== undefined,
     'rules such as answer:*=100000 or state:*=newest',
   ),
-  databases: listOf('url', isDatabase, 'URLs such as postgresql://user@host/database'),
+  databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
 }
 
 export const parseOption = (name: OptionName, text: string): unknown => {
@@ -218,7 +223,7 @@ const displayed = (name: OptionName, value: unknown): string =>
   isSensitive(name, value) ? 'what was given' : (JSON.stringify(value) ?? String(value))
 
 /** Parses an address that has already been checked. */
-export const addressOf = (text: string): Address =>
+export const checkAddress = (text: string): Address =>
   parseAddress(text) ?? refuse('address', `must be ${addressForm}, not ${text}`)
 
 /** Returns the address on which the node listens for peers, or undefined on JetStream, where nodes have no peers. */

@@ -1,11 +1,13 @@
 // The engine: the pure core of a node. `Node` and the simulator call `step` with one input and the time, and carry out
 // the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
+
+import { stopping } from './admission.js'
 import { listChannels } from './channels/channel-list.js'
 import type { PresenceListener } from './channels/channels.js'
-import type { MessageStore } from './channels/message-store.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
 import { Usage } from './channels/usage.js'
+import type { MessageStore } from './delivery/message-store.js'
 import { overloaded, type Refusal } from './errors.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
@@ -13,9 +15,8 @@ import type { NodeInfo } from './peer-messages.js'
 import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
-import type { ChannelList, Effect, Input, Membership, Now, Poll, Publish, Status, Subscriber } from './protocol.js'
-import { stopping } from './publishing.js'
 import { ForwardedPublisher, Results } from './results.js'
+import type { ChannelList, Effect, Input, Membership, Now, Poll, Publish, Status, Subscriber } from './step.js'
 
 /** What the engine passes to the constructor of its replicated log. */
 export interface LogContext {
@@ -178,7 +179,7 @@ export class Engine {
     this.#results.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
-    for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.slabs.endStep()
+    for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.records.endStep()
     return this.#effects
   }
 

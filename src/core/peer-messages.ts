@@ -113,7 +113,7 @@ export interface Heartbeat {
  * The sender's new records, starting at sequence number `first`. `row` confirms how far the sender holds the log of
  * each member of the view.
  */
-export interface Batch {
+export interface RecordBatch {
   readonly type: 'batch'
   readonly view: ViewId
   readonly row: readonly number[]
@@ -276,7 +276,7 @@ export interface Relay {
 
 export type Direct =
   | Heartbeat
-  | Batch
+  | RecordBatch
   | Propose
   | Nack
   | State
@@ -289,7 +289,7 @@ export type Direct =
 /** Any message that one member sends to another after their handshake. */
 export type MemberMessage = Direct | Relay
 /** Any message between two nodes, including those between an observer and its source. */
-export type Message = MemberMessage | ObserverMessage
+export type PeerMessage = MemberMessage | ObserverMessage
 
 /** Sent by an observer to its source: asks for the committed records beyond `have`, and then for every later commit. */
 export interface Follow {
@@ -474,7 +474,7 @@ export interface Observers {
 }
 
 /** The source's reply to `Observers`: all observers of the cluster, so that they can compare their load. */
-export interface Directory {
+export interface PeerDirectory {
   readonly type: 'directory'
   readonly observers: readonly ObserverState[]
 }
@@ -482,7 +482,7 @@ export interface Directory {
 /** Any message between an observer and its source, except `FetchResponse`, which members use too. */
 export type ObserverMessage =
   | Observers
-  | Directory
+  | PeerDirectory
   | Ping
   | Pong
   | Follow
@@ -493,7 +493,7 @@ export type ObserverMessage =
   | Forward
   | Forwarded
 
-const types: ReadonlySet<Message['type']> = new Set<ObserverMessage['type']>([
+const types: ReadonlySet<PeerMessage['type']> = new Set<ObserverMessage['type']>([
   'follow',
   'unfollow',
   'following',
@@ -507,4 +507,4 @@ const types: ReadonlySet<Message['type']> = new Set<ObserverMessage['type']>([
   'pong',
 ])
 
-export const isOfObserver = (message: Message): message is ObserverMessage => types.has(message.type)
+export const isOfObserver = (message: PeerMessage): message is ObserverMessage => types.has(message.type)

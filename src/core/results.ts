@@ -15,7 +15,7 @@ import type {
   Publisher,
   Report,
   Subscriber,
-} from './protocol.js'
+} from './step.js'
 
 /** The upper bounds of the buckets of the latency histograms, in milliseconds. */
 const boundsMs: readonly number[] = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]

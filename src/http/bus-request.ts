@@ -2,22 +2,22 @@
 // charges its budget and hands publishes to the engine. All protocols go through it, so no transport can bypass an
 // access check.
 import type { IncomingHttpHeaders } from 'node:http'
-import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import type { Effect, Membership, Outcome, Poll, Publish } from '../core/protocol.js'
+import type { Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import type { WriteBatch } from '../runtime/write-batch.js'
 import type { AllowedHosts } from './access/allowed-hosts.js'
 import { type Authenticator, type AuthRequest, anonymous, type Identity, type Right } from './access/authenticator.js'
-import { customerOf, type TrustedProxies } from './access/client-address.js'
+import { addressKey, type TrustedProxies } from './access/client-address.js'
 import type { Cors } from './access/cors.js'
 import type { PublishRate } from './access/publish-rate.js'
+import type { NodeHandle, ResultHandler } from './bus.js'
 import type { Inbound } from './connections/body.js'
 import type { Connection, Connections } from './connections/connection.js'
 import type { Counters } from './counters.js'
-import { type ErrorResponse, ErrorWithHeaders, errorResponseFor, errorResponseOf } from './errors.js'
+import { createErrorResponse, type ErrorResponse, ErrorWithHeaders, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { Responses } from './response.js'
 
@@ -26,7 +26,7 @@ import type { Responses } from './response.js'
  * access to all of them.
  */
 export interface BusContext {
-  readonly bus: InnerBus
+  readonly bus: NodeHandle
   readonly options: HttpOptions
   /** The port's access control, or undefined if everyone may publish and subscribe. */
   readonly authenticator: Authenticator | undefined
@@ -79,7 +79,7 @@ export const checkAccess = (identity: Identity, { channels, memberships }: Autho
 }
 
 /** Counts messages for the publish rate limit. A message counts once for each of its channels. */
-export const countOf = (messages: Publish['messages']): number =>
+export const countNames = (messages: Publish['messages']): number =>
   messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)
 
 /**
@@ -110,7 +110,7 @@ export abstract class BusRequest implements ResultHandler {
    * address.
    */
   get client(): string {
-    return this.identity.payer ?? customerOf(this.clientAddress)
+    return this.identity.payer ?? addressKey(this.clientAddress)
   }
 
   /**
@@ -203,7 +203,7 @@ export abstract class BusRequest implements ResultHandler {
   publish({ messages, ack, minCopies, format }: PublishCommand): void {
     const { authenticator, publishRate, bus, options } = this.context
     if (authenticator) this.#authorizePublish(messages)
-    if (options.publishRate > 0) publishRate.charge(countOf(messages), this)
+    if (options.publishRate > 0) publishRate.charge(countNames(messages), this)
     this.#format = format
     bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
   }
@@ -247,16 +247,16 @@ export abstract class BusRequest implements ResultHandler {
     if (effect.type !== 'published' || !this.#format) return
     const { outcome } = effect
     if (outcome.ok) this.succeed(this.#format(outcome))
-    else this.refuse(errorResponseOf(outcome.code, outcome.reason, outcome))
+    else this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
   }
 
   /** Returns the response for an error. Anything but a BusError is a bug, which is logged. */
-  refusalOf(error: unknown): ErrorResponse {
+  toRefusal(error: unknown): ErrorResponse {
     if (!(error instanceof BusError)) this.context.counters.internalError(error)
-    return errorResponseFor(error)
+    return toErrorResponse(error)
   }
 
   fail(error: unknown): void {
-    this.refuse(this.refusalOf(error))
+    this.refuse(this.toRefusal(error))
   }
 }

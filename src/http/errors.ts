@@ -1,8 +1,9 @@
 // Turns errors into HTTP responses: the status of each error code, and the JSON body that clients get.
-import type { InnerBus } from '../core/bus.js'
+
 import { BusError, type Circumstances, type Code, internalError, type Limit } from '../core/errors.js'
-import { bodyOf } from '../json/latin1.js'
+import { toByteString } from '../json/latin1.js'
 import type { Identity } from './access/authenticator.js'
+import type { NodeHandle } from './bus.js'
 
 export const statuses = {
   bad_request: 400,
@@ -43,7 +44,7 @@ const moreHeaders = (status: number, retryAfterSeconds = 1): readonly string[] =
 }
 
 /** Throws BusError if the node takes no requests, because it is still joining its cluster or is stopping. */
-export const checkReady = ({ draining, serves }: Pick<InnerBus, 'draining' | 'serves'>): void => {
+export const checkReady = ({ draining, serves }: Pick<NodeHandle, 'draining' | 'serves'>): void => {
   if (draining) throw new BusError('draining', 'the node is stopping')
   if (!serves) throw new BusError('not_ready', 'the node is not ready yet')
 }
@@ -84,7 +85,7 @@ interface More extends Circumstances {
 }
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
-export const errorResponseOf = (code: Code, message: string, more: More = {}): ErrorResponse => {
+export const createErrorResponse = (code: Code, message: string, more: More = {}): ErrorResponse => {
   const { unknown = false, limit, retryAfterSeconds } = more
   const status = statuses[code]
   const body = {
@@ -92,18 +93,24 @@ export const errorResponseOf = (code: Code, message: string, more: More = {}): E
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
-  return { code, status, limit, headers: moreHeaders(status, retryAfterSeconds), body: bodyOf(JSON.stringify(body)) }
+  return {
+    code,
+    status,
+    limit,
+    headers: moreHeaders(status, retryAfterSeconds),
+    body: toByteString(JSON.stringify(body)),
+  }
 }
 
 /**
  * Creates the response for a caught error. Any error other than a BusError is a bug, whose details are hidden from the
  * client.
  */
-export const errorResponseFor = (error: unknown): ErrorResponse => {
+export const toErrorResponse = (error: unknown): ErrorResponse => {
   if (error instanceof ErrorWithHeaders) {
-    const response = errorResponseOf(error.code, error.message)
+    const response = createErrorResponse(error.code, error.message)
     return { ...response, headers: error.headers, body: error.isBare ? '' : response.body }
   }
-  if (error instanceof BusError) return errorResponseOf(error.code, error.message, error)
-  return errorResponseOf(internalError.code, internalError.reason)
+  if (error instanceof BusError) return createErrorResponse(error.code, error.message, error)
+  return createErrorResponse(internalError.code, internalError.reason)
 }

@@ -2,11 +2,11 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { RequestHead } from './parser.js'
 import { isJson, type RequestContext, type Route } from './request.js'
-import type { Target } from './router.js'
+import type { RouteMatch } from './router.js'
 
 /** A request head that has passed all the checks that do not depend on who sent it. */
 export interface KnownHead extends RequestHead {
-  readonly target: Target<Route>
+  readonly target: RouteMatch<Route>
   /** The head exactly as it was received, so that the next request on the connection can be compared with it. */
   readonly text: string
   /** The version of the options under which this head was checked. After a reload it must be checked again. */
@@ -52,7 +52,7 @@ const isFitForUpgrade = (name: string, value: string): boolean => {
  * Parses header lines. Returns undefined, which leaves the request to node:http, if a header is critical, repeated or
  * written in an unusual way.
  */
-const headersOf = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
+const parseHeaders = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
   const headers: IncomingHttpHeaders = {}
   for (const line of lines) {
     const match = headerLine.exec(line)
@@ -71,7 +71,7 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
   const lines = text.slice(0, -headEnd.length).split('\r\n')
   const [, url = '', database = ''] = requestLine.exec(lines.shift() ?? '') ?? []
   if (url === '' || url.length > options.urlBytes || database.length > options.channelBytes) return undefined
-  const headers = lines.length > options.headersMax ? undefined : headersOf(lines, isFit)
+  const headers = lines.length > options.headersMax ? undefined : parseHeaders(lines, isFit)
   if (headers?.host === undefined || headers['content-type'] === undefined) return undefined
   if (headers['content-length'] === undefined || !allowedHosts.isAllowed(headers.host)) return undefined
   const length = Number(headers['content-length'])
@@ -134,7 +134,7 @@ export class FastPath {
     const lines = text.slice(0, -headEnd.length).split('\r\n')
     const url = upgradeLine.exec(lines.shift() ?? '')?.[1]
     if (url === undefined || url.length > urlBytes || lines.length > headersMax) return undefined
-    const headers = headersOf(lines, isFitForUpgrade)
+    const headers = parseHeaders(lines, isFitForUpgrade)
     if (!headers?.host || !headers.connection || !headers.upgrade) return undefined
     return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }
   }

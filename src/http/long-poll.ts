@@ -5,12 +5,12 @@
 // the core in slices, between which other clients are served. If the core defers one, it is sent again, and the client
 // does not notice.
 import { performance } from 'node:perf_hooks'
-import type { ResultHandler } from '../core/bus.js'
 import { parseCursor } from '../core/log/cursor.js'
 import { coreDefaults } from '../core/options.js'
-import type { Answer, Effect, From, Poll } from '../core/protocol.js'
+import type { Answer, Effect, From, Poll } from '../core/step.js'
+import type { ResultHandler } from './bus.js'
 import type { Authorized } from './bus-request.js'
-import { type ErrorResponse, errorResponseOf } from './errors.js'
+import { createErrorResponse, type ErrorResponse } from './errors.js'
 import type { HttpRequest } from './request.js'
 import type { PollFormat } from './response.js'
 
@@ -23,7 +23,7 @@ interface Asked {
 }
 
 /** One subscription of a poll. The core sees it as a subscriber of its own. */
-class Part<Wanted extends Asked> implements ResultHandler {
+class PollPart<Wanted extends Asked> implements ResultHandler {
   #subscription: object | undefined
   /** True if the core has registered this subscription as waiting since it was last sent, and has not deferred it. */
   hasWaited = false
@@ -67,12 +67,12 @@ class Part<Wanted extends Asked> implements ResultHandler {
 /** One empty array for all polls that have no subscriptions left to send, which saves memory. It is never changed. */
 const noParts: never[] = []
 
-const backlogged = errorResponseOf('overloaded', 'too many responses are unread', { limit: 'outbound_total_bytes' })
+const backlogged = createErrorResponse('overloaded', 'too many responses are unread', { limit: 'outbound_total_bytes' })
 
 export abstract class LongPoll<Wanted extends Asked> {
-  readonly #parts: readonly Part<Wanted>[]
+  readonly #parts: readonly PollPart<Wanted>[]
   /** The subscriptions that still have to be sent to the core, with the next one at the end. */
-  #due: Part<Wanted>[]
+  #due: PollPart<Wanted>[]
   #unsettled: number
   /** The deadline of the poll, in the time of `performance.now()`. `stopWaiting` sets it to 0. */
   #untilMs: number
@@ -83,7 +83,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     all: readonly Wanted[],
     protected readonly terms: PollTerms,
   ) {
-    this.#parts = all.map((wanted, i) => new Part(this, wanted, i === 0 ? request.headBytes : 0))
+    this.#parts = all.map((wanted, i) => new PollPart(this, wanted, i === 0 ? request.headBytes : 0))
     this.#due = this.#parts.toReversed()
     this.#unsettled = all.length
     this.#untilMs = Math.ceil(performance.now() + terms.waitMs)
@@ -138,7 +138,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   #schedule(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
-    this.request.context.workQueue.later(() => {
+    this.request.context.workQueue.defer(() => {
       this.#isScheduled = false
       this.#send(Math.max(0, Math.round(this.#untilMs - performance.now())))
     }, this.request.client)
@@ -148,12 +148,12 @@ export abstract class LongPoll<Wanted extends Asked> {
    * Sends one subscription to the core. The fields are listed one by one, because an object spread would be a large
    * part of a poll's cost.
    */
-  #poll(part: Part<Wanted>, waitMs: number): void {
+  #poll(part: PollPart<Wanted>, waitMs: number): void {
     const { request, terms } = this
     try {
       part.authorized ??= this.authorize(part.wanted)
     } catch (error) {
-      this.#finish(part, request.refusalOf(error))
+      this.#finish(part, request.toRefusal(error))
       return
     }
     part.hasWaited = false
@@ -171,9 +171,9 @@ export abstract class LongPoll<Wanted extends Asked> {
     })
   }
 
-  settle(part: Part<Wanted>, effect: Effect): void {
+  settle(part: PollPart<Wanted>, effect: Effect): void {
     if (effect.type === 'answer') this.#finish(part, effect.answer)
-    else if (effect.type === 'refuse') this.#finish(part, errorResponseOf(effect.code, effect.reason, effect))
+    else if (effect.type === 'refuse') this.#finish(part, createErrorResponse(effect.code, effect.reason, effect))
     else if (effect.type === 'deferred') {
       if (effect.cursor !== undefined) part.from = { cursor: effect.cursor }
       part.hasWaited = false
@@ -183,7 +183,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     }
   }
 
-  #finish(part: Part<Wanted>, result: Answer | ErrorResponse): void {
+  #finish(part: PollPart<Wanted>, result: Answer | ErrorResponse): void {
     part.isSettled = true
     this.#unsettled--
     const isFull = this.take(part.wanted, result)

@@ -22,7 +22,13 @@ export interface RequestHead {
 /** The heap memory that each header name and value takes in addition to its characters. */
 const textBytes = 32
 
-export const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion }: IncomingMessage): RequestHead => {
+export const toRequestHead = ({
+  method = '',
+  url = '',
+  headers,
+  rawHeaders,
+  httpVersion,
+}: IncomingMessage): RequestHead => {
   const { connection = '', upgrade = '', 'transfer-encoding': encoding, 'content-length': length = 0 } = headers
   const isHttp10 = httpVersion !== '1.1'
   const staysOpen = isHttp10 ? /\bkeep-alive\b/i.test(connection) && !encoding : !/\bclose\b/i.test(connection)
@@ -45,7 +51,7 @@ export const headOf = ({ method = '', url = '', headers, rawHeaders, httpVersion
 const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{database}/bus/poll or over a WebSocket'
 
 /** Returns an error for a request that node:http has accepted, but that exceeds our limits or is ambiguous. */
-export const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
+export const findFault = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
   const { rawHeaders, headers, url = '', httpVersion } = request
   if (rawHeaders.length / 2 > headersMax) return new BusError('headers_too_large', `at most ${headersMax} header lines`)
   if (url.length > urlBytes) {
@@ -64,7 +70,7 @@ export const faultOf = (request: IncomingMessage, { headersMax, urlBytes }: Http
 
 export const notHttp = 'this is not HTTP/1.1'
 
-const refusalOf = ({ code }: NodeJS.ErrnoException, { headerBytes }: HttpOptions): BusError => {
+const toBusError = ({ code }: NodeJS.ErrnoException, { headerBytes }: HttpOptions): BusError => {
   if (code === 'HPE_HEADER_OVERFLOW') {
     const message = `the request line and the headers are longer than ${headerBytes} bytes (--max-header-bytes)`
     return new BusError('headers_too_large', `${message}. ${manyChannelsAdvice}`)
@@ -141,17 +147,17 @@ export const createParserServer = (options: HttpOptions): Server => {
     requireHostHeader: false,
     insecureHTTPParser: false,
   })
-  // Allow one header more than the limit, because node:http silently drops the excess, and `faultOf` must be able to
+  // Allow one header more than the limit, because node:http silently drops the excess, and `findFault` must be able to
   // see it.
   server.maxHeadersCount = options.headersMax + 1
   const parsed = (request: IncomingMessage): void => {
     const parser = request.socket as Duplex as RequestParser
     parser.request = request
-    parser.head = headOf(request)
-    parser.fault = faultOf(request, options)
+    parser.head = toRequestHead(request)
+    parser.fault = findFault(request, options)
   }
   for (const event of ['request', 'checkContinue', 'checkExpectation', 'connect']) server.on(event, parsed)
   return server.on('clientError', (error, parser: RequestParser) => {
-    parser.fault = refusalOf(error, options)
+    parser.fault = toBusError(error, options)
   })
 }

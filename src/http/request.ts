@@ -5,9 +5,9 @@
 // answered at most once, and releases its memory whether it is answered, refused or abandoned.
 import { performance } from 'node:perf_hooks'
 import { BusError } from '../core/errors.js'
-import type { Answer } from '../core/protocol.js'
+import type { Answer } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
-import { type Body, plain } from '../runtime/rope.js'
+import { type Output, plain } from '../runtime/rope.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { anonymous, type Identity, type Right } from './access/authenticator.js'
 import { type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
@@ -16,7 +16,7 @@ import type { Connection } from './connections/connection.js'
 import { checkReady, type ErrorResponse, ErrorWithHeaders } from './errors.js'
 import type { RequestHead } from './parser.js'
 import { json, type PollFormat } from './response.js'
-import type { Routable, Router, Target } from './router.js'
+import type { Routable, RouteMatch, Router } from './router.js'
 
 /** The services of a port that all of its HTTP requests share. */
 export interface RequestContext extends BusContext {
@@ -39,7 +39,7 @@ export interface Route extends Routable {
    * Lets a route format its refusals itself. Returns a complete response after which the connection ends, or undefined
    * for the usual JSON error.
    */
-  formatRefusal?(request: HttpRequest, refusal: ErrorResponse): Body | undefined
+  formatRefusal?(request: HttpRequest, refusal: ErrorResponse): Output | undefined
 }
 
 const jsonType = /^application\/(?:[\w.-]+\+)?json\s*(?:;|$)/i
@@ -68,7 +68,7 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
 const freeHeadBytes = 2048
 
 /** Returns the size of a request head beyond 2 KiB, which is charged to the client's address. */
-export const excessOf = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)
+export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)
 
 /** The methods in the response to `OPTIONS *` (RFC 9110, section 9.3.7). */
 const allMethods = 'GET, HEAD, POST, OPTIONS'
@@ -78,14 +78,14 @@ const noBody = Buffer.alloc(0)
 /**
  * What waits for messages on behalf of a request: a stream, or a long poll. Only a poll has the optional properties.
  */
-interface Waiting {
+interface WaitingRequest {
   close(): void
   stopWaiting?(): void
   readonly hasNoPosition?: boolean
 }
 
 /** The part of `HttpSession` that a request needs. An in-process request has a stand-in for it. */
-interface Session {
+interface RequestReader {
   readonly connection: Connection
   hasPolled: boolean
   /**
@@ -105,10 +105,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   missingBytes: number
   answered = false
   /** The complete response, including its status line, while it waits to be written. */
-  reply: Body | undefined
+  reply: Output | undefined
   /** What waits for messages on behalf of this request: a stream, or a long poll. */
-  stream: Waiting | undefined
-  #target: Target<Route> | undefined
+  stream: WaitingRequest | undefined
+  #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
   #isAuthenticating = false
   #isPublishing = false
@@ -118,7 +118,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   constructor(
     context: RequestContext,
-    readonly session: Session,
+    readonly session: RequestReader,
     readonly head: RequestHead,
   ) {
     super(context, session.connection, head.headers)
@@ -142,17 +142,17 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   /** This request's long poll while it is waiting, and otherwise undefined. */
-  get poll(): Required<Waiting> | undefined {
-    return this.stream?.stopWaiting && !this.answered ? (this.stream as Required<Waiting>) : undefined
+  get poll(): Required<WaitingRequest> | undefined {
+    return this.stream?.stopWaiting && !this.answered ? (this.stream as Required<WaitingRequest>) : undefined
   }
 
   /**
    * Routes and authenticates the request. `known` is its route if the fast path has already checked the head. `before`
    * is the client that was admitted with an identical head on this connection, whose token need not be checked again.
    */
-  begin(known?: Target<Route>, before = anonymous): void {
+  begin(known?: RouteMatch<Route>, before = anonymous): void {
     try {
-      const hasRoom = known !== undefined || this.connection.holdHeap(excessOf(this.head))
+      const hasRoom = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
       // If there is no memory for this head, close the connection after the refusal instead of keeping the head until
       // its body has arrived.
       this.#isLast = !hasRoom
@@ -180,7 +180,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
    * Returns the route of this request, or answers a CORS preflight and returns undefined. Throws BusError if there is
    * no such route.
    */
-  #route(): Target<Route> | undefined {
+  #route(): RouteMatch<Route> | undefined {
     const { router, cors, allowedHosts } = this.context
     const { method, url, headers, isHttp10 } = this.head
     if (headers.expect !== undefined && !isHttp10 && !/\b100-continue\b/i.test(headers.expect))
@@ -196,7 +196,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     throw new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
   }
 
-  #admit(right: Right, { route, query }: Target<Route>, before: Identity): void {
+  #admit(right: Right, { route, query }: RouteMatch<Route>, before: Identity): void {
     const { bus, authenticator } = this.context
     checkReady(bus)
     if (!authenticator) return
@@ -238,7 +238,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
     if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
     try {
-      this.#body ??= new RequestBody(Math.min(this.head.length, options[bodyLimit]), inbound.accountOf(this))
+      this.#body ??= new RequestBody(Math.min(this.head.length, options[bodyLimit]), inbound.openAccount(this))
       this.#body.add(bytes.subarray(from, end))
       this.#handleIfDue()
     } catch (error) {
@@ -254,7 +254,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#handle(bytes, 0, bytes.length)
       this.#dropBody()
     }
-    if (!this.tryNow(handle)) this.context.workQueue.later(handle, this.client)
+    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.client)
   }
 
   #handle(bytes: Buffer, from: number, end: number): void {
@@ -280,16 +280,16 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   deliver(answer: Answer, format: PollFormat): void {
     const { responses } = this.context
     if (this.#hasCommonHead()) this.#send(responses.shared(format, answer))
-    else this.#send(this.#responseOf(200, json, responses.pollBody(format, answer)))
+    else this.#send(this.#buildResponse(200, json, responses.pollBody(format, answer)))
   }
 
   protected succeed(body: string): void {
-    this.#send(this.#hasCommonHead() ? this.context.responses.ok(body) : this.#responseOf(200, json, body))
+    this.#send(this.#hasCommonHead() ? this.context.responses.ok(body) : this.#buildResponse(200, json, body))
   }
 
   /** Sends a response. `headers` alternates between names and values, and `body` has one character per byte. */
-  respond(status: number, headers: readonly string[], body: Body): void {
-    if (!this.answered) this.#send(this.#responseOf(status, headers, body))
+  respond(status: number, headers: readonly string[], body: Output): void {
+    if (!this.answered) this.#send(this.#buildResponse(status, headers, body))
   }
 
   refuse(refusal: ErrorResponse): void {
@@ -301,7 +301,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.connection.breakOff(own)
       return
     }
-    const reply = this.#responseOf(refusal.status, [...json, ...refusal.headers], refusal.body)
+    const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
     const pauseMs = publishRate.pauseMs(refusal, this.connection.address)
     this.abandon()
     this.reply = reply
@@ -349,7 +349,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return !this.context.cors.needsHeaders(this.headers) && !this.#mustClose
   }
 
-  #responseOf(status: number, own: readonly string[], body: Body): Body {
+  #buildResponse(status: number, own: readonly string[], body: Output): Output {
     const { cors, responses, options } = this.context
     // A refused client that sent `Expect: 100-continue` may or may not send its body. The next request cannot be found
     // then, so the connection must close.
@@ -359,7 +359,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     return responses.of({ status, headers, body, isLast: this.#isLast, isHead: this.head.method === 'HEAD' })
   }
 
-  #send(reply: Body): void {
+  #send(reply: Output): void {
     if (this.answered) return
     this.answered = true
     this.reply = reply

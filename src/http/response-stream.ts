@@ -1,10 +1,17 @@
 // A stream of messages in the body of an HTTP response, as used by server-sent events.
-import { type Body, framed } from '../runtime/rope.js'
-import type { Protocol } from './connections/connection.js'
-import { type ErrorResponse, errorResponseOf } from './errors.js'
+import { framed, type Output } from '../runtime/rope.js'
+import type { ConnectionHandler } from './connections/connection.js'
+import { createErrorResponse, type ErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { HttpRequest } from './request.js'
-import { type End, type Format, Stream, type Streams, type StreamTransport, type TransportCounts } from './stream.js'
+import {
+  type Format,
+  Stream,
+  type StreamEnd,
+  type Streams,
+  type StreamTransport,
+  type TransportCounts,
+} from './stream.js'
 
 /** The format of a streaming response: its headers, and the text of each event. */
 export interface ResponseFormat extends Format {
@@ -14,10 +21,10 @@ export interface ResponseFormat extends Format {
    */
   readonly headers: readonly string[]
   /** Returns the first event of the stream, which gives the client its starting cursor. */
-  started(cursor: string, options: HttpOptions): Body
-  caughtUp(cursor: string): Body
+  started(cursor: string, options: HttpOptions): Output
+  caughtUp(cursor: string): Output
   /** Returns the last event of the stream, which tells the client why it ends. */
-  end(why: ErrorResponse, options: HttpOptions): Body
+  end(why: ErrorResponse, options: HttpOptions): Output
 }
 
 export const streamHead = ({ context, headers }: HttpRequest, format: ResponseFormat): string =>
@@ -27,7 +34,7 @@ export const streamHead = ({ context, headers }: HttpRequest, format: ResponseFo
  * A stream that is sent as the response to a request. The response begins once the starting cursor is known, and ends
  * with the connection.
  */
-export class ResponseStream implements StreamTransport, Protocol {
+export class ResponseStream implements StreamTransport, ConnectionHandler {
   readonly isBusy = false
   readonly isIdle = false
   readonly stream: Stream
@@ -50,7 +57,7 @@ export class ResponseStream implements StreamTransport, Protocol {
   }
 
   /** Sends the response's head, followed by `first`. A stream that calls `started` need not call this. */
-  begin(first: Body): void {
+  begin(first: Output): void {
     this.#hasBegun = true
     this.request.connection.protocol = this
     this.request.connection.proceed()
@@ -73,10 +80,10 @@ export class ResponseStream implements StreamTransport, Protocol {
     const { presenceTimeoutMs, heartbeatMs } = this.request.context.options
     if (this.stream.probedMs === undefined || performance.now() - this.#sinceMs + heartbeatMs < 2 * presenceTimeoutMs)
       return
-    this.end(errorResponseOf('timeout', 'the stream of a member ends now and then: connect again'))
+    this.end(createErrorResponse('timeout', 'the stream of a member ends now and then: connect again'))
   }
 
-  end(why: End): void {
+  end(why: StreamEnd): void {
     const { connection, context } = this.request
     if (why === 'slow') connection.destroy()
     else if (this.#hasBegun) connection.breakOff(this.format.end(why, context.options))

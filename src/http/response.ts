@@ -1,7 +1,7 @@
 // Builds HTTP responses as strings, and shares them among subscribers that get the same answer.
 import { STATUS_CODES } from 'node:http'
-import type { Answer } from '../core/protocol.js'
-import { type Body, framed } from '../runtime/rope.js'
+import type { Answer } from '../core/step.js'
+import { framed, type Output } from '../runtime/rope.js'
 
 /** Memoizes a function for its most recent argument. */
 export class LastResult<Key extends object, Value> {
@@ -37,7 +37,7 @@ const okLine = `HTTP/1.1 200 OK\r\n${headText(json)}`
 interface ResponseParts {
   readonly status: number
   readonly headers: readonly string[]
-  readonly body: Body
+  readonly body: Output
   /** True if the connection is closed after this response. */
   readonly isLast: boolean
   /** True for the response to a HEAD request, which has the headers of the body but not the body itself. */
@@ -45,14 +45,14 @@ interface ResponseParts {
 }
 
 /** Formats the core's answer to a poll as the body of the response. */
-export type PollFormat = (answer: Answer) => Body
+export type PollFormat = (answer: Answer) => Output
 
 /** The most recent answer to polls in one format, with its formatted body. */
 interface SharedResponse {
   readonly answer: Answer
-  readonly body: Body
+  readonly body: Output
   /** The complete response without CORS headers, once it is needed. `subscribers` counts how many have been sent it. */
-  text: Body | undefined
+  text: Output | undefined
   subscribers: number
 }
 
@@ -71,7 +71,7 @@ export class Responses {
     this.#keepAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(keepAliveMs / 1000)}\r\n\r\n`
   }
 
-  of({ status, headers, body, isLast, isHead = false }: ResponseParts): Body {
+  of({ status, headers, body, isLast, isHead = false }: ResponseParts): Output {
     const length = status === 204 || status === 304 ? '' : `Content-Length: ${body.length}\r\n`
     const end = this.#dateLine() + (isLast ? 'Connection: close\r\n\r\n' : this.#keepAlive)
     return framed(
@@ -86,21 +86,21 @@ export class Responses {
   }
 
   /** Returns a complete response with status 200, for a client that needs no CORS headers. */
-  ok(body: Body): Body {
+  ok(body: Output): Output {
     return framed(`${okLine}Content-Length: ${body.length}\r\n${this.#dateLine()}${this.#keepAlive}`, body)
   }
 
   /** Returns only the body of the response to a poll, for a client that needs headers of its own. */
-  pollBody(format: PollFormat, answer: Answer): Body {
-    return this.#sharedOf(format, answer).body
+  pollBody(format: PollFormat, answer: Answer): Output {
+    return this.#getShared(format, answer).body
   }
 
   /**
    * Returns the complete response to a poll, for clients that need no CORS headers. Polls with the same answer get the
    * same string.
    */
-  shared(format: PollFormat, answer: Answer): Body {
-    const shared = this.#sharedOf(format, answer)
+  shared(format: PollFormat, answer: Answer): Output {
+    const shared = this.#getShared(format, answer)
     shared.text ??= this.ok(shared.body)
     // Flatten the concatenated string once when a second subscriber needs it, so that V8 does not do that for every
     // write.
@@ -109,7 +109,7 @@ export class Responses {
     return shared.text
   }
 
-  #sharedOf(format: PollFormat, answer: Answer): SharedResponse {
+  #getShared(format: PollFormat, answer: Answer): SharedResponse {
     const last = this.#shared.get(format)
     if (last?.answer === answer) return last
     const shared = { answer, body: format(answer), text: undefined, subscribers: 0 }

@@ -10,7 +10,7 @@ export interface Routable {
 }
 
 /** The route, the database and the query that the URL of a request names. */
-export interface Target<Route> {
+export interface RouteMatch<Route> {
   readonly route: Route
   /** The database in the path, or the empty string for a route of the node itself, such as `/livez`. */
   readonly database: string
@@ -68,7 +68,7 @@ export class Router<Route extends Routable> {
    * Returns the route for a URL, or undefined if its path is unknown. Throws BusError if the name of its database is
    * invalid.
    */
-  find(url: string): Target<Route> | undefined {
+  find(url: string): RouteMatch<Route> | undefined {
     const { path, query } = split(url)
     const own = this.#ofNode.get(path)
     if (own) return { route: own, database: '', query }

@@ -5,7 +5,6 @@
 // balancing, and closes gracefully when the node stops.
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type ListenOptions, type Server, type Socket } from 'node:net'
-import type { InnerBus } from '../core/bus.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { listenToo, ownPort } from '../runtime/listening.js'
@@ -18,11 +17,12 @@ import { type Authenticator, anonymous } from './access/authenticator.js'
 import { TrustedProxies } from './access/client-address.js'
 import { Cors } from './access/cors.js'
 import { PublishRate } from './access/publish-rate.js'
+import type { NodeHandle } from './bus.js'
 import { Inbound } from './connections/body.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { Counters } from './counters.js'
-import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
+import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
 import { FastPath } from './fast-path.js'
 import type { HttpOptions } from './limits.js'
 import { createParserServer } from './parser.js'
@@ -33,7 +33,7 @@ import { HttpSession, type SessionContext } from './session.js'
 import { Streams } from './stream.js'
 
 export interface HttpServerOptions {
-  readonly bus: InnerBus
+  readonly bus: NodeHandle
   /** The limits and settings of the port. All of its parts share this object, and a reload changes it in place. */
   readonly options: HttpOptions
   readonly authenticator?: Authenticator | undefined
@@ -49,7 +49,7 @@ const recountMs = 500
 /** For how long the highest recent number of polls counts as this port's load. See `subscribers`. */
 const peakMs = 4500
 
-const tooMany = (limit: Limit): ErrorResponse => errorResponseOf('overloaded', 'too many connections', { limit })
+const tooMany = (limit: Limit): ErrorResponse => createErrorResponse('overloaded', 'too many connections', { limit })
 
 const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
   allowHalfOpen: true,
@@ -207,15 +207,15 @@ export class HttpServer {
       } catch (error) {
         if (!(error instanceof BusError)) counters.internalError(error)
         request.reportAccess('connected', undefined, error)
-        end(errorResponseFor(error))
+        end(toErrorResponse(error))
       }
     }
     for (const stream of this.streams.all)
-      workQueue.later(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.owner.end(refusal)))
+      workQueue.defer(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.owner.end(refusal)))
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpSession ? protocol.request : undefined
       if (request && request.identity !== anonymous)
-        workQueue.later(() => void confirm(request, (refusal) => request.revoke(refusal)))
+        workQueue.defer(() => void confirm(request, (refusal) => request.revoke(refusal)))
     }
   }
 
@@ -255,12 +255,12 @@ export class HttpServer {
   }
 
   /** Applies reloaded options. If a certificate is given, new connections use it. */
-  renew(options: Partial<HttpOptions>, tls: Tls | undefined): void {
+  applyConfig(options: Partial<HttpOptions>, tls: Tls | undefined): void {
     const { context } = this
     Object.assign(context.options, options)
-    context.cors.renew(context.options.corsOrigins)
+    context.cors.applyConfig(context.options.corsOrigins)
     this.#sessions.fastPath.forget()
-    if (tls) this.#handshakes?.renew(tls)
+    if (tls) this.#handshakes?.applyConfig(tls)
   }
 
   /**

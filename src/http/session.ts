@@ -7,10 +7,18 @@ import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Identity } from './access/authenticator.js'
 import { isForwarded } from './access/client-address.js'
-import type { Connection, Protocol } from './connections/connection.js'
-import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
+import type { Connection, ConnectionHandler } from './connections/connection.js'
+import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
-import { carriageReturn, faultOf, headOf, lineFeed, notHttp, type RequestHead, RequestParser } from './parser.js'
+import {
+  carriageReturn,
+  findFault,
+  lineFeed,
+  notHttp,
+  type RequestHead,
+  RequestParser,
+  toRequestHead,
+} from './parser.js'
 import { HttpRequest, type RequestContext } from './request.js'
 
 /** The services of a port that all of its sessions share. */
@@ -37,11 +45,11 @@ const unreadableHead: RequestHead = {
   size: 0,
 }
 
-const timedOut = errorResponseOf('timeout', 'the request did not arrive in time')
-const incomplete = errorResponseOf('bad_request', notHttp)
+const timedOut = createErrorResponse('timeout', 'the request did not arrive in time')
+const incomplete = createErrorResponse('bad_request', notHttp)
 
 /** The state of one connection while it speaks HTTP: its open request, its parser, and its time limits. */
-export class HttpSession implements Protocol {
+export class HttpSession implements ConnectionHandler {
   /** The request that is being received or handled, if there is one. */
   request: HttpRequest | undefined
   /** Set while node:http is parsing a request head, or a chunked body. */
@@ -134,10 +142,10 @@ export class HttpSession implements Protocol {
    * and keeps the connection. So the request counts as HTTP/1.0, which gets neither chunks nor `100 Continue`.
    */
   take(incoming: IncomingMessage): void {
-    const request = this.#open({ ...headOf(incoming), isHttp10: true, isLast: false }, false)
-    const fault = faultOf(incoming, request.context.options)
+    const request = this.#open({ ...toRequestHead(incoming), isHttp10: true, isLast: false }, false)
+    const fault = findFault(incoming, request.context.options)
     this.#sinceMs = Math.ceil(performance.now())
-    if (fault) request.breakOff(errorResponseFor(fault))
+    if (fault) request.breakOff(toErrorResponse(fault))
     else request.begin()
     if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
     const end = (): void => Object.assign(request, { missingBytes: 0 }).receive(Buffer.alloc(0), 0, 0)
@@ -151,13 +159,13 @@ export class HttpSession implements Protocol {
     while (start < size && (bytes[start] === carriageReturn || bytes[start] === lineFeed)) start++
     if (start > at) return start
     const { workQueue } = this.context.requests
-    const mustWait = this.#isNew && workQueue.isOver(workQueue.untilMs())
+    const mustWait = this.#isNew && workQueue.shouldYield(workQueue.untilMs())
     this.#isNew = false
     this.#sinceMs = Math.ceil(performance.now())
     if (mustWait) {
       // Hundreds of new connections may need the costly parser at the same moment, so this one waits for its turn.
       this.connection.pause()
-      workQueue.begin(() => this.connection.resume())
+      workQueue.deferConnection(() => this.connection.resume())
       return at
     }
     const upgrade = this.context.fastPath.upgradeAt(bytes, at, size)
@@ -172,7 +180,7 @@ export class HttpSession implements Protocol {
   #parse(parser: RequestParser, bytes: Buffer, at: number, size: number): number {
     const end = parser.feed(bytes, at, size)
     const { head, fault, request: message } = parser
-    if (fault) this.#breakOff(errorResponseFor(fault))
+    if (fault) this.#breakOff(toErrorResponse(fault))
     else if (this.request && message) {
       const chunk: Buffer = message.read() ?? Buffer.alloc(0)
       if (message.complete) {

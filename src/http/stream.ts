@@ -2,20 +2,20 @@
 // into writes to its socket; `Streams` runs heartbeats, limits and access checks for all of them. A slow client never
 // makes the node buffer: messages are skipped while its socket is full, and read from the rings again afterwards.
 import type { Socket } from 'node:net'
-import type { InnerBus, ResultHandler } from '../core/bus.js'
 import { Quota } from '../core/channels/usage.js'
 import { BusError, shareHint } from '../core/errors.js'
-import type { Answer, Effect, From, Membership } from '../core/protocol.js'
-import { type Body, plain } from '../runtime/rope.js'
+import type { Answer, Effect, From, Membership } from '../core/step.js'
+import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
+import type { NodeHandle, ResultHandler } from './bus.js'
 import type { Authorized } from './bus-request.js'
 import { readingMs } from './connections/connection.js'
-import { type ErrorResponse, errorResponseFor, errorResponseOf } from './errors.js'
+import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { HttpRequest, RequestContext } from './request.js'
 
 /** Why the node ends a stream: an error, or a client that reads too slowly. */
-export type End = ErrorResponse | 'slow'
+export type StreamEnd = ErrorResponse | 'slow'
 
 /**
  * Encodes answers and heartbeats for one transport. An answer's text is the same for all its subscribers, so it is
@@ -23,9 +23,9 @@ export type End = ErrorResponse | 'slow'
  */
 export interface Format {
   /** Encodes an answer's gap, if any, and its messages. `at` is the subscriber's cursor before this answer. */
-  answer(answer: Answer, at: string): Body
+  answer(answer: Answer, at: string): Output
   /** Encodes a heartbeat. `moved` is true if the cursor differs from the last one that the subscriber was sent. */
-  heartbeat(cursor: string, moved: boolean): Body
+  heartbeat(cursor: string, moved: boolean): Output
 }
 
 /** What the streams of one transport have done, for the metrics. */
@@ -51,18 +51,18 @@ export interface StreamTransport {
    * `now`.
    */
   caughtUp(cursor: string): void
-  end(why: End): void
+  end(why: StreamEnd): void
   /** Checks whether the client is still connected. */
   checkClient?(): void
 }
 
-const moved = errorResponseOf('moved', 'other nodes have fewer subscribers: connect again with the last cursor')
+const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: connect again with the last cursor')
 
 const sizeOf = ({ messages }: Answer): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
 /** Reads `now`, `earliest`, `last`, `last:N`, `last:Ns` or a cursor. Throws BusError for an invalid N. */
-export const fromText = (text: string): From => {
+export const parseFrom = (text: string): From => {
   if (text === 'now' || text === 'earliest') return text
   if (!text.startsWith('last')) return { cursor: text }
   const [, count, unit] = /^last:([1-9]\d{0,8})(s?)$/.exec(text === 'last' ? 'last:1' : text) ?? []
@@ -75,7 +75,7 @@ export const fromText = (text: string): From => {
 }
 
 /** Formats a start position as the text that a client would send, such as `last:5` or a cursor. */
-export const cursorOf = (from: From): string => {
+export const formatFrom = (from: From): string => {
   if (typeof from === 'string') return from
   if ('last' in from) return from.last === 1 ? 'last' : `last:${from.last}`
   return 'cursor' in from ? from.cursor : `last:${from.recentMs / 1000}s`
@@ -191,7 +191,7 @@ export class Stream implements ResultHandler {
     this.memberships = memberships
     if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
     this.#isCatchingUp = from !== 'now'
-    this.#cursor = cursorOf(from)
+    this.#cursor = formatFrom(from)
     this.#poll()
   }
 
@@ -232,7 +232,7 @@ export class Stream implements ResultHandler {
         } else if (!this.#isBehind) this.#deliver(effect.answer)
         break
       case 'refuse':
-        this.owner.end(errorResponseOf(effect.code, effect.reason, effect))
+        this.owner.end(createErrorResponse(effect.code, effect.reason, effect))
         break
     }
   }
@@ -263,7 +263,7 @@ export class Stream implements ResultHandler {
     this.#cursor = cursor
   }
 
-  write(body: Body): void {
+  write(body: Output): void {
     const { socket } = this
     if (this.isClosed) return
     this.writtenMs = this.#streams.nowMs
@@ -292,7 +292,7 @@ export class Stream implements ResultHandler {
       database: this.request.database,
       channels: this.channels,
       memberships: this.memberships,
-      from: fromText(this.#cursor),
+      from: parseFrom(this.#cursor),
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
       waitMs: options.heartbeatMs,
@@ -345,7 +345,7 @@ const checkedMax = 32
 
 /** All streams of a node, with their limits, heartbeats and access checks. */
 export class Streams {
-  readonly bus: InnerBus
+  readonly bus: NodeHandle
   readonly options: HttpOptions
   /**
    * The time of the last periodic check. Streams use it instead of reading the clock, because their limits are in
@@ -428,7 +428,7 @@ export class Streams {
   resumeSoon(stream: Stream): void {
     if (stream.isDue) return
     stream.isDue = true
-    this.context.workQueue.later(() => {
+    this.context.workQueue.defer(() => {
       stream.isDue = false
       if (!this.isBacklogged(stream)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
@@ -440,12 +440,12 @@ export class Streams {
     this.nowMs = Math.floor(ms)
     const due: Stream[] = []
     for (const stream of this.#all) {
-      if (this.#isSlow(stream)) workQueue.later(() => this.#endSlow(stream))
+      if (this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
       else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream)) due.push(stream)
     }
     this.#attend(due.slice(0, checkedMax))
     for (let at = checkedMax; at < due.length; at += checkedMax)
-      workQueue.later(() => this.#attend(due.slice(at, at + checkedMax)))
+      workQueue.defer(() => this.#attend(due.slice(at, at + checkedMax)))
     for (const stream of this.#postponed) this.resumeSoon(stream)
     this.#postponed.clear()
   }
@@ -460,7 +460,7 @@ export class Streams {
       if (stream.isClosed) continue
       if (this.#hasExpired(stream)) {
         stream.request.reportAccess('connected', undefined, expired)
-        stream.owner.end(errorResponseFor(expired))
+        stream.owner.end(toErrorResponse(expired))
       } else if (this.#isStale(stream)) this.#recheck(stream)
       else if (this.#isIdle(stream)) {
         stream.probedMs &&= this.nowMs
@@ -474,7 +474,7 @@ export class Streams {
 
   /** Ends all streams, also those without a subscription. */
   drain(): void {
-    for (const { owner } of this.all) owner.end(errorResponseOf('draining', 'the node is stopping'))
+    for (const { owner } of this.all) owner.end(createErrorResponse('draining', 'the node is stopping'))
   }
 
   counters(): { readonly [name: string]: number } {
@@ -515,7 +515,7 @@ export class Streams {
   #recheck(stream: Stream): void {
     stream.checkedMs = this.nowMs
     const fail = (error: unknown): void => {
-      if (!stream.isClosed) stream.owner.end(errorResponseFor(error))
+      if (!stream.isClosed) stream.owner.end(toErrorResponse(error))
     }
     try {
       stream.request.authenticateAgain()?.catch(fail)

@@ -67,23 +67,23 @@ export const wrongType = (reader: JsonReader, message: string): never => {
   return refuse(message)
 }
 
-export const textOf = (reader: JsonReader, name: string): string =>
+export const readString = (reader: JsonReader, name: string): string =>
   reader.kind === 'string' ? reader.string() : wrongType(reader, `${name} must be a string`)
 
 /** Reads the next value, and returns it if it is a string. Any other value is skipped, and undefined is returned. */
-export const textOrNone = (reader: JsonReader): string | undefined => {
+export const readStringOrNone = (reader: JsonReader): string | undefined => {
   if (reader.kind === 'string') return reader.string()
   reader.skip()
   return undefined
 }
 
-export const wholeOf = (reader: JsonReader, name: string, { min, max }: { min: number; max: number }): number => {
+export const readInteger = (reader: JsonReader, name: string, { min, max }: { min: number; max: number }): number => {
   const value = reader.kind === 'number' ? reader.number() : Number.NaN
   if (Number.isSafeInteger(value) && value >= min && value <= max) return value
   return refuse(`${name} must be a whole number from ${min} to ${max}`)
 }
 
-export const secondsOf = (reader: JsonReader, name: string): number => {
+export const readSeconds = (reader: JsonReader, name: string): number => {
   const value = reader.kind === 'number' ? reader.number() : Number.NaN
   if (!Number.isFinite(value) || value < 0) refuse(`${name} must be a number of seconds, 0 or more`)
   return value === 0 ? 0 : value // Turns -0 into 0.

@@ -5,4 +5,4 @@ const ascii = /^[\u0000-\u007f]*$/
  * Returns the UTF-8 bytes of a text as a latin1 string, with one character per byte. Sockets write such strings
  * fastest.
  */
-export const bodyOf = (text: string): string => (ascii.test(text) ? text : Buffer.from(text).toString('latin1'))
+export const toByteString = (text: string): string => (ascii.test(text) ? text : Buffer.from(text).toString('latin1'))

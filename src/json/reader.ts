@@ -4,7 +4,7 @@
 import { isUtf8 } from 'node:buffer'
 import { BusError } from '../core/errors.js'
 import { Piece } from '../core/log/record.js'
-import { findStringEnd, placeOf, userOf } from './string-end.js'
+import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
 
 /** Characters that may follow a backslash, except `u`. */
 const escapes = new Set(Buffer.from('"\\/bfnrt'))
@@ -94,7 +94,7 @@ export class JsonReader {
     private readonly start = 0,
     private readonly last = bytes.length,
   ) {
-    this.#user = userOf(bytes)
+    this.#user = registerReader(bytes)
     this.#valuesLeft = limits.jsonValues
     this.at = start
     this.#skipSpace()
@@ -275,7 +275,7 @@ export class JsonReader {
     for (;;) {
       const found = findStringEnd(this.bytes, at, this.last, this.#user)
       if (found < 0) this.#isWide = this.#isAnyWide = true
-      at = found < 0 ? placeOf(found) : found
+      at = found < 0 ? decodeIndex(found) : found
       const code = this.#code(at)
       if (code === quote) break
       this.at = at

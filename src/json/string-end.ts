@@ -75,7 +75,7 @@ export const walk = (bytes: Buffer, from: number, to: number): number => {
 }
 
 /** Extracts the byte offset from a result of `findStringEnd`, by clearing the sign bit that flags non-ASCII bytes. */
-export const placeOf = (found: number): number => found & ~signBit
+export const decodeIndex = (found: number): number => found & ~signBit
 
 const { memory, find } = makeFinder()
 
@@ -94,7 +94,7 @@ let to = 0
 let users = 0
 
 /** Returns the id of a new reader of these bytes. The id is 0 for the shared read buffer, whose bytes need no copy. */
-export const userOf = (bytes: Buffer): number => (bytes === shared ? 0 : ++users)
+export const registerReader = (bytes: Buffer): number => (bytes === shared ? 0 : ++users)
 
 /** Copies the bytes from `at` on to the scratch memory, unless they are there already. */
 const copyToScratch = (bytes: Buffer, by: number, at: number, end: number): void => {
@@ -112,7 +112,7 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
     const base = sharedBytes - from
     const found = find(base + at, base + Math.min(to, end))
     high |= found & signBit
-    const place = placeOf(found) - base
+    const place = decodeIndex(found) - base
     if (place < Math.min(to, end)) return place | high
   }
   return end | high
@@ -120,8 +120,8 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
 
 /**
  * Returns the offset of the next quote, backslash or control character in a JSON string, or `end` if there is none. The
- * result's sign bit is set if a non-ASCII byte came first; `placeOf` removes the bit. `by` is the reader's id from
- * `userOf`. The bytes must not change while that id is in use.
+ * result's sign bit is set if a non-ASCII byte came first; `decodeIndex` removes the bit. `by` is the reader's id from
+ * `registerReader`. The bytes must not change while that id is in use.
  */
 export const findStringEnd = (bytes: Buffer, start: number, end: number, by: number): number =>
   by === 0 ? find(start, end) : findInCopy(bytes, start, end, by)

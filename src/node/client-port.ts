@@ -1,19 +1,19 @@
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
-import type { InnerBus } from '../core/bus.js'
 import type { Authenticator } from '../http/access/authenticator.js'
+import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
 import { HttpServer } from '../http/server.js'
 import type { TransportCounts } from '../http/stream.js'
 import { nativeRoutes } from '../protocols/native/routes.js'
 import { trytonRoutes } from '../protocols/tryton/routes.js'
 import { type Address, isLoopback } from '../runtime/address.js'
-import { addressesOf } from '../runtime/listening.js'
+import { resolveAddresses } from '../runtime/listening.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 
 export interface ClientPortOptions {
-  readonly bus: InnerBus
+  readonly bus: NodeHandle
   readonly options: HttpOptions
   readonly authenticator?: Authenticator | undefined
   readonly adminListen?: Address | undefined
@@ -66,14 +66,14 @@ export class ClientPort {
     this.isReachable = this.port !== 0
     if (this.#adminPort) {
       const { server, address } = this.#adminPort
-      await server.listen(await addressesOf(address.host), { port: address.port })
+      await server.listen(await resolveAddresses(address.host), { port: address.port })
     }
     return { port: this.port }
   }
 
   renew(options: HttpOptions, tls: Tls | undefined): void {
-    this.server.renew(options, tls)
-    this.#adminPort?.server.renew({ ...options, ...adminLimits }, tls)
+    this.server.applyConfig(options, tls)
+    this.#adminPort?.server.applyConfig({ ...options, ...adminLimits }, tls)
   }
 
   /**

@@ -10,7 +10,7 @@ import { resolveOptions } from '../config/validate.js'
 import { loadPg } from '../protocols/tryton/pg-listener.js'
 import { parseAddress } from '../runtime/address.js'
 import type { NodeParts, ProcessRole } from './node.js'
-import { Node } from './node.js'
+import { NodeRuntime } from './node.js'
 
 export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
   cluster,
@@ -43,11 +43,17 @@ export const startWith = async (
   parts: Pick<NodeParts, 'role' | 'logger' | 'authenticate'>,
   overrides?: LimitOverrides,
   secrets?: Secrets,
-): Promise<Node> => {
+): Promise<NodeRuntime> => {
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides)
   const createBackend = await backendFor(options, limits, parts.role)
-  const node = new Node({ ...parts, options, limits, secrets: secrets ?? (await readSecrets(options)), createBackend })
+  const node = new NodeRuntime({
+    ...parts,
+    options,
+    limits,
+    secrets: secrets ?? (await readSecrets(options)),
+    createBackend,
+  })
   await node.start()
   return node
 }
@@ -61,4 +67,4 @@ export const startNode = async (
   role?: ProcessRole,
   overrides?: LimitOverrides,
   secrets?: Secrets,
-): Promise<Node> => await startWith(resolveOptions(given), { role }, overrides, secrets)
+): Promise<NodeRuntime> => await startWith(resolveOptions(given), { role }, overrides, secrets)

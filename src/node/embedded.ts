@@ -17,7 +17,7 @@ import { checkDatabase } from '../json/fields.js'
 import { inProcess, inProcessUrl } from '../protocols/native/in-process.js'
 import { startWith } from './create-node.js'
 import type { ProgramLogger } from './logger.js'
-import type { Node as InnerNode } from './node.js'
+import type { NodeRuntime as InnerNode } from './node.js'
 
 /**
  * Makes every property optional. A mapped type over `keyof` is used because editors then still show each option's
@@ -201,7 +201,7 @@ const refuse = (message: string): never => {
 }
 
 /** Fills in the defaults of a node inside a program, and checks the options. */
-const optionsOf = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own: NodeOptions): Options => {
+const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own: NodeOptions): Options => {
   const { listen, peerListen, join = [], auth = 'none' } = given
   if (given.workers) refuse('workers are processes: start them with carillon start')
   if (own.authenticate && auth !== 'none') refuse('authenticate and auth exclude each other')
@@ -225,7 +225,7 @@ export const createNode = async <Channels extends object = AnyChannels>(
   options: NodeOptions = {},
 ): Promise<Node<Channels>> => {
   const { authenticate, logger, database, publishMs, onError, ...given } = options
-  const inner = await startWith(optionsOf(given, options), { authenticate, logger })
+  const inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger })
   try {
     checkDatabase(database ?? 'main', inner.http.server.context.options)
     return new EmbeddedNode<Channels>(inner, { ...inProcessOptions, database, publishMs, onError })

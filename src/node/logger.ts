@@ -2,7 +2,7 @@
 import { writeSync } from 'node:fs'
 import { type Logger, pino } from 'pino'
 import type { Options } from '../config/options.js'
-import type { Report } from '../core/protocol.js'
+import type { Report } from '../core/step.js'
 
 /** The log level of each event. Events that are not listed here are logged as `info`. */
 const levels = new Map<string, 'debug' | 'warn' | 'error'>([
@@ -137,7 +137,7 @@ export type ProgramLogger = {
   readonly [level in 'debug' | 'info' | 'warn' | 'error']: (fields: object, event: string) => unknown
 }
 
-type LogOptions = Pick<Options, 'logLevel' | 'logFormat'>
+type LoggerOptions = Pick<Options, 'logLevel' | 'logFormat'>
 
 /** Passes one of pino's JSON lines on to the logger of the program that embeds the node. */
 const passOn = (line: string, logger: ProgramLogger): void => {
@@ -149,7 +149,7 @@ const passOn = (line: string, logger: ProgramLogger): void => {
  * Creates the node's logger. If the program has its own logger, entries go there asynchronously, so that its code never
  * runs inside a step of the engine.
  */
-export const createLogger = ({ logLevel, logFormat }: LogOptions, own?: ProgramLogger): Logger => {
+export const createLogger = ({ logLevel, logFormat }: LoggerOptions, own?: ProgramLogger): Logger => {
   const output = new LogOutput()
   const text = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
   const write = (line: string): void => {

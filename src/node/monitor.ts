@@ -4,13 +4,13 @@
 import type { MonitorLimits } from '../config/limits.js'
 import { compareSettings } from '../config/shared-settings.js'
 import { Balancer, type Load, measureSkew } from '../core/balancer.js'
-import type { InnerBus } from '../core/bus.js'
 import type { NodeId } from '../core/log/node-id.js'
-import type { Status } from '../core/protocol.js'
+import type { Status } from '../core/step.js'
+import type { NodeHandle } from '../http/bus.js'
 import { version } from '../runtime/version.js'
 import type { ClientPort } from './client-port.js'
 
-interface MonitoredNode extends InnerBus {
+interface MonitoredNode extends NodeHandle {
   readonly http: ClientPort
   readonly balances: boolean
   /** A digest of each setting that must be equal on all nodes, as computed by `digestSettings`. */

@@ -1,10 +1,10 @@
-// The shell around the pure engine. A `Node` owns the engine, the backend that connects it to other nodes, and the
+// The shell around the pure engine. A `NodeRuntime` owns the engine, the backend that connects it to other nodes, and the
 // client port. It feeds their events to the engine as inputs, one at a time, and carries out the effects. It also
 // starts, reloads and drains the node. `create-node.ts` builds it for the commands and for `createNode`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
-import { fingerprintOf, RemoteKeys } from '../auth/keys.js'
+import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import { type Authenticate, SessionAuthenticator } from '../auth/sessions.js'
 import { TokenAuthenticator } from '../auth/token-authenticator.js'
@@ -13,20 +13,20 @@ import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limit
 import type { Options } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
 import { digestSettings } from '../config/shared-settings.js'
-import { type Reload, reloadOf } from '../config/sources.js'
-import { addressOf, isWildcard } from '../config/validate.js'
-import type { InnerBus, ResultHandler } from '../core/bus.js'
+import { planReload, type Reload } from '../config/sources.js'
+import { checkAddress, isWildcard } from '../config/validate.js'
 import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
-import type { ChannelList, Effect, Input, Membership, Report, Status } from '../core/protocol.js'
+import type { ChannelList, Effect, Input, Membership, Report, Status } from '../core/step.js'
+import type { NodeHandle, ResultHandler } from '../http/bus.js'
 import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
 import { clock, random, WakeTimer } from '../runtime/clock.js'
 import { messageOf } from '../runtime/error-message.js'
-import { addressesOf, reservePort } from '../runtime/listening.js'
+import { reservePort, resolveAddresses } from '../runtime/listening.js'
 import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
 import { ClientPort } from './client-port.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
@@ -64,7 +64,7 @@ const advertisedAddressOf = (
 ): { readonly name: string; readonly address: string; readonly url: string } => {
   const address = options.advertise || (peer ? formatAddress(peer) : '')
   if (!client) return { name: options.name || address, address, url: options.url }
-  const host = isWildcard(client.host) && address ? addressOf(address).host : client.host
+  const host = isWildcard(client.host) && address ? checkAddress(address).host : client.host
   const scheme = options.tlsCert === '' ? 'http' : 'https'
   const url = options.url || `${scheme}://${formatAddress({ host, port: client.port })}`
   return { name: options.name || address || formatAddress({ host, port: client.port }), address, url }
@@ -125,7 +125,7 @@ export const createAuthenticator = (
   secrets: Secrets,
   report: (report: Report) => void,
 ): ApiKeyAuthenticator | undefined => {
-  const { jwt, tls, tokens } = secrets
+  const { jwt, tls, apiKeys: tokens } = secrets
   const url = trytondOf(options.auth)
   const users =
     url === undefined
@@ -167,7 +167,7 @@ export interface NodeParts {
  * 2. Inputs that arrive before the engine exists are queued, too.
  * 3. A handler that throws does not prevent the effects for others. A step that throws ends the node: see `failed`.
  */
-export class Node implements InnerBus {
+export class NodeRuntime implements NodeHandle {
   #options: Options
   readonly #budget: MemoryBudget
   #log: Logger
@@ -194,7 +194,7 @@ export class Node implements InnerBus {
    * The secrets that authenticate peers. The backend keeps a reference to this array, so a reload changes it in place.
    */
   readonly #peerSecrets: Uint8Array[] = []
-  #secrets: Secrets = { secrets: [], tokens: [] }
+  #secrets: Secrets = { secrets: [], apiKeys: [] }
   #reloading: Promise<unknown> = Promise.resolve()
   #settings: { readonly checksAccess: boolean; readonly digests: ReadonlyMap<string, number> } | undefined
   #wasReady = false
@@ -322,7 +322,7 @@ export class Node implements InnerBus {
       minMembers: this.#options.minMembers,
       nodeInternals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
-      ...(secret && { secretFingerprint: fingerprintOf(secret).slice(0, fingerprintLength) }),
+      ...(secret && { secretFingerprint: computeFingerprint(secret).slice(0, fingerprintLength) }),
       ...(feeds.length > 0 && { feeds }),
     }
   }
@@ -363,7 +363,7 @@ export class Node implements InnerBus {
   async start(): Promise<void> {
     try {
       const client = parseAddress(this.#options.listen)
-      const addresses = client ? await addressesOf(client.host) : []
+      const addresses = client ? await resolveAddresses(client.host) : []
       const given = client?.port ?? 0
       const wanted = this.#role?.part === 'member' ? await reservePort(given, addresses[0]) : given
       const { port } = await this.http.listen(this.#role ? [] : addresses, wanted)
@@ -381,7 +381,7 @@ export class Node implements InnerBus {
    */
   reload(given: Options): Promise<void> {
     const reloaded = this.#reloading.then(async () => {
-      const reload = reloadOf(this.#options, given)
+      const reload = planReload(this.#options, given)
       this.renew(reload.options, await rereadSecrets(reload.options, this.#secrets), reload)
     })
     this.#reloading = reloaded.catch(() => {})
@@ -559,7 +559,7 @@ export class Node implements InnerBus {
     const { subscribers } = effect
     const end = Math.min(subscribers.length, from + answersMax)
     for (let i = from; i < end; i++) this.#settle(subscribers[i] as object, effect)
-    if (end < subscribers.length) this.http.server.context.workQueue.later(() => this.#answer(effect, end))
+    if (end < subscribers.length) this.http.server.context.workQueue.defer(() => this.#answer(effect, end))
   }
 
   /**

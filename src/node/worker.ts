@@ -6,12 +6,12 @@ import type { FetchedKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
-import { addressOf } from '../config/validate.js'
+import { checkAddress } from '../config/validate.js'
 import type { Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
-import { addressesOf, sharedPort } from '../runtime/listening.js'
+import { resolveAddresses, sharedPort } from '../runtime/listening.js'
 import { startNode } from './create-node.js'
-import type { Node, ProcessRole } from './node.js'
+import type { NodeRuntime, ProcessRole } from './node.js'
 
 /** How often each worker and the main process send each other a report, in milliseconds. */
 export const reportMs = 1000
@@ -71,7 +71,7 @@ interface NodeMessage {
 /**
  * An IPC message from the main process to a worker. Until its first report, a worker receives only its configuration.
  */
-export type MemberMessage = MetricsMessage | NodeMessage | WorkerConfiguration
+export type PrimaryMessage = MetricsMessage | NodeMessage | WorkerConfiguration
 
 /**
  * Exchanges process metrics with one other process of the node. Collecting them is slow, so it happens only on a
@@ -112,7 +112,7 @@ const send = (message: WorkerMessage): void => {
   if (process.connected) process.send?.(message, () => {})
 }
 
-const secretsOf = async ({ options, files, ticketSecret }: WorkerConfiguration): Promise<Secrets> => ({
+const loadSecrets = async ({ options, files, ticketSecret }: WorkerConfiguration): Promise<Secrets> => ({
   ...(await readSecrets(options, async (file) => files?.get(file) ?? '')),
   ticketSecret,
 })
@@ -123,7 +123,7 @@ const silent: Refusal = { code: 'not_ready', reason: 'the main process of the no
  * Sends regular reports to the main process, and acts on its messages. Calls `listening` once the worker accepts
  * clients.
  */
-const followMember = (node: Node, listening: () => void): void => {
+const followMember = (node: NodeRuntime, listening: () => void): void => {
   const { http, name } = node
   const { admin, server } = http
   let missed = 0
@@ -151,17 +151,17 @@ const followMember = (node: Node, listening: () => void): void => {
     // and return the reason.
     if (admin.unready && whole.status.ready) server.stopListening()
     else if (!server.isListening && !node.draining) {
-      const { host, port } = addressOf(node.configuration.options.listen)
-      await server.listen(await addressesOf(host), { port, ...sharedPort })
+      const { host, port } = checkAddress(node.configuration.options.listen)
+      await server.listen(await resolveAddresses(host), { port, ...sharedPort })
       report()
       listening()
     }
   }
   let handled = Promise.resolve()
-  process.on('message', (message: MemberMessage) => {
+  process.on('message', (message: PrimaryMessage) => {
     if ('metrics' in message) void member.receive(message)
     else if ('node' in message) handled = handled.then(() => follow(message))
-    else handled = handled.then(async () => node.renew(message.options, await secretsOf(message)))
+    else handled = handled.then(async () => node.renew(message.options, await loadSecrets(message)))
   })
   setInterval(() => {
     report()
@@ -176,10 +176,10 @@ const followMember = (node: Node, listening: () => void): void => {
 }
 
 /** Starts a worker with the configuration that the main process sends. Resolves when the worker accepts clients. */
-export const startWorker = async (): Promise<Node> => {
+export const startWorker = async (): Promise<NodeRuntime> => {
   send({ configuration: 'wanted' })
   const [configuration] = (await once(process, 'message')) as [WorkerConfiguration]
-  const node = await startNode(configuration.options, configuration.role, {}, await secretsOf(configuration))
+  const node = await startNode(configuration.options, configuration.role, {}, await loadSecrets(configuration))
   await new Promise<void>((resolve) => followMember(node, resolve))
   return node
 }

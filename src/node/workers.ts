@@ -8,16 +8,16 @@ import { availableParallelism } from 'node:os'
 import { endedWorker, plusWorker } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
 import { type Options, specOf } from '../config/options.js'
-import { addressOf, isWildcard } from '../config/validate.js'
+import { checkAddress, isWildcard } from '../config/validate.js'
 import { Balancer } from '../core/balancer.js'
 import { BusError, type Refusal } from '../core/errors.js'
 import { type Address, formatAddress } from '../runtime/address.js'
 import { execArgvOfNode, SupervisedProcess } from '../runtime/supervised-process.js'
 import { startNode } from './create-node.js'
-import type { Node } from './node.js'
+import type { NodeRuntime } from './node.js'
 import {
   hungReports,
-  type MemberMessage,
+  type PrimaryMessage,
   ProcessMetrics,
   reportMs,
   silentReports,
@@ -29,11 +29,11 @@ export const workerCount = (workers: Options['workers']): number =>
   workers === 'auto' ? availableParallelism() - 1 : workers
 
 /** Returns the address at which the workers connect to the main process. */
-const localAddressOf = (node: Node, { host, port }: Address): string =>
-  formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || addressOf(node.address).port })
+const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>
+  formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || checkAddress(node.address).port })
 
 /** What the main process knows about one running worker. */
-interface Running {
+interface RunningWorker {
   readonly metrics: ProcessMetrics
   readonly balancer: Balancer
   /** The options that were last sent to the worker, to detect when it needs new ones. */
@@ -65,7 +65,7 @@ const noWorker: Refusal = { code: 'not_ready', reason: 'no worker is ready; the 
  */
 export class Workers {
   readonly #ticketSecret = randomBytes(32)
-  readonly #running = new Map<SupervisedProcess, Running>()
+  readonly #running = new Map<SupervisedProcess, RunningWorker>()
   readonly #processes: readonly SupervisedProcess[]
   /** The counters of workers that have exited, so that the node's totals never decrease. */
   #past: Snapshot | undefined
@@ -81,7 +81,7 @@ export class Workers {
   readonly started: Promise<unknown>
 
   private constructor(
-    readonly node: Node,
+    readonly node: NodeRuntime,
     count: number,
   ) {
     this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
@@ -155,14 +155,14 @@ export class Workers {
     const running = this.#running.get(worker)
     if (!running || running.options === options) return
     running.options = options
-    const member = localAddressOf(node, addressOf(options.peerListen))
+    const member = localAddressOf(node, checkAddress(options.peerListen))
     // The node's name may already have the maximum length, so the worker's name is cut to fit.
     const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? 0))
-    const listen = formatAddress({ ...addressOf(options.listen), port: node.http.port })
+    const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
     // Only the main process opens the admin port and connects to Tryton's databases.
     const own = { ...options, name, listen, adminListen: '', trytonListen: [] }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
-    worker.send({ role, options: own, files, ticketSecret: this.#ticketSecret } satisfies MemberMessage)
+    worker.send({ role, options: own, files, ticketSecret: this.#ticketSecret } satisfies PrimaryMessage)
   }
 
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
@@ -239,7 +239,7 @@ export class Workers {
     http.admin.othersUnready = ready || unready ? undefined : noWorker
     for (const { worker } of reporting) {
       this.#configure(worker)
-      worker.send({ node, unready, keys: remoteKeys?.known, move: moves?.get(worker) ?? 0 } satisfies MemberMessage)
+      worker.send({ node, unready, keys: remoteKeys?.known, move: moves?.get(worker) ?? 0 } satisfies PrimaryMessage)
     }
   }
 }

@@ -6,7 +6,7 @@ import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import type { Claim, NewMessage, Unfinished } from '../core/log/record.js'
+import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
 import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
@@ -15,26 +15,26 @@ import {
   checkKey,
   Fields,
   isNull,
+  readInteger,
+  readSeconds,
+  readString,
+  readStringOrNone,
   refuse,
-  secondsOf,
-  textOf,
-  textOrNone,
-  wholeOf,
   wrongType,
 } from '../json/fields.js'
-import { bodyOf } from '../json/latin1.js'
+import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
-import { channelsOf } from './subscribing.js'
-import { traceparentOf } from './traceparent.js'
+import { readChannels } from './subscribing.js'
+import { parseTraceparent } from './traceparent.js'
 
 /**
  * A parsed message. `ownId` is the `message_id` that the publisher put into it, which serves as its idempotency key.
  */
-export interface Message extends Pick<NewMessage, 'head' | 'tail'> {
+export interface MessagePayload extends Pick<NewMessage, 'head' | 'tail'> {
   readonly ownId: string | undefined
 }
 
-const ownIdOf = (reader: JsonReader): string | undefined => {
+const readOwnId = (reader: JsonReader): string | undefined => {
   if (isNull(reader)) return undefined
   if (reader.kind === 'string') return reader.string()
   reader.skip()
@@ -45,7 +45,7 @@ const ownIdOf = (reader: JsonReader): string | undefined => {
  * Reads a message, and keeps its bytes unchanged except for the field `message_id`. The result points into the read
  * buffer, and is valid only during the current step; `detachMessage` makes a copy.
  */
-export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
+export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
   const { at: start } = reader
   let ownId: string | undefined
@@ -59,7 +59,7 @@ export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
     }
     if (cut) refuse('message has message_id twice')
     const { from } = reader
-    ownId = ownIdOf(reader)
+    ownId = readOwnId(reader)
     cut = [from, reader.at]
   }
   const end = reader.at
@@ -69,13 +69,13 @@ export const readMessage = (reader: JsonReader, bytesMax: number): Message => {
   return { head, tail: reader.piece(cut[1], end), ownId }
 }
 
-const digestOf = (channel: string, { head, tail }: Message): number => {
+const computeDigest = (channel: string, { head, tail }: MessagePayload): number => {
   const hex = hash('sha256', `${channel}\0${head}${tail}`)
   return Number.parseInt(hex.slice(0, 8), 16) >>> 1
 }
 
 /** What all messages of a request have in common. */
-export interface Source {
+export interface ClaimSource {
   readonly options: HttpOptions
   readonly database: string
   /** The subject of the publisher's token. */
@@ -84,11 +84,11 @@ export interface Source {
   readonly sender?: string | undefined
 }
 
-export const sourceOf = ({ context, database, identity }: BusRequest): Source => ({
+export const sourceOf = ({ context, database, identity }: BusRequest): ClaimSource => ({
   options: context.options,
   database,
   subject: identity.subject,
-  sender: identity.isSender ? `,"sender":${bodyOf(JSON.stringify(identity.subject))}` : undefined,
+  sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.subject))}` : undefined,
 })
 
 /**
@@ -113,7 +113,7 @@ const shorten = (name: string, lengthMax: number): string =>
  * detect the messages of another.
  */
 export const createClaim = (
-  { subject }: Pick<Source, 'subject'>,
+  { subject }: Pick<ClaimSource, 'subject'>,
   key: string,
   digest?: number,
   settled?: number,
@@ -140,10 +140,10 @@ export interface Defaults {
   readonly producer?: { readonly claim: Claim; number: number } | undefined
 }
 
-export interface Item {
+export interface PublishItem {
   channel?: string | undefined
   channels?: readonly string[] | undefined
-  message?: Message | undefined
+  message?: MessagePayload | undefined
   /** The idempotency key. It takes precedence over a `message_id` inside the message. */
   key?: string | undefined
   traceparent?: string | undefined
@@ -156,7 +156,7 @@ const checkPublishable = (channel: string): string => {
   throw new BusError('bad_channel', 'only nodes publish messages to presence: channels; members send state or leave')
 }
 
-const channelOf = ({ channel, channels }: Item): string | undefined => {
+const resolveChannel = ({ channel, channels }: PublishItem): string | undefined => {
   if (!channels) return channel && checkPublishable(channel)
   if (channel !== undefined) refuse('either channel or channels')
   return channels.length > 0
@@ -167,27 +167,27 @@ const channelOf = ({ channel, channels }: Item): string | undefined => {
 /** The longest time to live, one day, which is also the longest that a node retains a message. */
 const ttlMaxSeconds = 86_400
 
-const ttlOf = (reader: JsonReader): number | undefined => {
+const readTtl = (reader: JsonReader): number | undefined => {
   if (isNull(reader)) return undefined
-  const seconds = secondsOf(reader, 'ttl')
+  const seconds = readSeconds(reader, 'ttl')
   return seconds > 0 && seconds <= ttlMaxSeconds
     ? seconds
     : refuse(`ttl must be above 0 and at most ${ttlMaxSeconds} seconds`)
 }
 
 /** Creates a message for the core. Throws BusError if a part is missing. */
-export const toNewMessage = (item: Item, source: Source, defaults: Defaults = {}): NewMessage => {
+export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
-  const channel = isLeaseDatabase(source.database) ? item.channel : channelOf(item)
+  const channel = isLeaseDatabase(source.database) ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
   const { database, options, sender } = source
   const { producer } = defaults
   const { head, tail, ownId } = message
-  const newMessage: Unfinished<NewMessage> = { database, channel, head, tail }
+  const newMessage: Mutable<NewMessage> = { database, channel, head, tail }
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
     const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
-    newMessage.claim = id ? createClaim(source, id) : createClaim(source, givenKey, digestOf(channel, message))
+    newMessage.claim = id ? createClaim(source, id) : createClaim(source, givenKey, computeDigest(channel, message))
     if (id) newMessage.number = Number(number)
   } else if (producer) {
     newMessage.claim = producer.claim
@@ -201,16 +201,17 @@ export const toNewMessage = (item: Item, source: Source, defaults: Defaults = {}
 }
 
 export const itemReaders = {
-  channel: (reader: JsonReader, { options }: Source) => checkChannel(textOf(reader, 'channel'), options),
-  message: (reader: JsonReader, { options }: Source) => readMessage(reader, options.bodyBytes),
-  key: (reader: JsonReader): string | undefined => textOf(reader, 'key'),
+  channel: (reader: JsonReader, { options }: ClaimSource) => checkChannel(readString(reader, 'channel'), options),
+  message: (reader: JsonReader, { options }: ClaimSource) => readMessage(reader, options.bodyBytes),
+  key: (reader: JsonReader): string | undefined => readString(reader, 'key'),
   // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
-  traceparent: (reader: JsonReader) => traceparentOf(textOrNone(reader)),
-  channels: (reader: JsonReader, { options }: Source): readonly string[] | undefined => channelsOf(reader, options),
-  ttl: ttlOf,
+  traceparent: (reader: JsonReader) => parseTraceparent(readStringOrNone(reader)),
+  channels: (reader: JsonReader, { options }: ClaimSource): readonly string[] | undefined =>
+    readChannels(reader, options),
+  ttl: readTtl,
 }
 
-export const itemFields = new Fields<Required<Item>, Source>(itemReaders)
+export const itemFields = new Fields<Required<PublishItem>, ClaimSource>(itemReaders)
 
 /** Returns the header `Idempotency-Key`. node:http decodes headers as latin1, but keys are UTF-8, as in a body. */
 export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
@@ -227,4 +228,5 @@ export const publishedOne: PublishFormat = ({ ids, copies, duplicates }) =>
 
 const copiesMax = 1024
 
-export const minCopiesOf = (reader: JsonReader): number => wholeOf(reader, 'min_copies', { min: 1, max: copiesMax })
+export const readMinCopies = (reader: JsonReader): number =>
+  readInteger(reader, 'min_copies', { min: 1, max: copiesMax })

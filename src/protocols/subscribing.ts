@@ -2,29 +2,29 @@
 // delivered messages.
 import { isPresenceName, patternName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import type { DeliveredMessage, Membership } from '../core/protocol.js'
+import type { DeliveredMessage, Membership } from '../core/step.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { type Authorized, type BusRequest, isUnnamed } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { checkChannel, fits, isNull, refuse, textOf, wrongType } from '../json/fields.js'
-import { bodyOf } from '../json/latin1.js'
+import { checkChannel, fits, isNull, readString, refuse, wrongType } from '../json/fields.js'
+import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 
 /** Reads a list of channels, and drops repeated ones. */
-export const channelsOf = (reader: JsonReader, options: HttpOptions): readonly string[] => {
+export const readChannels = (reader: JsonReader, options: HttpOptions): readonly string[] => {
   if (reader.kind !== 'array') wrongType(reader, 'channels must be a list of strings')
   reader.open()
   if (!reader.nextItem()) return []
   // Start with a one-element array, because nearly all requests name a single channel.
-  const channels = [checkChannel(textOf(reader, 'a channel'), options)]
+  const channels = [checkChannel(readString(reader, 'a channel'), options)]
   while (reader.nextItem()) {
     if (channels.length === options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    channels.push(checkChannel(textOf(reader, 'a channel'), options))
+    channels.push(checkChannel(readString(reader, 'a channel'), options))
   }
   return channels.length > 1 ? [...new Set(channels)] : channels
 }
 
-export const listOf = <Item>(reader: JsonReader, name: string, readItem: () => Item): readonly Item[] => {
+export const readList = <Item>(reader: JsonReader, name: string, readItem: () => Item): readonly Item[] => {
   if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
   const items: Item[] = []
   for (reader.open(); reader.nextItem(); ) items.push(readItem())
@@ -53,14 +53,14 @@ export const objectTextOf = (reader: JsonReader, name: string): string => {
 }
 
 export const interestReaders = {
-  patterns: (reader: JsonReader) => listOf(reader, 'patterns', () => textOf(reader, 'a pattern')),
-  member: (reader: JsonReader) => (isNull(reader) ? undefined : textOf(reader, 'member')),
-  session: (reader: JsonReader) => (isNull(reader) ? undefined : textOf(reader, 'session')),
+  patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
+  member: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'member')),
+  session: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'session')),
   info: (reader: JsonReader) => (isNull(reader) ? undefined : objectTextOf(reader, 'info')),
 }
 
 /** Returns the channels and patterns as one list for the core. Throws BusError for an invalid pattern. */
-const namesOf = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
+const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
   if (!patterns) return channels
   const { patternsPerRequest, starsPerPattern } = options
   if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use wider ones`)
@@ -85,26 +85,26 @@ export const checkMember = (id: string, session: string | undefined, { memberByt
 }
 
 /** Returns the member as lists show it. A user cannot choose what others read about them. */
-const entryOf = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
+const encodeMember = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
   const { infoBytes } = context.options
   if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
     throw new BusError('forbidden', 'with a token, info comes from its claim info: put it there')
   const text = identity.info === undefined ? given : JSON.stringify(identity.info)
-  if (text === undefined) return bodyOf(JSON.stringify({ id }))
+  if (text === undefined) return toByteString(JSON.stringify({ id }))
   const info = Buffer.byteLength(text) <= infoBytes ? parseInfo(text) : undefined
   if (typeof info !== 'object' || info === null || Array.isArray(info))
     refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
-  return bodyOf(JSON.stringify({ id, info }))
+  return toByteString(JSON.stringify({ id, info }))
 }
 
-const membershipsOf = (
+const createMemberships = (
   request: BusRequest,
   { channels = [], member, session, info }: Interest,
 ): readonly Membership[] | undefined => {
   if (member === undefined)
     return (info ?? session) === undefined ? undefined : refuse(`${info ? 'info' : 'session'} needs member`)
   checkMember(member, session, request.context.options)
-  const entry = entryOf(member, info, request)
+  const entry = encodeMember(member, info, request)
   const rooms = channels.filter(isPresenceName)
   if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
   return rooms.map((channel) => ({ channel, id: member, session, entry }))
@@ -112,8 +112,11 @@ const membershipsOf = (
 
 /** Returns what the core takes of a subscriber. Throws BusError if that is invalid, or the client lacks a right. */
 export const authorize = (request: BusRequest, interest: Interest): Authorized => {
-  const memberships = membershipsOf(request, interest)
-  return { channels: request.authorizeChannels(namesOf(interest, request.context.options), memberships), memberships }
+  const memberships = createMemberships(request, interest)
+  return {
+    channels: request.authorizeChannels(resolveNames(interest, request.context.options), memberships),
+    memberships,
+  }
 }
 
 /** Limits a poll's waiting time, so that the poll ends no later than the client's token or session. */
@@ -123,7 +126,7 @@ export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Iden
 /** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
 const unescaped = /^[ !#-[\]-~]*$/
 
-const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : bodyOf(JSON.stringify(text)))
+const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
 
 /**
  * Returns the JSON of a delivered message up to and including its id. The rest of the message, its tail, follows as it

@@ -6,7 +6,7 @@ const form = /^(?!ff)([0-9a-f]{2})-((?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16})
 const sampled = 1
 
 /** Normalizes a `traceparent` value to the 55 characters of version 00. Returns undefined if the value is malformed. */
-export const traceparentOf = (text: unknown): string | undefined => {
+export const parseTraceparent = (text: unknown): string | undefined => {
   if (typeof text !== 'string' || text.length < 55) return undefined
   const [, version, ids, flags = '', more] = form.exec(text) ?? []
   if (ids === undefined) return undefined

@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
-import type { Clock } from '../core/bus.js'
+import type { Clock } from '../http/bus.js'
 
 /**
  * The monotonic clock and the wall clock of this machine. The core never reads them: it gets the time as an argument.

@@ -10,7 +10,7 @@ type LookupAll = (host: string, options: { readonly all: true }) => Promise<read
  * Returns the IP addresses of a host to listen on, IPv4 first. `localhost` is often both 127.0.0.1 and ::1, and clients
  * may try only one of them.
  */
-export const addressesOf = async (host: string, lookupAll: LookupAll = lookup): Promise<readonly string[]> => {
+export const resolveAddresses = async (host: string, lookupAll: LookupAll = lookup): Promise<readonly string[]> => {
   if (isIP(host) !== 0) return [host]
   const found = await lookupAll(host, { all: true }).catch(() => [])
   const addresses = [...new Set(found.map(({ address }) => address))]

@@ -1,5 +1,5 @@
 /** The body of a response or frame, as latin1 text with one byte per character, so that `length` counts bytes. */
-export type Body = string | Rope
+export type Output = string | Rope
 
 /**
  * Bodies up to this length are sent as strings, because Node.js copies a short string faster than it creates a buffer.
@@ -50,7 +50,7 @@ export class RopeBuilder {
     if (this.#text.length >= partBytes) this.#endPart()
   }
 
-  end(): Body {
+  end(): Output {
     if (!this.#parts) return this.#text
     const rope = new Rope([...this.#parts, this.#text])
     return rope.length <= stringMax ? rope.toString() : rope
@@ -65,7 +65,7 @@ export class RopeBuilder {
 }
 
 /** Returns the body with text before and after it. */
-export const framed = (before: string, body: Body, after = ''): Body =>
+export const framed = (before: string, body: Output, after = ''): Output =>
   typeof body === 'string' ? before + body + after : new Rope([before, ...body.parts, after])
 
 /** Returns the body as a string or a buffer, for functions that do not accept a `Rope`. */

@@ -64,10 +64,10 @@ export interface AcceptedHandle {
   readonly useUserBuffer?: unknown
 }
 
-type Accept = (this: Listener, status: number, handle: AcceptedHandle | undefined) => void
+type Accept = (this: ListeningHandle, status: number, handle: AcceptedHandle | undefined) => void
 
 /** The undocumented handle of a listening server. node:net calls `onconnection` for each new connection. */
-interface Listener {
+interface ListeningHandle {
   onconnection?: Accept
 }
 
@@ -87,7 +87,7 @@ export const throttleAccept = (
   workQueue: WorkQueue,
   make?: (handle: AcceptedHandle) => Socket | undefined,
 ): boolean => {
-  const listener = (server as unknown as { readonly _handle?: Listener | null })._handle
+  const listener = (server as unknown as { readonly _handle?: ListeningHandle | null })._handle
   const accept = listener?.onconnection
   if (!listener || typeof accept !== 'function') return false
   let waiting = 0
@@ -102,7 +102,7 @@ export const throttleAccept = (
       return
     }
     waiting++
-    workQueue.begin(() => {
+    workQueue.deferConnection(() => {
       waiting--
       if (server.listening) open(status, handle)
       else handle.close()

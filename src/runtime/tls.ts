@@ -43,7 +43,7 @@ export const peerDial = ({ cert, key, peerCa: ca, isLocal = false }: Tls) => {
  * Returns a text that identifies a connection by its two endpoints. It is equal for a TLS socket and the TCP socket
  * below it.
  */
-export const endsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+export const describeEndpoints = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   [remoteAddress, remotePort, localAddress, localPort].join()
 
 const pattern = /-----BEGIN (?:X509 )?CERTIFICATE-----[^-]+-----END (?:X509 )?CERTIFICATE-----/g
@@ -75,7 +75,7 @@ export const certificateEnds = ({ cert, peerCa = '' }: Pick<Tls, 'cert' | 'peerC
   ]
 }
 
-export const dayOf = (ms: number): string => new Date(ms).toISOString().slice(0, 10)
+export const formatDay = (ms: number): string => new Date(ms).toISOString().slice(0, 10)
 
 /** The node starts to warn about a certificate this long before it expires. */
 const soonMs = 14 * 86_400_000
@@ -86,5 +86,5 @@ export const certificateWarnings = (ends: readonly CertificateEnd[], nowMs: numb
     .filter(({ endMs }) => endMs - nowMs < soonMs)
     .map(({ option, endMs }) => {
       const verb = endMs < nowMs ? 'expired' : 'expires'
-      return `the certificate of ${option} ${verb} on ${dayOf(endMs)}: renew it on all nodes that use it, and reload`
+      return `the certificate of ${option} ${verb} on ${formatDay(endMs)}: renew it on all nodes that use it, and reload`
     })

@@ -11,7 +11,7 @@ import { Queue } from './queue.js'
 type Work = () => void
 
 /** A client that has work waiting in the queue. */
-interface Account {
+interface WorkAccount {
   readonly client: string
   readonly tasks: Queue<Work>
   /** How much more time this client has used than the other waiting clients. */
@@ -39,10 +39,10 @@ const ownWork = { node: '\0node', connections: '\0connections' }
 export class WorkQueue {
   readonly #options: { readonly turnMs: number }
   readonly #now: () => number
-  readonly #accounts = new Map<string, Account>()
+  readonly #accounts = new Map<string, WorkAccount>()
   /** All accounts in the order in which they are served, except for `#current`. */
-  readonly #round = new Queue<Account>()
-  #current: Account | undefined
+  readonly #round = new Queue<WorkAccount>()
+  #current: WorkAccount | undefined
   /** The client whose queued work is running right now. */
   #running: string | undefined
   #waiting = 0
@@ -79,7 +79,7 @@ export class WorkQueue {
   }
 
   /** True if the caller should defer the rest of its work. */
-  isOver(untilMs: number): boolean {
+  shouldYield(untilMs: number): boolean {
     return this.isBusy || this.isPast(untilMs)
   }
 
@@ -108,7 +108,7 @@ export class WorkQueue {
     this.#spentMs = 0
   }
 
-  later(work: Work, client = ownWork.node): void {
+  defer(work: Work, client = ownWork.node): void {
     let account = this.#accounts.get(client)
     if (!account) {
       account = { client, tasks: new Queue(), debtMs: 0 }
@@ -121,12 +121,12 @@ export class WorkQueue {
   }
 
   /** Queues the work of opening a new connection, on the account that all new connections share. */
-  begin(work: Work): void {
-    this.later(work, ownWork.connections)
+  deferConnection(work: Work): void {
+    this.defer(work, ownWork.connections)
   }
 
   /** Returns the account that is served next. */
-  #next(): Account | undefined {
+  #next(): WorkAccount | undefined {
     let account = this.#current ?? this.#round.take()
     if (account && this.#round.length === 0) account.debtMs = 0
     while (account && account.debtMs >= quantumMs) {

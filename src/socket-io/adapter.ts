@@ -1,17 +1,17 @@
 // The adapter of one namespace. It turns the calls of a program into entries of the log, and entries into packets.
 import { Adapter, type BroadcastFlags, type BroadcastOptions, type Room, type Session } from 'socket.io-adapter'
 import {
+  type AdapterEntry,
+  type BroadcastTarget,
   decode,
-  type Entry,
   encode,
   type Fields,
   isTarget,
   offsetEvent,
   type Packet,
   sessionKey,
-  type Target,
 } from './entry.js'
-import { type History, historyLimits, type Replay } from './history.js'
+import { historyLimits, type RecoveryHistory, type Replay } from './history.js'
 import type { Log, Returned } from './log.js'
 import type { Peers } from './peers.js'
 import type { Held, Sessions } from './sessions.js'
@@ -23,7 +23,7 @@ export interface Shared {
   readonly peers: Peers
   readonly writer: Writer
   /** Both are undefined without `connectionStateRecovery`. */
-  readonly history: History | undefined
+  readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
   closed(adapter: CarillonAdapter): Promise<void>
 }
@@ -63,7 +63,7 @@ export class CarillonAdapter extends Adapter {
   /** Closed sockets that are still owed events, with their last rooms. `io.close()` leaves their connections open for that. */
   readonly #leaving = new Map<Local, ReadonlySet<Room>>()
   /** Own events that have not returned. */
-  readonly #emits = new Map<Owed, { readonly target: Target; readonly receivers: Set<Local> }>()
+  readonly #emits = new Map<Owed, { readonly target: BroadcastTarget; readonly receivers: Set<Local> }>()
   /** Restored sessions whose sockets are not connected yet, by their id. */
   readonly #restored = new Map<string, Replay>()
   /** How many returning clients wait for their claims. */
@@ -78,7 +78,7 @@ export class CarillonAdapter extends Adapter {
   }
 
   /** Takes an entry of another server, or an own one that nothing waits for. */
-  receive(entry: Entry, offset: string): void {
+  receive(entry: AdapterEntry, offset: string): void {
     switch (entry.type) {
       case 'event':
         if (!entry.opts.flags.local) this.#receiveEvent(entry, offset)
@@ -247,9 +247,9 @@ export class CarillonAdapter extends Adapter {
   /** Appends an event, and calls `deliver` when it has returned, with the receivers that are still waiting for it. */
   #emit(
     packet: Packet,
-    opts: Target,
+    opts: BroadcastTarget,
     request: string | undefined,
-    deliver: (receivers: ReadonlySet<Local>, event: Entry<'event'>, offset: string) => void,
+    deliver: (receivers: ReadonlySet<Local>, event: AdapterEntry<'event'>, offset: string) => void,
   ): void {
     const receivers = this.#findReceivers(opts)
     const owed: Owed = (socket) => this.#write([{ socket }], decode(JSON.parse(text)), noOffset)
@@ -263,7 +263,7 @@ export class CarillonAdapter extends Adapter {
     for (const local of receivers) local.owed.add(owed)
   }
 
-  #receiveEvent(event: Entry<'event'>, offset: string): void {
+  #receiveEvent(event: AdapterEntry<'event'>, offset: string): void {
     const { opts, request } = event
     const receivers = this.#findReceivers(opts)
     if (request === undefined) {
@@ -278,7 +278,7 @@ export class CarillonAdapter extends Adapter {
     this.#reply(request, [receivers.size])
   }
 
-  #findReceivers({ rooms, except }: Target): Set<Local> {
+  #findReceivers({ rooms, except }: BroadcastTarget): Set<Local> {
     const receivers = new Set<Local>()
     for (const ids of rooms.length === 0 ? [this.#locals.keys()] : rooms.map((room) => this.rooms.get(room) ?? []))
       for (const id of ids) {
@@ -291,7 +291,7 @@ export class CarillonAdapter extends Adapter {
   /** Sends an event. With `onAck`, it returns the id under which the sockets wait for their acknowledgements. */
   #write(
     receivers: Iterable<Pick<Local, 'socket'>>,
-    event: Entry<'event'>,
+    event: AdapterEntry<'event'>,
     offset: string,
     onAck?: (response: unknown) => void,
   ): number | undefined {
@@ -309,7 +309,7 @@ export class CarillonAdapter extends Adapter {
   }
 
   /** A client takes the last argument of any event for its offset if that is a text. So such a volatile event needs one, too. */
-  #toPacket({ packet, opts, request }: Entry<'event'>, offset: string): Packet {
+  #toPacket({ packet, opts, request }: AdapterEntry<'event'>, offset: string): Packet {
     const data = this.#shared.writer.unpack(packet.data)
     const isPlain = this.#shared.history && packet.id === undefined && request === undefined
     const hasOffset = isPlain && (!opts.flags.volatile || typeof data.at(-1) === 'string')
@@ -317,7 +317,7 @@ export class CarillonAdapter extends Adapter {
   }
 
   /** Sends an event of a replay. Without an event, it sends only the offset. */
-  #sendOffset(socket: Socket, offset: string, event?: Entry<'event'>): void {
+  #sendOffset(socket: Socket, offset: string, event?: AdapterEntry<'event'>): void {
     const packet = event ? this.#toPacket(event, offset) : { type: packetTypes.event, data: [offsetEvent, offset] }
     this.#shared.writer.prepare(this.nsp.name, packet)(socket)
   }
@@ -446,7 +446,7 @@ export class CarillonAdapter extends Adapter {
   }
 }
 
-const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): Target => ({
+const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): BroadcastTarget => ({
   rooms: [...rooms],
   except: [...except],
   flags,

@@ -10,7 +10,7 @@ export interface Packet {
 }
 
 /** The sockets that a call is meant for. No rooms stand for all sockets. */
-export interface Target {
+export interface BroadcastTarget {
   readonly rooms: readonly Room[]
   readonly except: readonly Room[]
   readonly flags: BroadcastFlags
@@ -33,10 +33,15 @@ export interface SessionFields {
 
 /** An entry with a `request` id expects a `reply` from the other servers. */
 export type Fields =
-  | { readonly type: 'event'; readonly opts: Target; readonly packet: Packet; readonly request?: string | undefined }
-  | { readonly type: 'join' | 'leave'; readonly opts: Target; readonly rooms: Room[] }
-  | { readonly type: 'disconnect'; readonly opts: Target; readonly close: boolean }
-  | { readonly type: 'fetch'; readonly opts: Target; readonly request: string }
+  | {
+      readonly type: 'event'
+      readonly opts: BroadcastTarget
+      readonly packet: Packet
+      readonly request?: string | undefined
+    }
+  | { readonly type: 'join' | 'leave'; readonly opts: BroadcastTarget; readonly rooms: Room[] }
+  | { readonly type: 'disconnect'; readonly opts: BroadcastTarget; readonly close: boolean }
+  | { readonly type: 'fetch'; readonly opts: BroadcastTarget; readonly request: string }
   | { readonly type: 'serverEvent'; readonly args: unknown[]; readonly request?: string | undefined }
   /** `values` complete the reply of a server. The acknowledgements of its clients follow later, each as an `ack`. */
   | { readonly type: 'reply'; readonly to: string; readonly values?: unknown[]; readonly ack?: readonly unknown[] }
@@ -46,7 +51,11 @@ export type Fields =
   | SessionFields
 
 /** What the servers write into their common log. `uid` names the server, and `nsp` the namespace. */
-export type Entry<Type = Fields['type']> = Fields & { readonly type: Type; readonly uid: string; readonly nsp: string }
+export type AdapterEntry<Type = Fields['type']> = Fields & {
+  readonly type: Type
+  readonly uid: string
+  readonly nsp: string
+}
 
 /** A session belongs to one namespace, whatever a returning client says. */
 export const sessionKey = ({ nsp, pid }: { readonly nsp: string; readonly pid: string }): string => `${pid} ${nsp}`
@@ -54,12 +63,12 @@ export const sessionKey = ({ nsp, pid }: { readonly nsp: string; readonly pid: s
 /** The event that a client gets for each entry of its session. It only carries the offset. */
 export const offsetEvent = 'carillon:offset'
 
-export const isTarget = ({ rooms, except }: Target, own: ReadonlySet<Room>): boolean =>
+export const isTarget = ({ rooms, except }: BroadcastTarget, own: ReadonlySet<Room>): boolean =>
   (rooms.length === 0 || rooms.some((room) => own.has(room))) && !except.some((room) => own.has(room))
 
 export const randomId = (): string => randomBytes(9).toString('base64url')
 
-const bytesOf = (value: unknown): Buffer | undefined => {
+const toBuffer = (value: unknown): Buffer | undefined => {
   if (value instanceof ArrayBuffer) return Buffer.from(value)
   return ArrayBuffer.isView(value) ? Buffer.from(value.buffer, value.byteOffset, value.byteLength) : undefined
 }
@@ -71,7 +80,7 @@ const bytesOf = (value: unknown): Buffer | undefined => {
 export const encode = (object: object, createMarker = randomId): string => {
   let marker: string | undefined
   const json = JSON.stringify(object, function (this: { readonly [name: string]: unknown }, name, value) {
-    const bytes = typeof value === 'object' ? bytesOf(this[name]) : undefined
+    const bytes = typeof value === 'object' ? toBuffer(this[name]) : undefined
     if (!bytes) return value
     marker ??= createMarker()
     return marker + bytes.toString('base64')

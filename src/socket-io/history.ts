@@ -1,6 +1,6 @@
 import type { Room } from 'socket.io-adapter'
-import { type Entry, isTarget, sessionKey } from './entry.js'
-import { type Batch, entriesOf, offsetOf } from './log.js'
+import { type AdapterEntry, isTarget, sessionKey } from './entry.js'
+import { decodeEntries, type EntryBatch, formatOffset } from './log.js'
 
 export const historyLimits = {
   /** Characters of JSON that a server keeps for recovery. Beyond this, the oldest entries go early. */
@@ -11,34 +11,34 @@ export const historyLimits = {
 
 /** A batch in the list of all kept ones. */
 interface Kept {
-  readonly batch: Batch
+  readonly batch: EntryBatch
   /** Counts the batches that this server has read. */
   readonly number: number
   /** The keys of the sessions that have a position in it. */
   readonly sessions: string[]
   /** Set by the first replay. Until then only the text is kept, which costs the garbage collector much less. */
-  entries?: readonly Entry[]
+  entries?: readonly AdapterEntry[]
   next?: Kept
 }
 
-const entriesIn = (kept: Kept): readonly Entry[] => {
-  kept.entries ??= entriesOf(kept.batch)
+const entriesIn = (kept: Kept): readonly AdapterEntry[] => {
+  kept.entries ??= decodeEntries(kept.batch)
   return kept.entries
 }
 
-interface Position {
+interface RecoveryPosition {
   readonly kept: Kept
   readonly index: number
 }
 
-const isAfter = (kept: Kept, index: number, other: Position): boolean =>
+const isAfter = (kept: Kept, index: number, other: RecoveryPosition): boolean =>
   kept === other.kept ? index > other.index : kept.number > other.kept.number
 
 /** Follows one session through the log, and collects the events that its client has missed. */
 export class Replay {
   /** The offsets that the client has missed, each with its event. A record of the session has no event. */
-  readonly missed: { readonly offset: string; readonly event: Entry<'event'> | undefined }[] = []
-  session: Entry<'session'>
+  readonly missed: { readonly offset: string; readonly event: AdapterEntry<'event'> | undefined }[] = []
+  session: AdapterEntry<'session'>
   rooms: Set<Room>
   /** How often the client has returned to a server since the start of the replay. */
   claims = 0
@@ -52,12 +52,12 @@ export class Replay {
 
   /** `start` has an entry of the session. The client has the events up to `offset`. */
   constructor(
-    start: Position,
-    private readonly offset: Position,
+    start: RecoveryPosition,
+    private readonly offset: RecoveryPosition,
   ) {
     this.#kept = start.kept
     this.#index = start.index
-    this.session = entriesIn(start.kept)[start.index] as Entry<'session'>
+    this.session = entriesIn(start.kept)[start.index] as AdapterEntry<'session'>
     this.rooms = new Set(this.session.rooms)
     this.#owner = this.session.uid
   }
@@ -76,7 +76,7 @@ export class Replay {
     }
   }
 
-  #take(entry: Entry): void {
+  #take(entry: AdapterEntry): void {
     switch (entry.type) {
       case 'event':
         if (isAfter(this.#kept, this.#index, this.offset)) this.#takeEvent(entry)
@@ -102,18 +102,18 @@ export class Replay {
     }
   }
 
-  #takeEvent(event: Entry<'event'>): void {
+  #takeEvent(event: AdapterEntry<'event'>): void {
     const { uid, opts, packet, request } = event
     const isReplayed = packet.id === undefined && request === undefined && !opts.flags.volatile
     if (isReplayed && (!opts.flags.local || uid === this.#owner) && isTarget(opts, this.rooms)) this.#miss(event)
   }
 
-  #miss(event?: Entry<'event'>): void {
-    this.missed.push({ offset: offsetOf(this.#kept.batch, this.#index), event })
+  #miss(event?: AdapterEntry<'event'>): void {
+    this.missed.push({ offset: formatOffset(this.#kept.batch, this.#index), event })
   }
 
   /** A former server may still write about a session, if it was wrongly taken for dead. Only an end counts then. */
-  #takeSession(entry: Entry<'session'>): void {
+  #takeSession(entry: AdapterEntry<'session'>): void {
     this.hasEnded ||= entry.state === 'ended'
     if (entry.epoch < this.session.epoch) return
     this.session = entry
@@ -128,7 +128,7 @@ export class Replay {
 /** What a server knows about one session without reading its entries again. */
 interface Trail {
   /** Where the session was written with its rooms. A replay starts at one of these. */
-  readonly positions: Position[]
+  readonly positions: RecoveryPosition[]
   epoch: number
   /** The server of that epoch, and those that have claimed the session since. Any of them may have its socket. */
   holders: string[]
@@ -137,7 +137,7 @@ interface Trail {
 }
 
 /** The recent batches of all servers. Each server keeps its own copy, so a returning client costs the bus no read. */
-export class History {
+export class RecoveryHistory {
   readonly #byKey = new Map<string, Kept>()
   readonly #trails = new Map<string, Trail>()
   #oldest: Kept | undefined
@@ -147,7 +147,7 @@ export class History {
   /** `awayMs`: how long a client may be away. */
   constructor(private readonly awayMs: number) {}
 
-  add(batch: Batch, entries: readonly Entry[]): void {
+  add(batch: EntryBatch, entries: readonly AdapterEntry[]): void {
     const kept = { batch, number: (this.#newest?.number ?? 0) + 1, sessions: [] }
     if (this.#newest) this.#newest.next = kept
     this.#newest = kept
@@ -181,7 +181,7 @@ export class History {
     return this.#trails.get(key)
   }
 
-  #note(entry: Entry, position: Position): void {
+  #note(entry: AdapterEntry, position: RecoveryPosition): void {
     if (entry.type !== 'claim' && !(entry.type === 'session' && entry.state === 'open')) return
     const key = sessionKey(entry)
     const trail = this.#trails.get(key) ?? { positions: [], epoch: 0, holders: [entry.uid] }

@@ -3,8 +3,8 @@ import type { Adapter } from 'socket.io-adapter'
 import type { Bus } from '../client/public.js'
 import type { Node } from '../node/embedded.js'
 import { CarillonAdapter, type Shared } from './adapter.js'
-import { type Entry, sessionKey } from './entry.js'
-import { History } from './history.js'
+import { type AdapterEntry, sessionKey } from './entry.js'
+import { RecoveryHistory } from './history.js'
 import { Log } from './log.js'
 import { Peers } from './peers.js'
 import { Sessions } from './sessions.js'
@@ -26,11 +26,11 @@ type AnyBus = Bus & Partial<Pick<Node, 'name' | 'on' | 'off'>>
 const closeMs = 5000
 
 /** One server of Socket.IO. Its namespaces share one subscription, from the first one until the last one closes. */
-class Server implements Shared {
+class SocketIoServer implements Shared {
   readonly log: Log
   readonly peers: Peers
   readonly writer: Writer
-  readonly history: History | undefined
+  readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
   readonly adapters = new Map<string, CarillonAdapter>()
   /** Closed adapters whose last sockets may still be owed events, and so need the earlier events of other servers. */
@@ -62,7 +62,7 @@ class Server implements Shared {
     )
     this.peers = new Peers(this.log)
     this.writer = new Writer(io)
-    this.history = awayMs === undefined ? undefined : new History(awayMs)
+    this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
     this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
     bus.on?.('memberLeft', this.#memberLeft)
     bus.on?.('memberJoined', this.peers.beat)
@@ -80,7 +80,7 @@ class Server implements Shared {
   /** Without this, requests such as `fetchSockets` would wait for a dead server until its heartbeats are overdue. */
   readonly #memberLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
-  #receive(entry: Entry, offset: string): void {
+  #receive(entry: AdapterEntry, offset: string): void {
     const adapter = this.adapters.get(entry.nsp)
     if (entry.type === 'reply') return void this.peers.takeReply(entry)
     const to = 'request' in entry ? entry.request : undefined
@@ -129,12 +129,12 @@ export const createAdapter = <Channels extends object>(
 ): ((namespace: object) => Adapter) => {
   if (typeof bus?.subscribe !== 'function')
     throw new TypeError('bus must be a client, or the awaited result of createNode')
-  const servers = new WeakMap<object, Server>()
+  const servers = new WeakMap<object, SocketIoServer>()
   // Socket.IO calls this with `new`, which an arrow function does not allow.
   return function adapterFor(namespace) {
     const nsp = namespace as Namespace
     const known = servers.get(nsp.server)
-    const server = known?.adapters.size ? known : new Server(bus as unknown as AnyBus, options, nsp.server)
+    const server = known?.adapters.size ? known : new SocketIoServer(bus as unknown as AnyBus, options, nsp.server)
     const adapter = new CarillonAdapter(nsp, server)
     servers.set(nsp.server, server)
     server.adapters.set(nsp.name, adapter)

@@ -1,10 +1,10 @@
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bus, Event, Subscription } from '../client/public.js'
-import { decode, type Entry, encode, type Fields, randomId } from './entry.js'
+import { type AdapterEntry, decode, encode, type Fields, randomId } from './entry.js'
 
 /** A message on the channel: the entries that one server wrote in one moment, or a part of their text. */
-interface Part {
+interface BatchPart {
   readonly uid: string
   /** The node inside the process of that server, if it has one. */
   readonly node: string | undefined
@@ -18,7 +18,7 @@ interface Part {
   readonly text: string
 }
 
-export interface Batch extends Pick<Part, 'uid' | 'node' | 'at'> {
+export interface EntryBatch extends Pick<BatchPart, 'uid' | 'node' | 'at'> {
   /** Equal at two servers only if both have read the same batches up to this one. */
   readonly key: string
   /** The JSON of its entries. */
@@ -26,9 +26,9 @@ export interface Batch extends Pick<Part, 'uid' | 'node' | 'at'> {
 }
 
 /** Gets an own entry when it returns from the log, or nothing if it may be lost. */
-export type Returned = (entry?: Entry, offset?: string) => void
+export type Returned = (entry?: AdapterEntry, offset?: string) => void
 
-interface LogOptions {
+interface AdapterLogOptions {
   readonly channel: string
   /** Shortest time between two batches. It limits the messages that the channel must keep. */
   readonly batchMs: number
@@ -38,9 +38,9 @@ interface LogOptions {
 
 export interface LogListener {
   /** Gets every batch ahead of its entries. `isLive` is false for those from before the start. */
-  batch(batch: Batch, entries: readonly Entry[], isLive: boolean): void
+  batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
   /** Gets the new entries of other servers. */
-  entry(entry: Entry, offset: string): void
+  entry(entry: AdapterEntry, offset: string): void
   /** The next batch does not follow the previous one. */
   gap(): void
   /** Clients have missed entries: because of a gap, or because own ones could not be published. */
@@ -66,9 +66,10 @@ const tagsMax = 2 ** 48 - 1
 const mayPass = (error: unknown): boolean =>
   Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)
 
-export const entriesOf = ({ text }: Batch): readonly Entry[] => (JSON.parse(text) as Entry[]).map(decode)
+export const decodeEntries = ({ text }: EntryBatch): readonly AdapterEntry[] =>
+  (JSON.parse(text) as AdapterEntry[]).map(decode)
 
-export const offsetOf = ({ key }: Batch, index: number): string => `${key}.${index}`
+export const formatOffset = ({ key }: EntryBatch, index: number): string => `${key}.${index}`
 
 /**
  * The entries of all servers on one channel, in the order of the bus.
@@ -82,9 +83,9 @@ export class Log {
   /** Own entries that have not returned, by their number. */
   readonly #pending = new Map<number, Returned>()
   /** The parts so far of the latest batch of each server. */
-  readonly #parts = new Map<string, Part[]>()
+  readonly #parts = new Map<string, BatchPart[]>()
   /** The last batch of each server. */
-  readonly #last = new Map<string, Pick<Part, 'tag' | 'at'>>()
+  readonly #last = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
   #unsent: string[] = []
   #written = 0
   #isSending = false
@@ -93,7 +94,7 @@ export class Log {
 
   constructor(
     private readonly bus: Bus & { readonly name?: string },
-    private readonly options: LogOptions,
+    private readonly options: AdapterLogOptions,
     private readonly listener: LogListener,
   ) {
     void this.#read()
@@ -142,7 +143,7 @@ export class Log {
     let refusedAt = Number.POSITIVE_INFINITY
     while (!this.#hasEnded) {
       const terms = { from, onError: this.listener.error }
-      const subscription = this.bus.subscribe<Part>(this.options.channel, (event) => this.#receive(event), terms)
+      const subscription = this.bus.subscribe<BatchPart>(this.options.channel, (event) => this.#receive(event), terms)
       this.#subscription = subscription
       try {
         await subscription.ready
@@ -206,7 +207,7 @@ export class Log {
     for (const returned of pending) returned()
   }
 
-  #receive({ message: part }: Event<Part>): void {
+  #receive({ message: part }: Event<BatchPart>): void {
     if (!part) {
       this.#parts.clear()
       this.listener.gap()
@@ -215,19 +216,19 @@ export class Log {
       return
     }
     const { uid, node, at, first } = part
-    const text = this.#textOf(part)
+    const text = this.#encode(part)
     if (text === undefined) return
     const batch = { uid, node, at, key: this.#keyOf(part), text }
-    const entries = entriesOf(batch)
+    const entries = decodeEntries(batch)
     // The first own batches may have been in that gap.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
     this.listener.batch(batch, entries, this.#isLive)
-    if (this.#isLive) for (const [i, entry] of entries.entries()) this.#pass(entry, offsetOf(batch, i), first + i)
+    if (this.#isLive) for (const [i, entry] of entries.entries()) this.#pass(entry, formatOffset(batch, i), first + i)
   }
 
   /** Listeners of the program run here. One that throws must not keep the next entries from others. */
-  #pass(entry: Entry, offset: string, number: number): void {
+  #pass(entry: AdapterEntry, offset: string, number: number): void {
     const returned = entry.uid === this.uid ? this.#pending.get(number) : undefined
     if (returned) this.#pending.delete(number)
     try {
@@ -239,7 +240,7 @@ export class Log {
   }
 
   /** Returns the text of a batch when all its parts have come. */
-  #textOf(part: Part): string | undefined {
+  #encode(part: BatchPart): string | undefined {
     const before = this.#parts.get(part.uid) ?? []
     const parts = before[0]?.tag === part.tag ? [...before, part] : [part]
     const isLast = part.index === part.count - 1
@@ -252,7 +253,7 @@ export class Log {
    * After a network split, servers have read the same batch after different ones. A client must then not go on from
    * its offset at another server. So the key adds up the random tags of the last batch of each server.
    */
-  #keyOf({ uid, tag, at }: Part): string {
+  #keyOf({ uid, tag, at }: BatchPart): string {
     let sum = tag
     this.#last.set(uid, { tag, at })
     for (const [other, last] of this.#last) {

@@ -3,8 +3,8 @@
 // A request waits for the servers that are known at its own position in the log. By then this server has read all
 // earlier heartbeats, so even its very first request finds everyone. Every server replies, also one that lacks the
 // namespace, and one that stops or dies is no longer waited for.
-import { type Entry, randomId } from './entry.js'
-import type { Batch, Log } from './log.js'
+import { type AdapterEntry, randomId } from './entry.js'
+import type { EntryBatch, Log } from './log.js'
 
 export const peerLimits = {
   heartbeatMs: 5000,
@@ -92,7 +92,7 @@ export class Peers {
   }
 
   /** Any batch shows that a known server is alive. */
-  read({ uid, node, at }: Batch, entries: readonly Entry[], isLive: boolean): void {
+  read({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
     if (uid === this.log.uid) return void this.#noteOwnBatch()
     const isNew = !this.#peers.has(uid)
     // Only a heartbeat introduces a server, because the last batches of a dead one may come after the news of its death.
@@ -104,7 +104,7 @@ export class Peers {
     if (entries.some(({ type }) => type === 'goodbye')) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
-  takeReply({ uid, to, values, ack }: Entry<'reply'>): void {
+  takeReply({ uid, to, values, ack }: AdapterEntry<'reply'>): void {
     const request = this.#requests.get(to)
     if (!request?.asked?.includes(uid)) return
     for (const value of values ?? []) request.values.push(value)

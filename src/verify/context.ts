@@ -39,7 +39,7 @@ export class Recorder {
 }
 
 /** A node under test. */
-export interface Target {
+export interface VerifiedNode {
   readonly name: string
   readonly url: string
   /** URL for the full status of the node, if it differs from `url`. */
@@ -55,7 +55,7 @@ export class UnavailableError extends Error {
 
 /** Data shared by publishers and subscribers. */
 export interface RunContext {
-  readonly targets: readonly Target[]
+  readonly targets: readonly VerifiedNode[]
   /** The prefix of this run's channels. Each channel is named with this prefix, a hyphen and a number. */
   readonly room: string
   readonly channels: readonly string[]
@@ -70,7 +70,8 @@ export interface RunContext {
 /** Time limit for a response before a client tries another node, in milliseconds. */
 export const attemptMs = 1500
 
-export const sumOf = (text: string): string => createHash('sha256').update(text).digest('base64url').slice(0, 16)
+export const computeChecksum = (text: string): string =>
+  createHash('sha256').update(text).digest('base64url').slice(0, 16)
 
 /** Resolves after this time, or when the signal aborts. */
 export const sleep = (ms: number, signal?: AbortSignal): Promise<void> =>

@@ -3,7 +3,7 @@
 // calls it. Data is never dropped or reordered within a connection, just as with real TCP.
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import { userAgentOf } from '../backend/mesh/dial.js'
+import { formatUserAgent } from '../backend/mesh/dial.js'
 import { sleep } from './context.js'
 
 const host = '127.0.0.1'
@@ -150,7 +150,7 @@ class FaultProxy {
       if (!head.includes('\r\n\r\n') && head.length < headMax) return
       incoming.off('data', onData)
       incoming.pause()
-      const from = this.#nodes.find((name) => head.includes(`User-Agent: ${userAgentOf(name)}\r\n`)) ?? ''
+      const from = this.#nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''
       if (this.#refused.has(from)) incoming.resetAndDestroy()
       else this.#connect(incoming, from, Buffer.from(head, 'latin1'))
     }

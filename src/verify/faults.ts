@@ -26,7 +26,7 @@ const shares = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
 const overlapChance = 0.4
 const awayMs = { least: 100, most: 3000 }
 
-const lengthOf = (kind: FaultKind, random: Prng): number => {
+const drawDuration = (kind: FaultKind, random: Prng): number => {
   if (kind !== 'kill') return random.pick(shares) * suspectMs
   return random.pick([0, 0, random.between(awayMs.least, awayMs.most)])
 }
@@ -49,7 +49,7 @@ export const planFaults = <Node>(
     if (kind === 'cut') left = left.filter((each) => each !== 'cut')
     const before = faults.at(-1)
     const afterMs = before ? before.afterMs + random.next() * before.lastsMs : 0
-    faults.push({ kind, node, afterMs: Math.round(afterMs), lastsMs: Math.round(lengthOf(kind, random)) })
+    faults.push({ kind, node, afterMs: Math.round(afterMs), lastsMs: Math.round(drawDuration(kind, random)) })
   }
   return faults
 }
@@ -78,7 +78,7 @@ const recoveryMs = 60_000
 const pauseMs = { least: 200, most: 1200 }
 
 /** Injects one fault or several overlapping ones, then waits until all nodes are in one view again. */
-export class Faults {
+export class FaultInjector {
   readonly #options: FaultsOptions
   readonly #stop = new AbortController()
   /** Why the cluster did not recover from the last fault in time, if it did not. */
@@ -146,7 +146,7 @@ export class Faults {
           await network?.up(node.name)
         },
       }
-    const cut = this.#cutOf(node.name, network?.kinds ?? [])
+    const cut = this.#createCut(node.name, network?.kinds ?? [])
     const isMild = cut.kind === 'delay'
     return {
       how: `${cut.kind}${isMild ? ` ${cut.ms} ms` : ''}, from ${cut.others.join(' and ')}, ${lastsMs} ms`,
@@ -156,7 +156,7 @@ export class Faults {
     }
   }
 
-  #cutOf(name: string, kinds: readonly CutKind[]): Cut {
+  #createCut(name: string, kinds: readonly CutKind[]): Cut {
     const { random, nodes } = this.#options
     const all = nodes.map((each) => each.name).filter((each) => each !== name)
     return {

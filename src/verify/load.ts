@@ -1,7 +1,7 @@
-import { lastOf, type RunContext, sleep, type Target } from './context.js'
+import { lastOf, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
-import { Publisher } from './publisher.js'
-import { Subscriber } from './subscriber.js'
+import { CheckedPublisher } from './publisher.js'
+import { CheckedSubscriber } from './subscriber.js'
 
 interface LoadOptions {
   readonly context: RunContext
@@ -25,12 +25,12 @@ const withPattern = (channels: readonly string[], context: RunContext, random: P
     : { channels: channels.slice(1), ending: random.pick(context.channels).slice(-1) }
 
 /** All publishers and subscribers of a run. */
-export class Load {
+export class Workload {
   published = 0
   delivered = 0
   readonly #options: LoadOptions
-  readonly #subscribers: Subscriber[] = []
-  readonly #publishers: Publisher[]
+  readonly #subscribers: CheckedSubscriber[] = []
+  readonly #publishers: CheckedPublisher[]
   readonly #allPublished = new AbortController()
   #hasPatterns = false
   #reading: Promise<unknown>[] = []
@@ -101,16 +101,16 @@ export class Load {
     for (const subscriber of this.#subscribers) subscriber.stop()
   }
 
-  #publisher(name: string): Publisher {
+  #publisher(name: string): CheckedPublisher {
     const { context, random, rate, publishers, messages } = this.#options
     const onMessage = (): void => {
       if (++this.published === messages) this.#allPublished.abort()
     }
     const everyMs = (1000 * publishers) / rate
-    return new Publisher({ name, context, random: random.fork(`publisher ${name}`), everyMs, onMessage })
+    return new CheckedPublisher({ name, context, random: random.fork(`publisher ${name}`), everyMs, onMessage })
   }
 
-  #read(name: string, channels: readonly string[], random: Prng, onlyNode?: Target): void {
+  #read(name: string, channels: readonly string[], random: Prng, onlyNode?: VerifiedNode): void {
     const onMessage = (): void => {
       this.delivered++
     }
@@ -119,7 +119,7 @@ export class Load {
       this.#hasPatterns && this.#subscribers.length % 2 === 1
         ? withPattern(channels, context, random)
         : { channels, ending: undefined }
-    const subscriber = new Subscriber({ name, context, ...wanted, random, onlyNode, onMessage })
+    const subscriber = new CheckedSubscriber({ name, context, ...wanted, random, onlyNode, onMessage })
     this.#subscribers.push(subscriber)
     this.#reading.push(subscriber.run())
   }

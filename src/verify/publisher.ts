@@ -1,21 +1,21 @@
+import { AttemptFailed, askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
-import { AttemptFailed, askNode } from '../node/ask-node.js'
 import { messageOf } from '../runtime/error-message.js'
-import type { Result } from './checker/history.js'
-import { attemptMs, type RunContext, sleep, sumOf, type Target } from './context.js'
+import type { ResultEvent } from './checker/history.js'
+import { attemptMs, computeChecksum, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
 import { openSocket } from './transports.js'
 
 /** Result of one attempt to publish. `isFinal` means that a retry would be refused, too. */
-type Outcome = Pick<Result, 'outcome' | 'id' | 'copies' | 'duplicate' | 'why'> & { readonly isFinal?: true }
+type AttemptOutcome = Pick<ResultEvent, 'outcome' | 'id' | 'copies' | 'duplicate' | 'why'> & { readonly isFinal?: true }
 
-interface Published {
+interface PublishedMessage {
   readonly message_id: string
   readonly copies: number
   readonly duplicate?: true
 }
 
-const acknowledged = ({ message_id: id, copies, duplicate }: Published): Outcome => ({
+const acknowledged = ({ message_id: id, copies, duplicate }: PublishedMessage): AttemptOutcome => ({
   outcome: 'acknowledged',
   id,
   copies,
@@ -23,7 +23,7 @@ const acknowledged = ({ message_id: id, copies, duplicate }: Published): Outcome
 })
 
 /** Publishes with one HTTP request to one node. */
-const byHttp = async (context: RunContext, { url }: Target, body: string): Promise<Outcome> => {
+const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
   const { path, token } = context
   try {
     const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptMs })
@@ -36,13 +36,13 @@ const byHttp = async (context: RunContext, { url }: Target, body: string): Promi
   }
 }
 
-interface SocketReply extends Partial<Published> {
+interface SocketReply extends Partial<PublishedMessage> {
   readonly type: string
   readonly outcome?: string
   readonly error?: { readonly code: string; readonly message: string }
 }
 
-const outcomeOf = (reply: SocketReply): Outcome => {
+const parseOutcome = (reply: SocketReply): AttemptOutcome => {
   const { message_id: id, copies = 0, duplicate, error, outcome } = reply
   if (reply.type === 'published' && id !== undefined)
     return acknowledged({ message_id: id, copies, ...(duplicate ? { duplicate } : {}) })
@@ -50,10 +50,10 @@ const outcomeOf = (reply: SocketReply): Outcome => {
 }
 
 /** Publishes with one frame on a new WebSocket. */
-const bySocket = async (context: RunContext, { url }: Target, body: string): Promise<Outcome> => {
+const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
   const socket = openSocket(url, context)
   let isSent = false
-  const outcome = await new Promise<Outcome>((resolve) => {
+  const outcome = await new Promise<AttemptOutcome>((resolve) => {
     const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
     const timer = setTimeout(() => lost('no answer in time'), attemptMs)
     socket.onopen = () => {
@@ -62,7 +62,7 @@ const bySocket = async (context: RunContext, { url }: Target, body: string): Pro
     }
     socket.onmessage = ({ data }: { data: unknown }) => {
       const reply: SocketReply = JSON.parse(String(data))
-      if (reply.type === 'published' || reply.type === 'error') resolve(outcomeOf(reply))
+      if (reply.type === 'published' || reply.type === 'error') resolve(parseOutcome(reply))
     }
     socket.onerror = ({ message }: { message?: string }) => lost(message ?? 'no socket')
     socket.onclose = ({ code }: { code: number }) => {
@@ -102,14 +102,14 @@ const retryMs = { least: 10, most: 120 }
 /**
  * Creates a message with spaces, large numbers, escapes and repeated members, so that any changed byte is noticed.
  */
-const textOf = (name: string, random: Prng): string => {
+const createPayload = (name: string, random: Prng): string => {
   const space = ' '.repeat(random.below(3))
   const odd = random.pick(['12345678901234567890', '1e2', '"\\u00e9é"', '{"a":1,"a":2}', '[ ]'])
   return `{${space}"n":${JSON.stringify(name)},${space}"odd":${odd},"pad":"${'x'.repeat(random.below(200))}"}`
 }
 
 /** Publishes one message at a time to random nodes and records each attempt. */
-export class Publisher {
+export class CheckedPublisher {
   readonly #options: PublisherOptions
   #count = 0
   #tries = 0
@@ -147,7 +147,7 @@ export class Publisher {
 
   /** Publishes one message and records each attempt. Resolves with false if the message was never acknowledged. */
   async publish(message: string, channel: string, mode: PublishMode): Promise<boolean> {
-    const text = textOf(message, this.#options.random)
+    const text = createPayload(message, this.#options.random)
     this.#options.context.texts.set(message, text)
     const end = performance.now() + giveUpMs
     this.#tries = 0
@@ -176,15 +176,23 @@ export class Publisher {
     channel: string,
     text: string,
     { minCopies, retry, also }: PublishMode,
-  ): Promise<Outcome> {
+  ): Promise<AttemptOutcome> {
     const { name, context, random } = this.#options
-    const node: Target = random.pick(context.targets)
+    const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
     const place = this.#tries++
     // Put the channel into the idempotency key, because other runs on the same nodes use the same message names.
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const least = minCopies > 1 ? { minCopies } : {}
-    const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum: sumOf(text) } as const
+    const sent = {
+      message,
+      try: place,
+      publisher: name,
+      node: node.name,
+      by,
+      channel,
+      sum: computeChecksum(text),
+    } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...keyed, ...least })
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
     // Shuffle the channels, to test that a retry is recognized whatever their order.

@@ -22,7 +22,7 @@ interface Tab {
  * The members of one room, and a watcher at each node. Members reload, change tabs and leave. They use the client
  * library, because presence depends on clients that continue at another node.
  */
-export class Room {
+export class CheckedRoom {
   readonly #clients = new Set<Client>()
   readonly #watchers: Presence[] = []
   readonly #present = new Set<string>()

@@ -2,19 +2,19 @@
 // them while injecting faults, records everything that the clients see, and hands that history to the checker. The
 // command and the tests call `verify`.
 import { randomBytes } from 'node:crypto'
+import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
-import type { Status } from '../core/protocol.js'
-import { askNode } from '../node/ask-node.js'
+import type { Status } from '../core/step.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { ProcessEvents } from '../runtime/supervised-process.js'
 import { judge, type Verdict } from './checker/verdict.js'
-import { attemptMs, Recorder, type RunContext, sleep, type Target, UnavailableError } from './context.js'
+import { attemptMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
-import { type FaultKind, Faults } from './faults.js'
-import { Load } from './load.js'
+import { FaultInjector, type FaultKind } from './faults.js'
+import { Workload } from './load.js'
 import { Prng } from './prng.js'
-import { Room } from './room.js'
+import { CheckedRoom } from './room.js'
 import { ViewMonitor } from './view-monitor.js'
 
 /** Options of a run. Times are in milliseconds. */
@@ -24,8 +24,8 @@ export interface VerifyOptions {
    * running nodes and they keep all messages.
    */
   readonly nodes:
-    | { readonly targets: readonly Target[]; readonly areOwn?: true }
-    | { readonly plans: readonly (NodePlan & Target)[]; readonly network?: FaultyNetwork }
+    | { readonly targets: readonly VerifiedNode[]; readonly areOwn?: true }
+    | { readonly plans: readonly (NodePlan & VerifiedNode)[]; readonly network?: FaultyNetwork }
   readonly database: string
   readonly token?: string
   readonly seed: string
@@ -45,10 +45,10 @@ export interface VerifyOptions {
   readonly history?: string
   /** Interrupts the run. The result then covers the events until that time. */
   readonly signal: AbortSignal
-  onProgress?(progress: Progress): void
+  onProgress?(progress: RunProgress): void
 }
 
-export interface Progress {
+export interface RunProgress {
   readonly phase: 'starting' | 'running' | 'reading to the end'
   /** Progress of the phase `running`, from 0 to 1. */
   readonly share: number
@@ -70,16 +70,16 @@ class Verification {
   readonly #cluster: LocalCluster | undefined
   readonly #network: FaultyNetwork | undefined
   readonly #viewMonitor: ViewMonitor
-  readonly #load: Load
+  readonly #load: Workload
   /**
    * The presence workload. It runs only on nodes that this run starts, because the time limits of presence depend on
    * their options.
    */
-  readonly #room: Room | undefined
+  readonly #room: CheckedRoom | undefined
   readonly #random: Prng
-  #phase: Progress['phase'] = 'starting'
+  #phase: RunProgress['phase'] = 'starting'
   #runningMs = 0
-  #faults: Faults | undefined
+  #faults: FaultInjector | undefined
   /** The last output of the first node that crashed. */
   #crash: string | undefined
 
@@ -104,7 +104,7 @@ class Verification {
     if ('plans' in nodes) {
       this.#cluster = new LocalCluster(nodes.plans, ({ name }) => this.#recordCrashes(name))
       this.#network = nodes.network
-      this.#room = new Room(this.#context, database, this.#random.fork('room'))
+      this.#room = new CheckedRoom(this.#context, database, this.#random.fork('room'))
     }
     this.#viewMonitor = new ViewMonitor(this.#context)
     const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
@@ -118,7 +118,7 @@ class Verification {
       hasMajority: this.#hasMajority,
       channels,
     })
-    this.#load = new Load({ ...options, context: this.#context, random: this.#random })
+    this.#load = new Workload({ ...options, context: this.#context, random: this.#random })
   }
 
   get #hasMajority(): boolean {
@@ -171,7 +171,7 @@ class Verification {
     }
   }
 
-  get #progress(): Progress {
+  get #progress(): RunProgress {
     const { published, delivered } = this.#load
     const share =
       this.#runningMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningMs) / this.#options.durationMs)
@@ -199,7 +199,7 @@ class Verification {
     this.#room?.start(durationMs)
     this.#phase = 'running'
     this.#runningMs = performance.now()
-    this.#faults = this.#faultsOf()
+    this.#faults = this.#createFaults()
     const striking = this.#faults?.run()
     await sleep(durationMs, AbortSignal.any([signal, this.#load.enough]))
     this.#faults?.stop()
@@ -228,11 +228,11 @@ class Verification {
     )
   }
 
-  #faultsOf(): Faults | undefined {
+  #createFaults(): FaultInjector | undefined {
     const { faults: kinds } = this.#options
     const own = this.#cluster
     if (!own || kinds.length === 0) return undefined
-    return new Faults({
+    return new FaultInjector({
       nodes: own.members,
       observers: own.observers,
       network: this.#network,
@@ -252,7 +252,7 @@ class Verification {
 export const verify = (options: VerifyOptions): Promise<Verdict> => new Verification(options).run()
 
 /** Returns the name of the node, or its host if the status is not accessible. */
-const nameOf = async (url: string, token: string | undefined): Promise<string> => {
+const fetchName = async (url: string, token: string | undefined): Promise<string> => {
   try {
     const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptMs })
     // Without admin rights, the answer has no node name, so fall back to the host.
@@ -268,16 +268,16 @@ const nameOf = async (url: string, token: string | undefined): Promise<string> =
  * Finds the names of the nodes and checks that publishing and subscribing are allowed.
  * Throws `UnavailableError`, or the `RefusedError` of the first node that does not allow it.
  */
-export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly Target[]> => {
+export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly VerifiedNode[]> => {
   const path = `/${encodeURIComponent(database)}/bus`
   const channel = `verify-${randomBytes(6).toString('hex')}`
   const ask = (url: string, route: string, body: object): Promise<unknown> =>
     askNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptMs })
-  const target = async (url: string): Promise<Target> => {
+  const target = async (url: string): Promise<VerifiedNode> => {
     try {
       await ask(url, 'poll', { channels: [channel], cursor: 'now', timeout: 0 })
       await ask(url, 'publish', { channel, message: { n: 'probe' } })
-      return { url, name: await nameOf(url, token) }
+      return { url, name: await fetchName(url, token) }
     } catch (error) {
       if (error instanceof RefusedError) throw error
       throw new UnavailableError(messageOf(error), { cause: error })

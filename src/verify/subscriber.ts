@@ -2,9 +2,9 @@ import type { Message } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { Read } from './checker/history.js'
-import { lastOf, type RunContext, sleep, sumOf, type Target } from './context.js'
+import { computeChecksum, lastOf, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
-import { type Entry, type Reading, transports } from './transports.js'
+import { type Reading, type ReceivedEntry, transports } from './transports.js'
 
 interface SubscriberOptions {
   readonly name: string
@@ -17,19 +17,19 @@ interface SubscriberOptions {
    * If set, the subscriber reads all retained messages from this node. Otherwise it reads new messages from randomly
    * chosen nodes.
    */
-  readonly onlyNode: Target | undefined
+  readonly onlyNode: VerifiedNode | undefined
   readonly onMessage: () => void
 }
 
 /** How long to use one node: a number of responses, or a time. */
 interface Stay {
-  readonly node: Target
+  readonly node: VerifiedNode
   readonly transport: TransportName
   readonly answers: number
   readonly ms: number
 }
 
-type At = Pick<Read, 'subscriber' | 'node' | 'transport'>
+type SubscriberPlace = Pick<Read, 'subscriber' | 'node' | 'transport'>
 
 const pauseMs = { least: 10, most: 60 }
 
@@ -41,11 +41,11 @@ const publishedText = ({ id, text = '' }: Message): string => text.replace(`"mes
  * with another transport.
  * It ends when it has received the last message of each channel.
  */
-export class Subscriber {
+export class CheckedSubscriber {
   readonly #options: SubscriberOptions
   readonly #patterns: readonly string[]
   #cursor: string
-  #node: Target
+  #node: VerifiedNode
   readonly #missing: Set<string>
   #stopped = false
   #current = new AbortController()
@@ -114,7 +114,7 @@ export class Subscriber {
     }
   }
 
-  #reading({ url: server }: Target, signal: AbortSignal): Reading {
+  #reading({ url: server }: VerifiedNode, signal: AbortSignal): Reading {
     const { random, context, channels } = this.#options
     const { path, token } = context
     const limit = random.pick([1, 3, 10, 500])
@@ -125,7 +125,7 @@ export class Subscriber {
    * Records the entries of one response. Sometimes it stops partway, like an interrupted client, and returns false; the
    * rest must then be delivered again.
    */
-  #handle(entries: readonly Entry[], at: At): boolean {
+  #handle(entries: readonly ReceivedEntry[], at: SubscriberPlace): boolean {
     const { random } = this.#options
     const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
     const [{ event, cursor } = {}] = entries
@@ -135,7 +135,7 @@ export class Subscriber {
     return count === entries.length
   }
 
-  #handleEntry({ event, cursor }: Entry, at: At): void {
+  #handleEntry({ event, cursor }: ReceivedEntry, at: SubscriberPlace): void {
     const { recorder } = this.#options.context
     if (event?.type === 'message') this.#handleMessage(event, at)
     else if (event) recorder.add({ ...event, type: 'gap', ...at })
@@ -145,7 +145,7 @@ export class Subscriber {
     this.#isBased()
   }
 
-  #handleMessage(event: Message, at: At): void {
+  #handleMessage(event: Message, at: SubscriberPlace): void {
     const { context, onMessage } = this.#options
     const { id, channel, channels, late } = event
     const message = String(event.message['n'])
@@ -158,7 +158,7 @@ export class Subscriber {
       id,
       channel,
       ...(channels && { channels }),
-      sum: sumOf(text),
+      sum: computeChecksum(text),
       ...(late ? { late } : {}),
       ...(isAltered ? { text: event.text ?? '' } : {}),
     })

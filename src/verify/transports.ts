@@ -1,17 +1,17 @@
 import { on } from 'node:events'
 import { EventSourceParserStream } from 'eventsource-parser/stream'
 import { WebSocket } from 'ws'
-import { type Event, elementsOf, eventOf, type Frame } from '../client/core/event.js'
+import { askNode, headersFor } from '../client/ask-node.js'
+import { createEvent, type Event, extractElements, type Frame } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { subprotocol } from '../client/io.js'
-import { askNode, headersFor } from '../node/ask-node.js'
 import { attemptMs, type RunContext } from './context.js'
 
 // Minimal clients for the three transports. Each reads from one cursor at one node and never retries, so that every
 // response of a node is recorded as it is. The client library would hide faults by recovering from them.
 
 /** An event and the cursor after it. Without an event, it only moves the cursor. */
-export interface Entry {
+export interface ReceivedEntry {
   readonly event?: Event | undefined
   readonly cursor?: string | undefined
 }
@@ -28,15 +28,15 @@ export interface Reading extends Pick<RunContext, 'path' | 'token'> {
 }
 
 /** Yields what one node sends, until it fails. */
-type Transport = (reading: Reading) => AsyncGenerator<readonly Entry[]>
+type CheckedTransport = (reading: Reading) => AsyncGenerator<readonly ReceivedEntry[]>
 
-const entryOf = (type: string | undefined, text: string, cursor?: string): Entry => {
+const parseEntry = (type: string | undefined, text: string, cursor?: string): ReceivedEntry => {
   const frame: Frame = { type, ...JSON.parse(text) }
   if (frame.error) throw new Error(frame.error.message)
-  return { event: eventOf(frame, text), cursor: frame.message?.message_id ?? cursor ?? frame.cursor }
+  return { event: createEvent(frame, text), cursor: frame.message?.message_id ?? cursor ?? frame.cursor }
 }
 
-const poll: Transport = async function* ({ server, path, token, channels, patterns, from, limit, signal }) {
+const poll: CheckedTransport = async function* ({ server, path, token, channels, patterns, from, limit, signal }) {
   let cursor = from
   // The first poll does not wait, so that the subscriber gets a cursor immediately.
   for (let timeout = 0; ; timeout = 1) {
@@ -44,36 +44,36 @@ const poll: Transport = async function* ({ server, path, token, channels, patter
     const timeoutMs = timeout * 1000 + attemptMs
     const { text } = await askNode(server, { path: `${path}/poll`, body, token, timeoutMs, signal })
     const page = JSON.parse(text)
-    const gaps = page.gap ? [{ event: eventOf({ ...page, type: 'gap' }, undefined) }] : []
+    const gaps = page.gap ? [{ event: createEvent({ ...page, type: 'gap' }, undefined) }] : []
     cursor = page.cursor
-    yield [...gaps, ...elementsOf(text, 'messages').map((each) => entryOf('message', each)), { cursor }]
+    yield [...gaps, ...extractElements(text, 'messages').map((each) => parseEntry('message', each)), { cursor }]
   }
 }
 
-const sse: Transport = async function* ({ server, path, token, channels, patterns, from, signal }) {
+const sse: CheckedTransport = async function* ({ server, path, token, channels, patterns, from, signal }) {
   const query = new URLSearchParams(channels.map((channel): [string, string] => ['channel', channel]))
   for (const pattern of patterns) query.append('pattern', pattern)
   const headers = { ...headersFor(token), accept: 'text/event-stream', 'last-event-id': from }
   const { ok, status, body } = await fetch(`${server}${path}/events?${query}`, { headers, signal })
   if (!ok || !body) throw new Error(`status ${status}`)
   const events = body.pipeThrough(new TextDecoderStream()).pipeThrough(new EventSourceParserStream())
-  for await (const { event = 'message', data, id } of events) yield [entryOf(event, data, id)]
+  for await (const { event = 'message', data, id } of events) yield [parseEntry(event, data, id)]
   throw new Error('the stream ended')
 }
 
 export const openSocket = (server: string, { path, token }: Pick<RunContext, 'path' | 'token'>): WebSocket =>
   new WebSocket(`${server.replace(/^http/, 'ws')}${path}/socket`, subprotocol, { headers: headersFor(token) })
 
-const ws: Transport = async function* (reading) {
+const ws: CheckedTransport = async function* (reading) {
   const { server, channels, patterns, from, signal } = reading
   const socket = openSocket(server, reading)
   socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', subscription: 1, channels, patterns, from })))
   socket.on('close', (code) => socket.emit('error', new Error(`closed with ${code}`))).on('error', () => {})
   try {
-    for await (const [data] of on(socket, 'message', { signal })) yield [entryOf(undefined, String(data))]
+    for await (const [data] of on(socket, 'message', { signal })) yield [parseEntry(undefined, String(data))]
   } finally {
     socket.terminate()
   }
 }
 
-export const transports: { readonly [name in TransportName]: Transport } = { poll, sse, ws }
+export const transports: { readonly [name in TransportName]: CheckedTransport } = { poll, sse, ws }

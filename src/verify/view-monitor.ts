@@ -1,7 +1,7 @@
+import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
-import type { Status } from '../core/protocol.js'
-import { askNode } from '../node/ask-node.js'
-import { type RunContext, sleep, type Target } from './context.js'
+import type { Status } from '../core/step.js'
+import { type RunContext, sleep, type VerifiedNode } from './context.js'
 
 const everyMs = 150
 const timeoutMs = 1000
@@ -83,7 +83,7 @@ export class ViewMonitor {
     })
   }
 
-  async #watch(target: Target): Promise<void> {
+  async #watch(target: VerifiedNode): Promise<void> {
     let since = this.#context.recorder.now
     while (!this.#stopped && !this.isRefused) {
       const asked = this.#context.recorder.now
@@ -98,7 +98,7 @@ export class ViewMonitor {
     }
   }
 
-  async #ask({ name, url, adminUrl = url }: Target): Promise<ReportedView> {
+  async #ask({ name, url, adminUrl = url }: VerifiedNode): Promise<ReportedView> {
     try {
       const { text } = await askNode(adminUrl, { path: '/cluster', token: this.#context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)

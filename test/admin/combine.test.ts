@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { endedWorker, plusWorker } from '../../src/admin/combine.js'
 import type { Snapshot } from '../../src/admin/metrics.js'
-import type { Status } from '../../src/core/protocol.js'
 import { Histogram } from '../../src/core/results.js'
+import type { Status } from '../../src/core/step.js'
 
 const histogramOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()

@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { parse } from 'yaml'
 import { families, Metrics, type Snapshot } from '../../src/admin/metrics.js'
-import type { Answer, Status } from '../../src/core/protocol.js'
 import { Histogram } from '../../src/core/results.js'
+import type { Answer, Status } from '../../src/core/step.js'
 import { readText } from '../support/paths.js'
 import { TestServer } from '../support/test-server.js'
 

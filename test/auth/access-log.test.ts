@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import type { Node } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { talk } from '../node/raw-requests.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { freePort, host } from '../support/free-port.js'
@@ -10,7 +10,7 @@ import { reload } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 /** Returns a list that receives the details of each event `access`. */
-const watchAccess = (t: Test, node: Node): readonly unknown[] => {
+const watchAccess = (t: Test, node: NodeRuntime): readonly unknown[] => {
   const lines: unknown[] = []
   t.capture(node, 'report', ({ event, detail }) => void (event === 'access' && lines.push(detail)))
   return lines

@@ -3,8 +3,8 @@ import { connect, createServer } from 'node:net'
 import { type Test, test } from 'tap'
 import { createMessage, noFaults, SequenceCheck } from '../../bench/message.js'
 import { createNetwork, type Trouble } from '../../bench/network.js'
-import { type Transport, transports } from '../../bench/plan.js'
-import { MinimalSubscriber, type Subscriber, subscribeWith } from '../../bench/subscriber.js'
+import { type BenchTransport, transports } from '../../bench/plan.js'
+import { type BenchSubscriber, MinimalSubscriber, subscribeWith } from '../../bench/subscriber.js'
 import { Client } from '../../src/client/client.js'
 import { connect as connectClient } from '../../src/client/index.js'
 import { startNode, startNodes } from '../support/test-nodes.js'
@@ -16,9 +16,9 @@ const subscribeAll = async (t: Test, servers: readonly string[]) => {
   const troubles: Trouble[] = []
   const open = createNetwork((trouble) => troubles.push(trouble))
   const terms = () => ({ channels: ['a'], check: new SequenceCheck([0], faults), onMessage: () => {} })
-  const minimal = (transport: Transport): Subscriber =>
+  const minimal = (transport: BenchTransport): BenchSubscriber =>
     new MinimalSubscriber({ open, servers, database: 'main', transport, token: undefined, from: 'now' }, terms())
-  const library = (transport: 'ws' | 'sse' | 'poll'): Subscriber =>
+  const library = (transport: 'ws' | 'sse' | 'poll'): BenchSubscriber =>
     subscribeWith(new Client({ servers, transport }, open), terms())
   const subscribers = [...transports.map(minimal), ...(['ws', 'sse', 'poll'] as const).map(library)]
   t.teardown(() => {

@@ -5,7 +5,7 @@ import { renderPage } from '../../bench/html.js'
 import { noFaults } from '../../bench/message.js'
 import type { Settings } from '../../bench/plan.js'
 import { describeCheck, formatResult, type Judged, judge, summarize } from '../../bench/report.js'
-import { type Report, type Result, readMachine, reportFormat } from '../../bench/result.js'
+import { type BenchReport, type BenchResult, readMachine, reportFormat } from '../../bench/result.js'
 import type { Run, Step } from '../../bench/run.js'
 
 const settings: Settings = {
@@ -33,7 +33,7 @@ const createRun = (steps: readonly Step[], more: Partial<Run> = {}): Run => ({
 })
 
 /** A search with one run for each of these highest rates. */
-const createSearch = (rates: readonly number[], cpuPerMessage = 50): Result => ({
+const createSearch = (rates: readonly number[], cpuPerMessage = 50): BenchResult => ({
   settings,
   runs: rates.map((rate) => {
     const tooHigh = createStep(rate * 2, { overload: 'backlog', bottleneck: "this machine's 2 cores" })
@@ -41,14 +41,14 @@ const createSearch = (rates: readonly number[], cpuPerMessage = 50): Result => (
   }),
 })
 
-const compare = (result: Result, baseline: Result): Judged => ({
+const compare = (result: BenchResult, baseline: BenchResult): Judged => ({
   ...result,
   baseline,
   comparisons: compareResults(result, baseline),
 })
 
 const baseline = createSearch([19_000, 20_000, 21_000])
-const report: Report = { format: reportFormat, machine: readMachine(), variables: [], results: [baseline] }
+const report: BenchReport = { format: reportFormat, machine: readMachine(), variables: [], results: [baseline] }
 
 test('the sentence says how much, how fast, and what the limit was', (t) => {
   t.equal(

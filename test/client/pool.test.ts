@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { type Member, Pool, poolSettings } from '../../src/client/core/pool.js'
+import { Pool, poolSettings, type ReportedMember } from '../../src/client/core/pool.js'
 import { Prng } from '../../src/verify/prng.js'
 
 const [a, b, c] = ['http://127.0.0.1:1001', 'http://127.0.0.1:1002', 'http://127.0.0.1:1003'] as const
@@ -7,7 +7,7 @@ const urls: readonly string[] = [a, b, c]
 
 const prng = (seed = 1): (() => number) => new Prng(`${seed}`).next
 
-const members = (...subscribers: readonly number[]): readonly Member[] =>
+const members = (...subscribers: readonly number[]): readonly ReportedMember[] =>
   subscribers.map((each, i) => ({ url: urls[i] ?? '', state: 'alive', ready: true, subscribers: each }))
 
 const knowing = (random: () => number, ...subscribers: readonly number[]): Pool => {

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import type { HttpReply } from '../../src/client/core/failure.js'
-import { checkJson, jsonOf, outboxLimits } from '../../src/client/core/outbox.js'
+import { checkJson, encodeMessage, outboxLimits } from '../../src/client/core/outbox.js'
 import { errorReply, servers, World } from './world.js'
 
 const sizes = (world: World): number[] => world.of('publish').map(({ body }) => JSON.parse(body).messages.length)
@@ -151,10 +151,11 @@ test('values that would not arrive as they are, are refused', (t) => {
   const wrong = [Buffer.from('a'), new Uint8Array(1), new ArrayBuffer(1), new Map(), new Set(), new Error('a'), 1n, NaN]
   for (const value of [...wrong, circle, () => 1, Symbol('a'), Promise.resolve()])
     for (const message of [value, { value }, { list: [value] }])
-      t.throws(() => jsonOf(message), { code: 'bad_message' })
-  for (const value of ['a', 1, null, undefined, [], new Date()]) t.throws(() => jsonOf(value), { code: 'bad_message' })
-  t.throws(() => jsonOf({ file: Buffer.from('a') }), /"file".*base64/)
-  t.equal(jsonOf({ at: new Date(0), none: undefined }), '{"at":"1970-01-01T00:00:00.000Z"}')
+      t.throws(() => encodeMessage(message), { code: 'bad_message' })
+  for (const value of ['a', 1, null, undefined, [], new Date()])
+    t.throws(() => encodeMessage(value), { code: 'bad_message' })
+  t.throws(() => encodeMessage({ file: Buffer.from('a') }), /"file".*base64/)
+  t.equal(encodeMessage({ at: new Date(0), none: undefined }), '{"at":"1970-01-01T00:00:00.000Z"}')
   for (const text of ['[]', '{},"channel":"b"', '{"a":"\ud800"}', Buffer.from('{}')])
     t.throws(() => checkJson(text), { code: 'bad_message' })
   t.end()

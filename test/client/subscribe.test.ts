@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../src/client/core/backlog.js'
-import { elementsOf, memberOf } from '../../src/client/core/event.js'
+import { extractElements, extractProperty } from '../../src/client/core/event.js'
 import { feedLimits } from '../../src/client/core/feed.js'
 import { type Consumer, errorReply, servers, World } from './world.js'
 
@@ -219,8 +219,8 @@ test('a backlog is also limited by its size', (t) => {
 
 test('parts of JSON text keep every byte', (t) => {
   const text = '{"a":"frames", "frames": [{"n":12345678901234567890,"s":"]\\",{"}, [1, 2]]}'
-  t.same(elementsOf(text, 'frames'), ['{"n":12345678901234567890,"s":"]\\",{"}', '[1, 2]'])
-  t.equal(memberOf(text, 'b'), undefined)
+  t.same(extractElements(text, 'frames'), ['{"n":12345678901234567890,"s":"]\\",{"}', '[1, 2]'])
+  t.equal(extractProperty(text, 'b'), undefined)
   t.end()
 })
 

@@ -2,11 +2,11 @@ import { Backlog } from '../../src/client/core/backlog.js'
 import type { CarillonError } from '../../src/client/core/errors.js'
 import type { Event } from '../../src/client/core/event.js'
 import type { HttpReply } from '../../src/client/core/failure.js'
-import type { Status, Subscriber } from '../../src/client/core/feed.js'
-import { type Input, Machine } from '../../src/client/core/machine.js'
-import type { Effect } from '../../src/client/core/network.js'
+import type { FeedSubscriber, Status } from '../../src/client/core/feed.js'
+import { type ClientInput, ClientMachine } from '../../src/client/core/machine.js'
+import type { ClientEffect } from '../../src/client/core/network.js'
 import { type ConnectOptions, type TransportName, withDefaults } from '../../src/client/core/options.js'
-import type { Publish, Published, PublishOptions } from '../../src/client/core/outbox.js'
+import type { PublishCall, Published, PublishOptions } from '../../src/client/core/outbox.js'
 import { Prng } from '../../src/verify/prng.js'
 
 // The core of the client in virtual time, with a model of a cluster, a token endpoint and an application around it.
@@ -56,7 +56,7 @@ const kinds: { readonly [name: string]: Wire['kind'] } = {
 }
 
 /** A subscription of the application. It processes one event in `eventMs`. */
-export class Consumer implements Subscriber {
+export class Consumer implements FeedSubscriber {
   readonly backlog: Backlog
   readonly withText = false
   readonly events: Event[] = []
@@ -105,7 +105,7 @@ export class Consumer implements Subscriber {
   }
 }
 
-export interface Sent extends Publish {
+export interface Sent extends PublishCall {
   readonly atMs: number
   endMs?: number
   published?: Published
@@ -114,7 +114,7 @@ export interface Sent extends Publish {
 
 export class World {
   ms = 0
-  machine: Machine
+  machine: ClientMachine
   readonly prng: Prng
   readonly log: Stored[] = []
   /** Messages before this index are evicted. */
@@ -150,9 +150,9 @@ export class World {
     this.machine = this.#newMachine()
   }
 
-  #newMachine(): Machine {
+  #newMachine(): ClientMachine {
     const options = withDefaults({ servers, discover: false, ...this.options })
-    return new Machine(
+    return new ClientMachine(
       options,
       this.prng.next,
       () => `producer-${this.#producers++}`,
@@ -185,7 +185,7 @@ export class World {
     this.ms = endMs
   }
 
-  step(input: Input): void {
+  step(input: ClientInput): void {
     const { machine } = this
     for (const effect of machine.step(input, { ms: this.ms, wall: this.ms + this.skewMs }))
       this.#carryOut(effect, machine)
@@ -245,7 +245,7 @@ export class World {
     return this.wires.filter((wire) => wire.kind === kind)
   }
 
-  #carryOut(effect: Effect, machine: Machine): void {
+  #carryOut(effect: ClientEffect, machine: ClientMachine): void {
     if (effect.type === 'notify') this.after(0, effect.notify)
     else if (effect.type === 'report') this.reports.push(effect.error)
     else if (effect.type === 'getToken') this.#getToken(effect.call, effect.isRefused, machine)
@@ -275,12 +275,12 @@ export class World {
     }
   }
 
-  #getToken(call: number, isRefused: boolean, machine: Machine): void {
+  #getToken(call: number, isRefused: boolean, machine: ClientMachine): void {
     const { tokenFunction: way } = this
     const iat = Math.floor(this.ms / 1000)
     const claims = { iat, exp: iat + this.tokenSeconds, forbidden: this.forbidden, call, isForged: way === 'forges' }
     const token = `h.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.s`
-    const input: Input =
+    const input: ClientInput =
       way === 'fails' ? { type: 'tokenFailed', call, error: new Error('502') } : { type: 'token', call, token }
     this.tokenCalls.push(isRefused)
     if (way !== 'hangs') this.after(way === 'slow' ? 7000 : 5, () => machine === this.machine && this.step(input))
@@ -306,7 +306,7 @@ export class World {
     this.after(wire.lastMs - this.ms, run)
   }
 
-  #tell(wire: Wire, input: Input): void {
+  #tell(wire: Wire, input: ClientInput): void {
     if (this.health.get(wire.server) !== 'mute')
       this.#later(wire, () => this.open.get(wire.io) === wire && this.step(input))
   }

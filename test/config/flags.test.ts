@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Command } from 'commander'
 import { test } from 'tap'
 import { optionNames } from '../../src/config/options.js'
-import { variableOf } from '../../src/config/sources.js'
+import { toVariableName } from '../../src/config/sources.js'
 import { fromRoot, readText } from '../support/paths.js'
 import { wholeProgram } from '../support/program.js'
 
@@ -30,7 +30,7 @@ const others = {
 
 const known = new Set([
   ...flagsOf(wholeProgram),
-  ...optionNames.map(variableOf),
+  ...optionNames.map(toVariableName),
   ...Object.values(others).join(' ').split(' '),
 ])
 

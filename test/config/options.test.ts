@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { addNodeFlags } from '../../src/cli/flags.js'
 import { limitsFor } from '../../src/config/limits.js'
 import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../../src/config/options.js'
-import { asArguments, asVariables, givenOptions, variableOf } from '../../src/config/sources.js'
+import { asArguments, asVariables, givenOptions, toVariableName } from '../../src/config/sources.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import { formatAddress, parseAddress } from '../../src/runtime/address.js'
 import { wholeProgram } from '../support/program.js'
@@ -222,7 +222,7 @@ test('every option but the secret is a flag, and flags go before variables', (t)
   const command = addNodeFlags(new Command())
   const flags = command.options.map((option) => option.attributeName())
   t.same(flags, [...optionNames.filter((name) => !specOf(name).secret), 'helpAll'])
-  t.equal(variableOf('retentionCount'), 'CARILLON_RETENTION_COUNT')
+  t.equal(toVariableName('retentionCount'), 'CARILLON_RETENTION_COUNT')
   command.parse(
     [
       '--retention-count',

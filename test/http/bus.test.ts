@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Answer, DeliveredMessage } from '../../src/core/protocol.js'
+import type { Answer, DeliveredMessage } from '../../src/core/step.js'
 import { codeOf, jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { cookiesOf } from '../../src/auth/bearer.js'
+import { readCookies } from '../../src/auth/bearer.js'
 import { BusError } from '../../src/core/errors.js'
 import { type Authenticator, anonymous, type Identity } from '../../src/http/access/authenticator.js'
 import { Inbound } from '../../src/http/connections/body.js'
@@ -53,7 +53,7 @@ test('escaped keys are compared without decoding them', (t) => {
 
 test('only the first cookies of one name are tried', (t) => {
   const cookie = Array.from({ length: 1000 }, (_, i) => `a=${i}`).join('; ')
-  t.same(cookiesOf({ cookie }, 'a'), [...'01234567'])
+  t.same(readCookies({ cookie }, 'a'), [...'01234567'])
   t.end()
 })
 
@@ -66,7 +66,7 @@ test('a database and a subject leave inbound bytes to others, but the largest re
     clientAddress: '',
   })
   const take = (database: string, subject: string): number => {
-    const hold = inbound.accountOf(sender(database, subject))
+    const hold = inbound.openAccount(sender(database, subject))
     let bytes = 0
     t.throws(
       () => {
@@ -78,7 +78,7 @@ test('a database and a subject leave inbound bytes to others, but the largest re
   }
   t.same([take('one', 'alice'), take('one', 'bob')], [810, 81])
   t.ok(take('two', 'alice') > 0)
-  t.doesNotThrow(() => new Inbound({ ...options, batchBytes: 1000 }).accountOf(sender('one', 'alice'))(1000))
+  t.doesNotThrow(() => new Inbound({ ...options, batchBytes: 1000 }).openAccount(sender('one', 'alice'))(1000))
   t.end()
 })
 

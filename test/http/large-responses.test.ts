@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { test } from 'tap'
-import type { Answer } from '../../src/core/protocol.js'
+import type { Answer } from '../../src/core/step.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { TestServer } from '../support/test-server.js'
 
@@ -24,7 +24,7 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
   const stage = await TestServer.set(t)
   const { connections, context } = stage.server.server
   let isOver = false
-  const keepBusy = (): void => void (isOver || context.workQueue.later(keepBusy))
+  const keepBusy = (): void => void (isOver || context.workQueue.defer(keepBusy))
   keepBusy()
   t.teardown(() => {
     isOver = true

@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap'
 import { anonymous, type Identity } from '../../src/http/access/authenticator.js'
-import { customerOf, TrustedProxies } from '../../src/http/access/client-address.js'
+import { addressKey, TrustedProxies } from '../../src/http/access/client-address.js'
 import { PublishRate } from '../../src/http/access/publish-rate.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { isNetwork } from '../../src/runtime/address.js'
@@ -74,7 +74,7 @@ test('there are so many accounts', (t) => {
 test('identifies clients by subject, or by address prefix', (t) => {
   const nameFrom = (trustedProxies: readonly string[], address: string, forwarded?: string, identity?: Identity) => {
     const proxies = new TrustedProxies({ trustedProxies, proxyCount: 0 })
-    return identity?.subject ? `subject ${identity.subject}` : customerOf(proxies.clientOf(from(address, forwarded)))
+    return identity?.subject ? `subject ${identity.subject}` : addressKey(proxies.clientOf(from(address, forwarded)))
   }
   const proxies = ['127.0.0.1', '10.0.0.0/8', 'fd00::/8']
   const rows: readonly (readonly [address: string, forwarded: string | undefined, name: string])[] = [

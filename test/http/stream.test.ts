@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import type { InnerBus } from '../../src/core/bus.js'
 import { SharedLimit } from '../../src/core/channels/usage.js'
+import type { NodeHandle } from '../../src/http/bus.js'
 import type { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import type { Stream } from '../../src/http/stream.js'
@@ -11,7 +11,7 @@ import { WorkQueue } from '../../src/runtime/work-queue.js'
 const readOn = async (count: number, eachMs: number, turns: number): Promise<number[]> => {
   let nowMs = 0
   const streams = new Streams({
-    bus: {} as InnerBus,
+    bus: {} as NodeHandle,
     counters: {} as Counters,
     options: httpDefaults,
     connections: { isClosing: false, isBacklogged: () => false, unsent: new SharedLimit(1, 1) },

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { customerOf, TrustedProxies } from '../../src/http/access/client-address.js'
+import { addressKey, TrustedProxies } from '../../src/http/access/client-address.js'
 import { codeOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -69,7 +69,7 @@ test('a proxy may be named in any spelling', (t) => {
 
 test('addresses of one IPv6 network are one client of the rate limit', (t) => {
   for (const entry of ['2001:db8:1:2::9', '[2001:db8:1:2::7]:4001', '[2001:db8:1:2:3::]', '"[2001:DB8:1:2::1]:1"']) {
-    t.equal(customerOf(clientOf(named, entry)), '2001:db8:1:2', entry)
+    t.equal(addressKey(clientOf(named, entry)), '2001:db8:1:2', entry)
   }
   t.end()
 })

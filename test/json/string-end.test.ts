@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import loadWabt from 'wabt'
-import { compiled, findStringEnd, placeOf, shared, userOf, walk } from '../../src/json/string-end.js'
+import { compiled, decodeIndex, findStringEnd, registerReader, shared, walk } from '../../src/json/string-end.js'
 import { readText } from '../support/paths.js'
 
 /** Bytes that are nearly all allowed in a string, so the first other byte is far away. Sometimes 64 KiB and more. */
@@ -28,7 +28,7 @@ test('the compiled module comes from string-end.wat', async (t) => {
 })
 
 const isRight = (bytes: Buffer, from: number, to: number): boolean =>
-  findStringEnd(bytes, from, to, userOf(bytes)) === walk(bytes, from, to)
+  findStringEnd(bytes, from, to, registerReader(bytes)) === walk(bytes, from, to)
 
 test('the vector search finds the same byte as a loop, at any offset', (t) => {
   fc.assert(
@@ -59,10 +59,10 @@ test('finds every byte value at every place of a vector', (t) => {
 
 test('finds the last byte of the read buffer', (t) => {
   shared.fill('a')
-  const found = (start: number): number => findStringEnd(shared, start, shared.length, userOf(shared))
+  const found = (start: number): number => findStringEnd(shared, start, shared.length, registerReader(shared))
   t.equal(found(0), shared.length)
   shared[shared.length - 1] = 0xff
-  t.equal(placeOf(found(0)), shared.length)
+  t.equal(decodeIndex(found(0)), shared.length)
   t.ok(found(0) < 0)
   shared[shared.length - 1] = 0x22
   t.equal(found(1), shared.length - 1)
@@ -71,7 +71,7 @@ test('finds the last byte of the read buffer', (t) => {
 
 test('two alternating readers never see each other’s bytes', (t) => {
   const texts = ['a', 'b'].map((letter) => Buffer.from(`${letter.repeat(500)}"`.repeat(400)))
-  const users = texts.map(userOf)
+  const users = texts.map(registerReader)
   const places = fc.array(fc.tuple(fc.nat(1), fc.nat(200_000)), { maxLength: 50 })
   fc.assert(
     fc.property(places, (list) =>

@@ -10,7 +10,7 @@ import { WebSocket } from 'ws'
 import { Client } from '../../src/client/client.js'
 import { type ConnectOptions, connect } from '../../src/client/index.js'
 import { overNetwork } from '../../src/client/io.js'
-import { failureOfError } from '../../src/client/node-errors.js'
+import { describeNetworkError } from '../../src/client/node-errors.js'
 import type { Authenticate, NodeOptions, TokenClaims } from '../../src/index.js'
 import { embed, serve } from '../support/embedded.js'
 import { Inbox } from '../support/stream-clients.js'
@@ -151,7 +151,10 @@ test('a page that logs in without a reload gets the channels of its user', async
   const { url } = await startProgram(t, { authenticate: ({ headers }) => sessions[headers.cookie ?? ''] })
   let cookie = 'guest'
   const openSocket = (to: string, protocols: string[]) => new WebSocket(to, protocols, { headers: { cookie } }) as never
-  const bus = new Client({ servers: [url], onError: () => {} }, overNetwork({ openSocket, failureOf: failureOfError }))
+  const bus = new Client(
+    { servers: [url], onError: () => {} },
+    overNetwork({ openSocket, failureOf: describeNetworkError }),
+  )
   t.teardown(() => bus.close())
   const statuses: string[] = []
   await bus.subscribe('news', { onStatus: ({ type }) => statuses.push(type) }).ready

@@ -1,7 +1,7 @@
 import { pack } from 'msgpackr'
 import { encode } from '../../src/backend/wire/codec.js'
 import { closeCodes } from '../../src/backend/wire/peer-error.js'
-import { protocols } from '../../src/backend/wire/protocol.js'
+import { protocols } from '../../src/backend/wire/versions.js'
 import { heartbeat, idOf } from '../backend/mesh/support.js'
 import { get, post, upgrade } from './raw-requests.js'
 

@@ -1,9 +1,9 @@
 // Exceptions are planted in the core. One in ordering or membership stops its node; one from a message stops none.
 import tap, { type Test, test } from 'tap'
 import type { CarillonError } from '../../src/client/index.js'
-import { AnswerBuilder } from '../../src/core/channels/answer-builder.js'
 import { Channel, Ring } from '../../src/core/channels/channel.js'
 import { Channels } from '../../src/core/channels/channels.js'
+import { AnswerBuilder } from '../../src/core/delivery/answer-builder.js'
 import { Arena } from '../../src/core/log/arena.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
 import { Entry } from '../../src/core/log/record-store.js'

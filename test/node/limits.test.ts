@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import type { Limit } from '../../src/core/errors.js'
-import type { Status } from '../../src/core/protocol.js'
-import type { Node } from '../../src/node/node.js'
+import type { Status } from '../../src/core/step.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { freePort, host } from '../support/free-port.js'
 import { codeOf, RawConnection } from '../support/raw-connection.js'
 import { ask } from '../support/request.js'
@@ -11,9 +11,9 @@ import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const mib = 2 ** 20
-const portOf = ({ url }: Node): number => Number(new URL(url).port)
+const portOf = ({ url }: NodeRuntime): number => Number(new URL(url).port)
 
-const wireTo = async (t: Test, node: Node): Promise<RawConnection> => {
+const wireTo = async (t: Test, node: NodeRuntime): Promise<RawConnection> => {
   const wire = await RawConnection.open(portOf(node))
   t.teardown(() => wire.close())
   return wire
@@ -30,7 +30,7 @@ const refusedOn = async (t: Test, wire: RawConnection, status: 429 | 503): Promi
 const publish = (channel: string, text = ''): string => JSON.stringify({ channel, message: { text } })
 const forEver = '{"channels":["a"],"timeout":300}'
 
-const post = async (t: Test, node: Node, action: string, body: string): Promise<RawConnection> =>
+const post = async (t: Test, node: NodeRuntime, action: string, body: string): Promise<RawConnection> =>
   (await wireTo(t, node)).send('POST', `/main/bus/${action}`, body)
 
 /** One number of `/cluster`. */
@@ -40,7 +40,7 @@ interface Case {
   readonly limit: Limit
   readonly options: TestOptions
   /** Exceeds the limit once. */
-  reach(t: Test, node: Node, count: Count): Promise<void>
+  reach(t: Test, node: NodeRuntime, count: Count): Promise<void>
 }
 
 const cases: readonly Case[] = [

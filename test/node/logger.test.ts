@@ -1,6 +1,6 @@
 import { pino } from 'pino'
 import { test } from 'tap'
-import type { Report } from '../../src/core/protocol.js'
+import type { Report } from '../../src/core/step.js'
 import { asText, logReport } from '../../src/node/logger.js'
 
 const names = new Map([

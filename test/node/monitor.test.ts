@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Node } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { reservePort } from '../../src/runtime/listening.js'
 import { ask } from '../support/request.js'
 import { StreamingNode } from '../support/streaming-node.js'
@@ -8,7 +8,7 @@ import { until } from '../support/until.js'
 
 const limits = { monitor: { checkMs: 20, skewMs: 100 } }
 
-const warningsOf = (node: Node): string => String(node.status().warnings ?? '')
+const warningsOf = (node: NodeRuntime): string => String(node.status().warnings ?? '')
 
 test('the settings are digested once for each reload, because a file may have megabytes', async (t) => {
   const node = (await startNode(t)) as unknown as { readonly settings: object }

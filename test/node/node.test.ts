@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { createNode } from '../../src/index.js'
-import type { Node } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { ask, type Reply } from '../support/request.js'
 import {
@@ -29,7 +29,7 @@ const secretFile = async (t: Test, text: string): Promise<string> => {
 
 test('three nodes find each other, and each returns the messages of the others', async (t) => {
   const nodes = await startNodes(t, 3)
-  const [one, two, three] = nodes as [Node, Node, Node]
+  const [one, two, three] = nodes as [NodeRuntime, NodeRuntime, NodeRuntime]
   for (const node of nodes) {
     t.equal((await ask(node.url, 'GET', '/readyz')).status, 200)
     t.match(node.url, /^http:\/\/127\.0\.0\.1:[1-9]\d*$/)
@@ -52,7 +52,7 @@ test('three nodes find each other, and each returns the messages of the others',
 
 test('close() answers waiting polls, finishes publishes and tells the other nodes', async (t) => {
   const nodes = await startNodes(t, 3, { drainTimeout: 5 })
-  const [one, ...others] = nodes as [Node, Node, Node]
+  const [one, ...others] = nodes as [NodeRuntime, NodeRuntime, NodeRuntime]
   const waiting = Array.from({ length: 20 }, () => poll(one, { channels: ['quiet'], timeout: 15 }))
   await until('all wait', async () => (await statusOf(one)).gauges.subscribers === 20)
   let answered = 0
@@ -75,7 +75,7 @@ test('close() answers waiting polls, finishes publishes and tells the other node
     'the rest is refused, and told so',
   )
   await agreed(others)
-  const { messages } = await poll(others[0] as Node, { channels: ['busy'], cursor: 'earliest', limit: 1000 })
+  const { messages } = await poll(others[0] as NodeRuntime, { channels: ['busy'], cursor: 'earliest', limit: 1000 })
   t.same(messages.map(({ message }) => message.n).sort(), [...taken].sort(), 'as many as were acknowledged')
   await t.rejects(ask(one.url, 'GET', '/livez'), 'nobody listens any more')
 })
@@ -111,7 +111,7 @@ test('long messages are returned unchanged after the read buffer was reused', as
 })
 
 test('a publish that was taken before close() is finished by it', async (t) => {
-  const [one, two] = (await startNodes(t, 2)) as [Node, Node]
+  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const outcomes: unknown[] = []
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
   const message = { database: 'main', channel: 'a', head: '', tail: '"n":1}' }
@@ -151,7 +151,7 @@ test('a port in use is an error that names it, and the other port is given back'
 })
 
 test('another secret, or the name of another cluster, never gets in', async (t) => {
-  const [one, two] = (await startNodes(t, 2)) as [Node, Node]
+  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const join = [one.address, two.address]
   const strangers = await Promise.all([
     startNode(t, {
@@ -191,7 +191,7 @@ test('two secrets are good at once while nodes change from one to the other, and
   const one = await startNode(t, { name: 'node-1', secretFile: file })
   const two = await startNode(t, { name: 'node-2', secretFile: file, join: [one.address] })
   await agreed([one, two])
-  const turn = async (node: Node, secrets: string): Promise<void> => {
+  const turn = async (node: NodeRuntime, secrets: string): Promise<void> => {
     await writeFile(file, secrets)
     await reload(node, { name: node.name, secretFile: file })
   }
@@ -264,7 +264,7 @@ test('options of the node take effect', async (t) => {
 
 test('a message as large as it is allowed to be gets to the others', async (t) => {
   const size = 7 * 2 ** 20
-  const [one, two] = (await startNodes(t, 2, { maxMessageBytes: 8 * 2 ** 20 })) as [Node, Node]
+  const [one, two] = (await startNodes(t, 2, { maxMessageBytes: 8 * 2 ** 20 })) as [NodeRuntime, NodeRuntime]
   const text = 'x'.repeat(size)
   const reply = await publish(one, 'a', { text })
   t.match(JSON.parse(reply.text), { copies: 2 })

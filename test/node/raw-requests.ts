@@ -2,12 +2,12 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { WebSocket } from 'ws'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Node } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { closeOf, greet, handshakeOf, nextFrame, peerHeaderLine, peerHeaders } from '../backend/mesh/raw.js'
 import { secret } from '../support/test-nodes.js'
 
 /** The addresses of both ports. */
-export const portsOf = (node: Node): { readonly client: number; readonly peer: number } => ({
+export const portsOf = (node: NodeRuntime): { readonly client: number; readonly peer: number } => ({
   client: Number(new URL(node.url).port),
   peer: Number(node.address.split(':')[1]),
 })
@@ -57,7 +57,7 @@ export const closeCodeOf = async (port: number, hex: string): Promise<number | s
   return frame[0] === 0x88 ? frame.readUInt16BE(2) : frame.toString('hex')
 }
 
-type Reachable = Pick<Node, 'address'>
+type Reachable = Pick<NodeRuntime, 'address'>
 
 const knock = async (node: Reachable): Promise<WebSocket> => {
   const socket = new WebSocket(`ws://${node.address}/`, { headers: peerHeaders })
@@ -76,19 +76,19 @@ export const refusalOf = async (node: Reachable, frame: Uint8Array | string): Pr
 const secrets = [Buffer.from(secret)]
 
 /** The close code for a proof that `prove` makes from the other side's greeting. */
-export const forgery = async (node: Node, id: NodeId, make: (theirs: Buffer) => Uint8Array): Promise<number> => {
+export const forgery = async (node: NodeRuntime, id: NodeId, make: (theirs: Buffer) => Uint8Array): Promise<number> => {
   const socket = await knock(node)
   const handshake = handshakeOf(id, secrets)
   const answer = nextFrame(socket)
   socket.send(handshake.hello)
   const theirs = await answer
-  handshake.meet(theirs)
+  handshake.readHello(theirs)
   socket.send(make(theirs))
   return closeOf(socket)
 }
 
 /** The close code for a frame from a peer that knows the secret. */
-export const betrayal = async (node: Node, id: NodeId, frame: Uint8Array | string): Promise<number> => {
+export const betrayal = async (node: NodeRuntime, id: NodeId, frame: Uint8Array | string): Promise<number> => {
   const socket = await knock(node)
   await greet(socket, handshakeOf(id, secrets))
   socket.send(frame)

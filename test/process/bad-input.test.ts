@@ -1,11 +1,11 @@
 import { connect } from 'node:net'
 import { pack } from 'msgpackr'
 import tap, { type Test, test } from 'tap'
-import type { Handshake } from '../../src/backend/mesh/handshake.js'
+import type { PeerHandshake } from '../../src/backend/mesh/handshake.js'
 import { closeCodes } from '../../src/backend/wire/peer-error.js'
 import { formatPosition } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Node } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { handshakeOf } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
 import { betrayals, frames, greetings, http, peerHttp } from '../node/bad-input.js'
@@ -16,7 +16,7 @@ import { until } from '../support/until.js'
 
 tap.setTimeout(120_000)
 
-const attackPorts = async (t: Test, node: Node): Promise<void> => {
+const attackPorts = async (t: Test, node: NodeRuntime): Promise<void> => {
   const { client, peer } = assault.portsOf(node)
   const check = async (what: string, got: Promise<number | string>, expected: number): Promise<void> => {
     t.equal(await got, expected, `${node.name}: ${what}`)
@@ -31,12 +31,12 @@ const attackPorts = async (t: Test, node: Node): Promise<void> => {
   ])
 }
 
-const proofOf = (handshake: Handshake, theirs: Buffer): Uint8Array => {
-  handshake.meet(theirs)
+const proofOf = (handshake: PeerHandshake, theirs: Buffer): Uint8Array => {
+  handshake.readHello(theirs)
   return handshake.proof()
 }
 
-const forge = async (t: Test, node: Node, first: number): Promise<void> => {
+const forge = async (t: Test, node: NodeRuntime, first: number): Promise<void> => {
   const before = handshakeOf(idOf(first))
   const other = handshakeOf(idOf(first), [Buffer.from('another secret altogether')])
   const { wrongSecret, badFrame } = closeCodes
@@ -64,12 +64,12 @@ class Pair {
   #hasPublishedAll = false
 
   constructor(
-    readonly nodes: readonly Node[],
+    readonly nodes: readonly NodeRuntime[],
     public cursor: string,
   ) {}
 
-  #node(n: number): Node {
-    return this.nodes[n % this.nodes.length] as Node
+  #node(n: number): NodeRuntime {
+    return this.nodes[n % this.nodes.length] as NodeRuntime
   }
 
   async publish(): Promise<void> {
@@ -97,13 +97,13 @@ class Pair {
 const held = ['subscribers', 'channels', 'keys', 'publishing', 'unacknowledged_bytes', 'queued_bytes', 'staged_bytes']
 
 /** What a node reports to hold for clients, without the share of the good clients. */
-const heldBy = async (node: Node): Promise<object> => {
+const heldBy = async (node: NodeRuntime): Promise<object> => {
   const { gauges, members, view } = await statusOf(node)
   const names = members.map(({ name, state }) => `${name} ${state}`)
   return { ...Object.fromEntries(held.map((name) => [name, gauges[name]])), members: names, view: view.id }
 }
 
-const attackCursors = async (t: Test, node: Node): Promise<void> => {
+const attackCursors = async (t: Test, node: NodeRuntime): Promise<void> => {
   const { cursor } = await poll(node, { channels: ['good'], timeout: 0 })
   const status = async (bad: string): Promise<number> =>
     (await ask(node.url, 'POST', '/main/bus/poll', { channels: ['good'], cursor: bad, timeout: 0 })).status
@@ -119,7 +119,7 @@ const attackCursors = async (t: Test, node: Node): Promise<void> => {
 }
 
 /** Polls whose client disconnects. */
-const abandonPolls = async (node: Node): Promise<void> => {
+const abandonPolls = async (node: NodeRuntime): Promise<void> => {
   const { client } = assault.portsOf(node)
   const body = '{"channels":["nobody publishes here"]}'
   const sockets = Array.from({ length: 30 }, () => connect(client, '127.0.0.1'))

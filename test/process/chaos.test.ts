@@ -5,7 +5,7 @@ import { ownNodes, verdictLines } from '../../src/cli/verify.js'
 import { readHistory } from '../../src/verify/checker/history.js'
 import { judge } from '../../src/verify/checker/verdict.js'
 import { faultKinds } from '../../src/verify/faults.js'
-import { type Progress, verify } from '../../src/verify/run.js'
+import { type RunProgress, verify } from '../../src/verify/run.js'
 import { carillon as command } from '../support/paths.js'
 import { foundIn } from '../verify/story.js'
 
@@ -17,7 +17,7 @@ const seed = process.env['CARILLON_CHAOS_SEED'] ?? '20260101'
 test(`real processes killed, paused and cut off: every promise is kept (seed ${seed})`, async (t) => {
   const dir = tap.testdir()
   const history = join(dir, 'history.ndjson')
-  const progress: Progress[] = []
+  const progress: RunProgress[] = []
   const verdict = await verify({
     ...{
       nodes: await ownNodes({ members: 3, observers: 0, areCut: true }, [command, 'start']),

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { defaults } from '../../src/config/options.js'
-import { reloadOf } from '../../src/config/sources.js'
+import { planReload } from '../../src/config/sources.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { freePort } from '../support/free-port.js'
@@ -14,7 +14,7 @@ tap.setTimeout(120_000)
 
 test('reloads what can change at run time, and reports the rest', (t) => {
   const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreams: 7 } as const
-  const { options, taken, left } = reloadOf(defaults, after)
+  const { options, taken, left } = planReload(defaults, after)
   t.same(taken, ['logLevel', 'corsOrigin'])
   t.same(left, ['maxStreams'])
   t.same(options, { ...after, maxStreams: defaults.maxStreams })
@@ -25,10 +25,10 @@ test('another certificate can be taken on, but neither TLS itself nor a CA of pe
   const plain = { ...defaults }
   const secure = { ...defaults, tlsCert: 'a.pem', tlsKey: 'a.key' }
   const mutual = { ...secure, tlsCert: 'b.pem', peerCa: 'ca.pem' }
-  t.match(reloadOf(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: [] })
-  t.match(reloadOf(plain, secure), { taken: [], left: ['tlsCert', 'tlsKey'], options: plain })
-  t.match(reloadOf(secure, plain), { taken: [], left: ['tlsCert', 'tlsKey'] })
-  t.match(reloadOf(secure, mutual), { taken: [], left: ['tlsCert', 'peerCa'], options: secure })
+  t.match(planReload(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: [] })
+  t.match(planReload(plain, secure), { taken: [], left: ['tlsCert', 'tlsKey'], options: plain })
+  t.match(planReload(secure, plain), { taken: [], left: ['tlsCert', 'tlsKey'] })
+  t.match(planReload(secure, mutual), { taken: [], left: ['tlsCert', 'peerCa'], options: secure })
   t.end()
 })
 

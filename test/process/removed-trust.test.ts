@@ -8,9 +8,9 @@ import { connect as connectTls } from 'node:tls'
 import tap, { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
 import { closeCodes } from '../../src/backend/wire/peer-error.js'
-import { addressOf } from '../../src/config/validate.js'
+import { checkAddress } from '../../src/config/validate.js'
 import type { Options } from '../../src/index.js'
-import type { Node } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { closeOf, greet, handshakeOf, peerHeaders } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
 import { Authority } from '../support/certificates.js'
@@ -32,7 +32,7 @@ const checkExclusion = async (t: Test, before: Partial<Options>, after: Partial<
   await agreed([one, two, member])
   await until('the observer follows', () => observer.ready)
   for (const node of [one, two]) await reload(node, after)
-  const isRefused = (node: Node): boolean => (node.status().refusals ?? []).length > 0
+  const isRefused = (node: NodeRuntime): boolean => (node.status().refusals ?? []).length > 0
   await until('both are refused', () => [member, observer].every(isRefused))
   t.ok(await agreed([one, two]))
   t.equal(observer.status().observer?.source, '')
@@ -57,7 +57,7 @@ test('a connection from before the removal of a CA gives no lasting link', async
   const folder = t.testdir()
   const [before, after] = [mutualTls(new Authority(folder, 'old')), mutualTls(new Authority(folder, 'young'))]
   const node = await startNode(t, { ...before, cluster: 'test' })
-  const { host, port } = addressOf(node.address)
+  const { host, port } = checkAddress(node.address)
   const own = { cert: readFileSync(before.tlsCert), key: readFileSync(before.tlsKey), rejectUnauthorized: false }
   const early = connect(port, host)
   await once(early, 'connect')

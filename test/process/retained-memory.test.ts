@@ -8,7 +8,7 @@ import { Engine } from '../../src/core/engine.js'
 import { JetStreamLog } from '../../src/core/jetstream/jetstream-log.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
 import type { NewMessage } from '../../src/core/log/record.js'
-import { entryOf, OriginLog } from '../../src/core/log/record-store.js'
+import { OriginLog, storeRecord } from '../../src/core/log/record-store.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { fitToMemory } from '../../src/node/memory-budget.js'
@@ -38,10 +38,10 @@ const bodies: { readonly [part: string]: (n: number) => string } = {
 /** In what a message is kept: in the log, and, before it is there, where it waits for a view or for the other log. */
 const keepers: { readonly [place: string]: () => (message: NewMessage, n: number) => object } = {
   'the log': () => {
-    const { slabs } = new OrderedLog()
+    const { records: slabs } = new OrderedLog()
     const origin = new OriginLog(nodeId(1), slabs)
     return (message, n) => {
-      const entry = entryOf(origin, n + 1, n + 1, message, 0)
+      const entry = storeRecord(origin, n + 1, n + 1, message, 0)
       slabs.endStep()
       return entry
     }
@@ -62,7 +62,7 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
   'a node whose stream is not open yet': () => {
     const now = { ms: 1, wall: wallMs }
     const engine = new Engine({ options: coreDefaults, random: () => 0.5, now, Log: JetStreamLog })
-    engine.step({ type: 'log', event: { is: 'connected' } }, now)
+    engine.step({ type: 'log', event: { type: 'connected' } }, now)
     engine.step(
       { type: 'poll', subscriber: {}, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 0 },
       now,

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { connect, type TLSSocket } from 'node:tls'
 import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
-import type { Status } from '../../src/core/protocol.js'
-import type { Node } from '../../src/node/node.js'
+import type { Status } from '../../src/core/step.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { Authority, type Certificate } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import type { TestOptions } from '../support/test-nodes.js'
@@ -36,7 +36,7 @@ const ask = (
     asked.end(body)
   })
 
-const askPlain = async ({ url }: Node): Promise<{ status: number; text: string }> => {
+const askPlain = async ({ url }: NodeRuntime): Promise<{ status: number; text: string }> => {
   const response = await fetch(`${url}/readyz`)
   return { status: response.status, text: await response.text() }
 }
@@ -53,7 +53,7 @@ const shownAt = (address: string, ca: string, own?: Certificate): Promise<string
     socket.on('error', reject)
   })
 
-const shownBy = (node: Node, ca: string): Promise<string> => shownAt(new URL(node.url).host, ca)
+const shownBy = (node: NodeRuntime, ca: string): Promise<string> => shownAt(new URL(node.url).host, ca)
 
 test('clients by TLS: requests, polls, sockets; another certificate without dropping anyone', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
@@ -91,7 +91,7 @@ test('peers with certificates of one CA need no secret; others are refused', asy
   const folder = t.testdir()
   const [authority, foreign] = [new Authority(folder, 'ca'), new Authority(folder, 'foreign')]
   const peerCa = authority.file
-  const make = (name: string, certificate: Certificate, more: TestOptions = {}): Promise<Node> =>
+  const make = (name: string, certificate: Certificate, more: TestOptions = {}): Promise<NodeRuntime> =>
     startNode(t, { name, ...optionsOf(certificate), peerCa, ...more })
   const one = await make('one', authority.issue('one'))
   const two = await make('two', authority.issue('two'), { join: [one.address] })

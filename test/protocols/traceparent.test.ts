@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { traceparentOf } from '../../src/protocols/traceparent.js'
+import { parseTraceparent } from '../../src/protocols/traceparent.js'
 
 const trace = '4bf92f3577b34da6a3ce929d0e0e4736'
 const parent = '00f067aa0ba902b7'
@@ -29,6 +29,6 @@ test('exactly the valid trace contexts are passed on', (t) => {
     [[good], undefined],
     [undefined, undefined],
   ]
-  for (const [text, handedOn] of rows) t.equal(traceparentOf(text), handedOn, String(text))
+  for (const [text, handedOn] of rows) t.equal(parseTraceparent(text), handedOn, String(text))
   t.end()
 })

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { httpDefaults } from '../../src/http/limits.js'
 import { ClientPort } from '../../src/node/client-port.js'
-import { addressesOf } from '../../src/runtime/listening.js'
+import { resolveAddresses } from '../../src/runtime/listening.js'
 import { FakeBus } from '../support/fake-bus.js'
 import { RawConnection } from '../support/raw-connection.js'
 
@@ -11,10 +11,10 @@ test('a name stands for all its addresses, IPv4 first', async (t) => {
     { address: '127.0.0.1', family: 4 },
     { address: '127.0.0.1', family: 4 },
   ]
-  t.same(await addressesOf('localhost', async () => both), ['127.0.0.1', '::1'])
-  t.same(await addressesOf('127.0.0.1', async () => both), ['127.0.0.1'])
-  t.same(await addressesOf('::1', async () => both), ['::1'])
-  t.same(await addressesOf('nowhere', () => Promise.reject(new Error('not found'))), ['nowhere'])
+  t.same(await resolveAddresses('localhost', async () => both), ['127.0.0.1', '::1'])
+  t.same(await resolveAddresses('127.0.0.1', async () => both), ['127.0.0.1'])
+  t.same(await resolveAddresses('::1', async () => both), ['::1'])
+  t.same(await resolveAddresses('nowhere', () => Promise.reject(new Error('not found'))), ['nowhere'])
 })
 
 for (const fastPath of [true, false]) {

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { type Body, framed, plain, Rope, RopeBuilder } from '../../src/runtime/rope.js'
+import { framed, type Output, plain, Rope, RopeBuilder } from '../../src/runtime/rope.js'
 
 const letters = fc.string({
   unit: fc.integer({ min: 0, max: 255 }).map((code) => String.fromCharCode(code)),
@@ -10,7 +10,7 @@ const letters = fc.string({
 const text = fc.tuple(letters, fc.constantFrom(0, 1, 3, 400, 9000)).map(([word, times]) => word.repeat(times))
 const texts = fc.array(text, { maxLength: 12 })
 
-const ropeOf = (parts: readonly string[]): Body => {
+const ropeOf = (parts: readonly string[]): Output => {
   const builder = new RopeBuilder()
   for (const part of parts) builder.add(part)
   return builder.end()

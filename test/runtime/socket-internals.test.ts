@@ -14,7 +14,7 @@ class Queue extends WorkQueue {
     super(httpDefaults)
   }
 
-  override begin(work: () => void): void {
+  override deferConnection(work: () => void): void {
     this.works.push(work)
   }
 }

@@ -22,7 +22,7 @@ test('runs as many tasks in order as the time budget allows', async (t) => {
   const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
   const order: string[] = []
   const work = (name: string, more?: string): void =>
-    turns.later(() => {
+    turns.defer(() => {
       order.push(name)
       nowMs++
       if (more) work(more)
@@ -43,7 +43,7 @@ test('waiting work gets as much time as other events, up to 20 times its own', a
   const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
   let done = 0
   for (let i = 0; i < 100; i++)
-    turns.later(() => {
+    turns.defer(() => {
       done++
       nowMs++
     })
@@ -60,9 +60,9 @@ test('waiting work gets as much time as other events, up to 20 times its own', a
 test('runs many tasks in order and releases them', async (t) => {
   const turns = new WorkQueue({ turnMs: 0 }, () => 0)
   const done: number[] = []
-  for (let n = 0; n < 1000; n++) turns.later(() => done.push(n))
+  for (let n = 0; n < 1000; n++) turns.defer(() => done.push(n))
   for (let n = 0; n < 600; n++) await nextTurn()
-  turns.later(() => done.push(1000))
+  turns.defer(() => done.push(1000))
   while (turns.isBusy) await nextTurn()
   t.same(
     done,
@@ -74,27 +74,27 @@ test('a long task pauses when its time is over or others wait', async (t) => {
   let nowMs = 0
   const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
   const untilMs = turns.untilMs()
-  t.notOk(turns.isOver(untilMs))
-  turns.later(() => {})
-  t.ok(turns.isOver(untilMs))
+  t.notOk(turns.shouldYield(untilMs))
+  turns.defer(() => {})
+  t.ok(turns.shouldYield(untilMs))
   await nextTurn()
-  t.notOk(turns.isOver(untilMs))
+  t.notOk(turns.shouldYield(untilMs))
   nowMs = 2
-  t.ok(turns.isOver(untilMs))
+  t.ok(turns.shouldYield(untilMs))
 })
 
 test('new tasks alternate with older ones', async (t) => {
   const order: string[] = []
   const turns = new WorkQueue({ turnMs: 10 }, () => order.length / 4)
-  for (const name of ['x', 'y']) turns.begin(() => order.push(name))
-  for (const name of ['a', 'b', 'c', 'd']) turns.later(() => order.push(name))
+  for (const name of ['x', 'y']) turns.deferConnection(() => order.push(name))
+  for (const name of ['a', 'b', 'c', 'd']) turns.defer(() => order.push(name))
   await nextTurn()
   t.equal(order.join(''), 'xaybcd')
   t.notOk(turns.isBusy)
-  turns.begin(() => {
+  turns.deferConnection(() => {
     throw new Error('a mistake')
   })
-  turns.begin(() => order.push('z'))
+  turns.deferConnection(() => order.push('z'))
   const [error] = await new Promise<unknown[]>((resolve) => {
     const others = process.listeners('uncaughtException')
     process.removeAllListeners('uncaughtException')
@@ -119,7 +119,7 @@ test('requests run at once until their time in the turn is spent, and never over
     [true, true, false, false],
   )
   await nextTurn()
-  queue.later(work, 'a')
+  queue.defer(work, 'a')
   t.same(
     ['a', 'b'].map((client) => queue.tryNow(client, work)),
     [false, true],
@@ -132,7 +132,7 @@ test('clients that wait get equal time, however many or long their tasks are', a
   let order = ''
   const add = (client: string, count: number, ms: number): void => {
     for (let i = 0; i < count; i++)
-      queue.later(() => {
+      queue.defer(() => {
         order += client
         nowMs += ms
       }, client)
@@ -154,7 +154,7 @@ test('all tasks share one time budget', async (t) => {
   await nextTurn()
   const seen: number[] = []
   nowMs = 10
-  turns.later(() => {
+  turns.defer(() => {
     nowMs = 11
     seen.push(turns.untilMs())
   })

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Answer } from '../../src/core/protocol.js'
+import type { Answer } from '../../src/core/step.js'
 import { type Attempt, precedes, type Truth, type Vector, vectorOf } from './model.js'
 import { Violation } from './violation.js'
 

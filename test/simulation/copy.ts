@@ -1,7 +1,7 @@
 import { decode, encode } from '../../src/backend/wire/codec.js'
 import { PeerError } from '../../src/backend/wire/peer-error.js'
 import { Piece } from '../../src/core/log/record.js'
-import type { Message } from '../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
 import { Violation } from './violation.js'
 
 /**
@@ -26,7 +26,7 @@ const copyOf = (value: unknown, claims: Map<unknown, unknown>): unknown => {
 }
 
 /** Checks that peers can decode a message. They would close the link otherwise. */
-export const checkWire = (message: Message): void => {
+export const checkWire = (message: PeerMessage): void => {
   const read = decode(encode(message))
   if (read instanceof PeerError) throw new Violation('wire', `${message.type}: ${read.message}`)
 }

@@ -1,5 +1,5 @@
 import { joinNames, patternName } from '../../src/core/channels/names.js'
-import type { Answer, DeliveredMessage, From, Poll } from '../../src/core/protocol.js'
+import type { Answer, DeliveredMessage, From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { Life } from './life.js'
 import { Request } from './request.js'

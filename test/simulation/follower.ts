@@ -1,4 +1,4 @@
-import type { Answer, From } from '../../src/core/protocol.js'
+import type { Answer, From } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given } from './chain.js'
 import type { Host, Life } from './life.js'

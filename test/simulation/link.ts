@@ -1,4 +1,4 @@
-import type { Message } from '../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Life } from './life.js'
 import type { Network } from './network.js'
 
@@ -80,7 +80,7 @@ export class Link {
     return this.ends[0].life === life || this.ends[1].life === life
   }
 
-  send(from: Life, message: Message): void {
+  send(from: Life, message: PeerMessage): void {
     const side = this.sideOf(from)
     const { network } = this
     const originStatus = network.originStatus()

@@ -2,8 +2,8 @@ import { parseCursor } from '../../src/core/log/cursor.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { BorrowedRecord, Claim, NewMessage, OwnedMessage, Position } from '../../src/core/log/record.js'
 import { sizeOf } from '../../src/core/log/record-store.js'
-import type { Message } from '../../src/core/peer-messages.js'
-import type { Effect } from '../../src/core/protocol.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
+import type { Effect } from '../../src/core/step.js'
 import { Violation } from './violation.js'
 
 /** How far in each origin's log. */
@@ -250,7 +250,7 @@ export class Truth {
     for (const effect of effects) if (effect.type === 'send') this.#hear(life, effect.message)
   }
 
-  #hear(from: NodeId, message: Message): void {
+  #hear(from: NodeId, message: PeerMessage): void {
     if (message.type === 'batch') this.#records(from, message.records)
     else if (message.type === 'copies') this.#records(message.origin, message.records)
     else if (message.type === 'committed') for (const run of message.runs) this.#records(run.origin, run.records)

@@ -58,7 +58,7 @@ export const mutants = {
   },
   /** A batch is delivered once all members hold all of it. */
   wholeBatches: {
-    edits: [['if (first) first.more = count - 1', '']],
+    edits: [['if (first) first.batchRemaining = count - 1', '']],
     caughtBy: 'killInBatch',
   },
   /** R1: the clock of a new cluster starts after the messages that it took over from the old one. */

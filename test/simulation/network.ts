@@ -1,4 +1,4 @@
-import type { Input } from '../../src/core/protocol.js'
+import type { Input } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { Host, Life } from './life.js'
 import { Link } from './link.js'

@@ -1,6 +1,6 @@
 import { joinPresenceName, leaseDatabaseOf } from '../../src/core/channels/names.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Answer, Membership } from '../../src/core/protocol.js'
+import type { Answer, Membership } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { Host, Life } from './life.js'
 import { Request } from './request.js'

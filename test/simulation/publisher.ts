@@ -1,4 +1,4 @@
-import type { Outcome } from '../../src/core/protocol.js'
+import type { Outcome } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { asRead } from '../support/pieces.js'
 import type { Issued } from './chain.js'

@@ -1,4 +1,4 @@
-import type { Effect, Input } from '../../src/core/protocol.js'
+import type { Effect, Input } from '../../src/core/step.js'
 import type { Host, Life, Pending } from './life.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'

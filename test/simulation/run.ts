@@ -1,7 +1,7 @@
 import { patternName } from '../../src/core/channels/names.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Message } from '../../src/core/peer-messages.js'
-import type { Answer, Effect, From } from '../../src/core/protocol.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
+import type { Answer, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/verify/prng.js'
 import type { Given, Issued, RunFacts } from './chain.js'
 import { Features } from './features.js'
@@ -143,7 +143,7 @@ export class Run {
   }
 
   /** A member takes what an observer passes on. */
-  #forwarded(life: Life, message: Message): void {
+  #forwarded(life: Life, message: PeerMessage): void {
     if (message.type !== 'forward' || life.host.isObserver) return
     for (const newMessage of message.messages) if (isChecked(newMessage)) this.truth.of(newMessage).by = life.id
   }

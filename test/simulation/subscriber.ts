@@ -1,4 +1,4 @@
-import type { Answer, From, Poll } from '../../src/core/protocol.js'
+import type { Answer, From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given, type Issued } from './chain.js'
 import type { Host, Life } from './life.js'

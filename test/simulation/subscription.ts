@@ -1,4 +1,4 @@
-import type { Answer, Effect, From, Membership } from '../../src/core/protocol.js'
+import type { Answer, Effect, From, Membership } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { Host, Life } from './life.js'
 import type { World } from './world.js'

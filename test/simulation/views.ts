@@ -1,6 +1,6 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import { type Message, viewText } from '../../src/core/peer-messages.js'
-import type { Effect } from '../../src/core/protocol.js'
+import { type PeerMessage, viewText } from '../../src/core/peer-messages.js'
+import type { Effect } from '../../src/core/step.js'
 import type { Life } from './life.js'
 import { Reach } from './reach.js'
 import { Violation } from './violation.js'
@@ -124,7 +124,7 @@ export class Views {
     this.#world.trace.tell(this.#world.nowMs, () => 'one again')
   }
 
-  #hear(message: Message): void {
+  #hear(message: PeerMessage): void {
     if (message.type === 'relay') this.#hear(message.message)
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
     else if (message.type === 'sync' && message.roster.hasLoss) {

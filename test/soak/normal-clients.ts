@@ -1,7 +1,7 @@
 // Well-behaved clients, whose messages and latencies show whether a node under attack still does its work.
 import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { clock, createMessage, type Faults, noFaults, SequenceCheck } from '../../bench/message.js'
+import { clock, createMessage, type DeliveryFaults, noFaults, SequenceCheck } from '../../bench/message.js'
 import { createNetwork } from '../../bench/network.js'
 import { upTo } from '../../bench/plan.js'
 import { MinimalSubscriber } from '../../bench/subscriber.js'
@@ -72,7 +72,7 @@ export class NormalClients {
   }
 
   /** Messages that have not arrived by now count as lost. `errors` counts failed requests and broken streams. */
-  get faults(): Faults & { readonly errors: number } {
+  get faults(): DeliveryFaults & { readonly errors: number } {
     for (const { check } of this.#subscribers) check.settle(this.#published)
     return { ...this.#faults, errors: this.#errors }
   }

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import tap, { type Test, test } from 'tap'
-import type { Status } from '../../src/core/protocol.js'
+import type { Status } from '../../src/core/step.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'

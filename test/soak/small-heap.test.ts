@@ -1,5 +1,5 @@
 import tap, { type Test, test } from 'tap'
-import type { Status } from '../../src/core/protocol.js'
+import type { Status } from '../../src/core/step.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
 import { RawConnection } from '../support/raw-connection.js'

@@ -4,7 +4,7 @@ import { secretKeys } from '../../src/auth/keys.js'
 import type { KeySource } from '../../src/auth/secrets.js'
 import { authDefaults } from '../../src/config/limits.js'
 import { defaults, type Options } from '../../src/config/options.js'
-import type { Report } from '../../src/core/protocol.js'
+import type { Report } from '../../src/core/step.js'
 import type { HttpOptions } from '../../src/http/limits.js'
 import { createAuthenticator } from '../../src/node/node.js'
 import { TestServer } from './test-server.js'
@@ -61,6 +61,6 @@ export const startAuthServer = async (
   const { keys: jwt = secretKeys([secret]), tokens = [] } = given
   const options = { ...defaults, ...authDefaults, auth: 'jwt', jwtLeeway: 0, ...given.options }
   const secrets = [Buffer.from('a secret of peers')]
-  const guard = createAuthenticator(options, { secrets, tokens, jwt }, (report) => reports.push(report))
+  const guard = createAuthenticator(options, { secrets, apiKeys: tokens, jwt }, (report) => reports.push(report))
   return { stage: await TestServer.set(t, given.http ?? {}, guard), reports }
 }

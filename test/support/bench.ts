@@ -1,14 +1,14 @@
 // Runs `carillon bench` as a process, and provides a server that loses messages.
 import { connect, createServer } from 'node:net'
 import type { Test } from 'tap'
-import type { Report } from '../../bench/result.js'
+import type { BenchReport } from '../../bench/result.js'
 import { type Ended, run } from './cli.js'
 
 /** Flags for a light load and a short step. Latency is not limited, because the machine may be busy. */
 export const brief = ['--duration', '0.5', '--warmup', '0', '--subscribers', '6', '--max-p99', '60000']
 
 /** Runs a benchmark with `--json`. Throws unless it has printed a report. */
-export const runBench = async (args: readonly string[], env?: NodeJS.ProcessEnv): Promise<Ended & Report> => {
+export const runBench = async (args: readonly string[], env?: NodeJS.ProcessEnv): Promise<Ended & BenchReport> => {
   const ended = await run(['bench', ...args, '--json'], '', env)
   if (ended.stdout === '') throw new Error(`there is no report: ${ended.stderr}`)
   return { ...ended, ...JSON.parse(ended.stdout) }

@@ -6,7 +6,7 @@ import { WebSocket } from 'ws'
 import { Client } from '../../src/client/client.js'
 import type { TransportName } from '../../src/client/core/options.js'
 import { type Open, overNetwork } from '../../src/client/io.js'
-import { failureOfError } from '../../src/client/node-errors.js'
+import { describeNetworkError } from '../../src/client/node-errors.js'
 
 export interface CrowdClient {
   readonly kind: string
@@ -20,7 +20,10 @@ export interface CrowdClient {
 
 const createClient = (kind: string): CrowdClient => ({ kind, seen: [], moves: 0, isReady: false, close() {} })
 
-const open = overNetwork({ openSocket: (url, protocols) => new WebSocket(url, protocols), failureOf: failureOfError })
+const open = overNetwork({
+  openSocket: (url, protocols) => new WebSocket(url, protocols),
+  failureOf: describeNetworkError,
+})
 
 /** Library clients and event sources are members of rooms of this size. */
 const roomSize = 50

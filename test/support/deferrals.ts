@@ -1,5 +1,5 @@
 // The part of the client port that tests of the core need: it sends a poll again after the core has deferred it.
-import type { Effect, Input, Poll, Subscriber } from '../../src/core/protocol.js'
+import type { Effect, Input, Poll, Subscriber } from '../../src/core/step.js'
 
 export class Deferrals {
   /** The poll with which each subscriber would continue. */

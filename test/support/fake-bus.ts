@@ -1,5 +1,5 @@
-import type { InnerBus, ResultHandler } from '../../src/core/bus.js'
 import type { Refusal } from '../../src/core/errors.js'
+import { Histogram } from '../../src/core/results.js'
 import type {
   Answer,
   ChannelList,
@@ -11,8 +11,8 @@ import type {
   Report,
   Status,
   Subscriber,
-} from '../../src/core/protocol.js'
-import { Histogram } from '../../src/core/results.js'
+} from '../../src/core/step.js'
+import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
 import { keepable } from '../../src/node/node.js'
 
 const status: Status = {
@@ -33,7 +33,7 @@ export const empty: Answer = { messages: [], cursor: '1.a' }
 const settle = (patron: object, effect: Effect): void => (patron as ResultHandler).settle(effect)
 
 /** Stands in for the core: records its inputs, accepts every publish, and lets polls wait until the test answers. */
-export class FakeBus implements InnerBus {
+export class FakeBus implements NodeHandle {
   ready = true
   draining = false
   readonly inputs: Input[] = []

@@ -4,7 +4,7 @@ import type { NewMessage } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
-import type { Message } from '../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type {
   Answer,
   Effect,
@@ -17,7 +17,7 @@ import type {
   Report,
   Status,
   Subscriber,
-} from '../../src/core/protocol.js'
+} from '../../src/core/step.js'
 import { copy } from '../simulation/copy.js'
 import { textsOf } from './single-node.js'
 
@@ -113,7 +113,7 @@ export class SimulatedNetwork {
   wallMs = Date.UTC(2026, 0, 1)
   readonly boxes: SimulatedNode[] = []
   /** Decides which messages get lost. */
-  lose: (from: SimulatedNode, to: SimulatedNode, message: Message) => boolean = () => false
+  lose: (from: SimulatedNode, to: SimulatedNode, message: PeerMessage) => boolean = () => false
   /** How much longer than usual a message takes. It must not shrink, or messages would pass each other. */
   delay: (from: SimulatedNode, to: SimulatedNode) => number = () => 0
   readonly #lines = new Set<string>()
@@ -232,7 +232,7 @@ export class SimulatedNetwork {
     else if (effect.type === 'hangup') box.hangups.push(effect)
   }
 
-  #post(from: SimulatedNode, id: NodeId, message: Message): void {
+  #post(from: SimulatedNode, id: NodeId, message: PeerMessage): void {
     const to = this.boxes.find((box) => box.id === id)
     if (to && this.#lines.has(from.id + id) && !this.lose(from, to, message))
       this.#send(to, { type: 'received', from: from.id, message }, this.delay(from, to))

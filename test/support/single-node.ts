@@ -1,10 +1,10 @@
 import { Engine } from '../../src/core/engine.js'
 import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage, OwnedMessage } from '../../src/core/log/record.js'
-import { type Entry, entryOf, type OriginLog } from '../../src/core/log/record-store.js'
+import { type Entry, type OriginLog, storeRecord } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
-import type { Message } from '../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type {
   Answer,
   DeliveredMessage,
@@ -15,8 +15,8 @@ import type {
   Poll,
   Publish,
   Subscriber,
-} from '../../src/core/protocol.js'
-import { bodyOf } from '../../src/json/latin1.js'
+} from '../../src/core/step.js'
+import { toByteString } from '../../src/json/latin1.js'
 import { headText } from '../../src/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
 
@@ -45,11 +45,11 @@ export const message = (
 })
 
 export const entry = (origin: OriginLog, seq: number, time: number, channel = 'a', more: MessageFields = {}): Entry =>
-  entryOf(origin, seq, time, message(channel, seq, more), time)
+  storeRecord(origin, seq, time, message(channel, seq, more), time)
 
 /** The message as subscribers get it, one character for each byte. */
 export const messageText = (message: DeliveredMessage): string => {
-  const { length } = bodyOf(`"channel":${JSON.stringify(message.channel)},"message":`)
+  const { length } = toByteString(`"channel":${JSON.stringify(message.channel)},"message":`)
   return `${headText(message).slice(length)}${message.tail}`
 }
 
@@ -128,7 +128,7 @@ export class SingleNode {
     return new PollResult(this, more.subscriber ?? subscriber)
   }
 
-  received(from: NodeId, message: Message): readonly Effect[] {
+  received(from: NodeId, message: PeerMessage): readonly Effect[] {
     return this.step({ type: 'received', from, message })
   }
 

@@ -1,8 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Status } from '../../src/core/protocol.js'
-import type { Node } from '../../src/node/node.js'
+import type { Status } from '../../src/core/step.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { Authority } from './certificates.js'
 import { EventReader, SocketReader } from './stream-clients.js'
 import { TcpProxy } from './tcp-proxy.js'
@@ -13,13 +13,13 @@ interface Teardown {
   teardown(end: () => Promise<void> | void): void
 }
 
-export const portOf = ({ url }: Node): number => Number(new URL(url).port)
+export const portOf = ({ url }: NodeRuntime): number => Number(new URL(url).port)
 
 /** A real node on its own, and the streams that a test opens. All of it closes after the test. */
 export class StreamingNode {
   private constructor(
     readonly t: Teardown,
-    readonly node: Node,
+    readonly node: NodeRuntime,
     readonly port = portOf(node),
   ) {}
 

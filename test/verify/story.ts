@@ -1,6 +1,6 @@
-import type { Deliver, Fault, HistoryRecord, MemberChange, Result } from '../../src/verify/checker/history.js'
+import type { Deliver, Fault, HistoryRecord, MemberChange, ResultEvent } from '../../src/verify/checker/history.js'
 import { judge, type Verdict } from '../../src/verify/checker/verdict.js'
-import type { Kind } from '../../src/verify/checker/violation.js'
+import type { ViolationKind } from '../../src/verify/checker/violation.js'
 
 export const nodes = ['node-1', 'node-2', 'node-3'] as const
 type Node = (typeof nodes)[number]
@@ -10,7 +10,7 @@ interface Publishing {
   readonly also?: string
   readonly publisher?: string
   readonly node?: Node
-  readonly outcome?: Result['outcome']
+  readonly outcome?: ResultEvent['outcome']
   readonly id?: string
   readonly copies?: number
   readonly duplicate?: true
@@ -117,10 +117,10 @@ export class Story {
   }
 
   /** The findings, by kind. */
-  get found(): { readonly [kind in Kind]?: number } {
+  get found(): { readonly [kind in ViolationKind]?: number } {
     return foundIn(this.judge())
   }
 }
 
-export const foundIn = ({ rows }: Verdict): { readonly [kind in Kind]?: number } =>
+export const foundIn = ({ rows }: Verdict): { readonly [kind in ViolationKind]?: number } =>
   Object.fromEntries(rows.filter(({ found }) => found > 0).map(({ kind, found }) => [kind, found]))

@@ -1,6 +1,6 @@
-import type { ChannelList, ListedChannel } from '../../core/protocol.js'
+import type { ChannelList, ListedChannel } from '../../core/step.js'
 import { el, elementById, Keyed, setCells, setMessage } from './dom.js'
-import { countOf, duration, perSecond, visible, whole } from './format.js'
+import { duration, formatCount, perSecond, visible, whole } from './format.js'
 import { byText } from './model.js'
 import type { Poller } from './poller.js'
 import type { Followed } from './tail.js'
@@ -44,7 +44,7 @@ export class ChannelTable {
   }
 
   #showCount({ total, truncated, channels }: ChannelList): void {
-    const count = `${truncated ? 'the first ' : ''}${countOf(channels.length, 'channel')}`
+    const count = `${truncated ? 'the first ' : ''}${formatCount(channels.length, 'channel')}`
     setMessage(this.#news, total === 0 ? 'A channel appears with its first message.' : count)
   }
 

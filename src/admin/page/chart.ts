@@ -6,7 +6,7 @@ export interface Attributes {
 }
 
 /** Creates an element. Children that are strings become text. */
-export type Make<E> = (name: string, attributes: Attributes, ...children: readonly (E | string)[]) => E
+export type CreateElement<E> = (name: string, attributes: Attributes, ...children: readonly (E | string)[]) => E
 
 export interface Dot {
   /** The horizontal position, from 0 at the left edge to 1 at the right edge. */
@@ -32,7 +32,7 @@ export const topOf = (greatest: number): number => {
 }
 
 /** Returns the line and the area below it, as SVG paths in a square of 100 units. */
-export const pathsOf = (dots: readonly Dot[], top: number): { line: string; area: string } => {
+export const drawPaths = (dots: readonly Dot[], top: number): { line: string; area: string } => {
   const paths = { line: '', area: '' }
   for (const [i, { x, value }] of dots.entries()) {
     if (value === undefined) continue
@@ -46,9 +46,9 @@ export const pathsOf = (dots: readonly Dot[], top: number): { line: string; area
   return paths
 }
 
-export const chartOf = <E>(make: Make<E>, { title, value, format, dots, times }: Chart): E => {
+export const drawChart = <E>(make: CreateElement<E>, { title, value, format, dots, times }: Chart): E => {
   const top = topOf(dots.reduce((most, dot) => Math.max(most, dot.value ?? 0), 0))
-  const { line, area } = pathsOf(dots, top)
+  const { line, area } = drawPaths(dots, top)
   const axis = (name: string, labels: readonly string[]): E =>
     make('div', { class: name, 'aria-hidden': 'true' }, ...labels.map((label) => make('span', {}, label)))
   const drawing = make(

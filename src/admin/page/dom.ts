@@ -95,17 +95,17 @@ export class Keyed<Item, V extends View> {
     const wanted = new Set(items.map(keyOf))
     for (const [key, view] of this.#all) {
       if (wanted.has(key)) continue
-      rootOf(view).remove()
+      createRoot(view).remove()
       this.#all.delete(key)
     }
     items.forEach((item, i) => {
       const view = this.#all.get(keyOf(item)) ?? this.#make(item)
       this.#all.set(keyOf(item), view)
-      const [root, there = null] = [rootOf(view), this.#parent.children[i]]
+      const [root, there = null] = [createRoot(view), this.#parent.children[i]]
       if (there !== root) this.#parent.insertBefore(root, there)
       draw(view, item, i)
     })
   }
 }
 
-const rootOf = (view: View): Element => (view instanceof Element ? view : view.root)
+const createRoot = (view: View): Element => (view instanceof Element ? view : view.root)

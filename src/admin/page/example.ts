@@ -3,8 +3,8 @@
 import { type Client, connect } from '../../client/browser.js'
 import type { Event, Presence, Status } from '../../client/public.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
-import { duration, standings, tallyOf } from './format.js'
-import { modelOf, type NodeModel } from './model.js'
+import { describeTally, duration, standings } from './format.js'
+import { createModel, type NodeModel } from './model.js'
 import { Poller, unreachable } from './poller.js'
 import { storedToken } from './token.js'
 
@@ -220,7 +220,7 @@ const invite = (name: string, server: string): void => {
 
 const showTally = (): void => {
   const sent = people.flatMap((person) => person.sent)
-  const { text, tone } = tallyOf({ sent, received: people.map(({ received }) => received) })
+  const { text, tone } = describeTally({ sent, received: people.map(({ received }) => received) })
   if (text !== '') setMessage(elementById('summary'), text, tone)
 }
 
@@ -228,7 +228,7 @@ const nodes = new Keyed(elementById('nodes'), ({ name }: NodeModel) => el('li', 
 
 const showNodes = (): void => {
   nodes.show(
-    modelOf(poller).nodes,
+    createModel(poller).nodes,
     ({ name }) => name,
     (item, { standing }) => {
       const { is, tone } = standings[standing]

@@ -1,4 +1,4 @@
-import type { MemberStatus, Status } from '../../core/protocol.js'
+import type { MemberStatus, Status } from '../../core/step.js'
 
 export const whole = (count: number): string => Math.round(count).toLocaleString('en')
 
@@ -8,7 +8,7 @@ export const short = (count: number | undefined): string =>
     ? perSecond(count)
     : count.toLocaleString('en', { notation: 'compact', maximumSignificantDigits: 3 })
 
-export const countOf = (count: number, noun: string): string => `${whole(count)} ${noun}${count === 1 ? '' : 's'}`
+export const formatCount = (count: number, noun: string): string => `${whole(count)} ${noun}${count === 1 ? '' : 's'}`
 
 /** Formats a rate in messages per second. */
 export const perSecond = (rate: number | undefined): string => {
@@ -59,7 +59,7 @@ export type Tone = 'good' | 'warn' | 'bad' | ''
  */
 export type Standing = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
 
-export const standingOf = (
+export const describeStanding = (
   { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
   own: Status['state'] | undefined,
 ): Standing => {
@@ -119,12 +119,12 @@ export const sentence = (all: readonly NodeStanding[]): Sentence => {
   if (said.length > 0) return { text: `${said.join('; ')}.`, tone }
   const observers = nodes.filter(({ isObserver }) => isObserver).length
   const members = nodes.length - observers === 1 ? 'The node' : `All ${nodes.length - observers} nodes`
-  if (observers > 0) return { text: `${members} and ${countOf(observers, 'observer')} are ready.`, tone }
+  if (observers > 0) return { text: `${members} and ${formatCount(observers, 'observer')} are ready.`, tone }
   return { text: `${members} ${nodes.length === 1 ? 'is' : 'are'} ready.`, tone }
 }
 
 /** The ids of the messages that the example page has published, and those that each person has received, in order. */
-interface Exchange {
+interface ExchangeTally {
   readonly sent: readonly string[]
   readonly received: readonly (readonly string[])[]
 }
@@ -133,18 +133,18 @@ const isEqual = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((id, i) => id === b[i])
 
 /** Returns a sentence that says whether both people received every published message once and in the same order. */
-export const tallyOf = ({ sent, received }: Exchange): Sentence => {
+export const describeTally = ({ sent, received }: ExchangeTally): Sentence => {
   if (sent.length === 0) return { text: '', tone: '' }
   const own = new Set(sent)
   const lists = received.map((ids) => ids.filter((id) => own.has(id)))
   if (lists.some((ids) => new Set(ids).size < ids.length)) return { text: 'A message arrived twice.', tone: 'bad' }
   const missing = Math.max(...lists.map((ids) => sent.length - ids.length))
   if (missing > 0)
-    return { text: `${countOf(sent.length, 'message')} sent, ${missing} not yet received by both.`, tone: 'warn' }
+    return { text: `${formatCount(sent.length, 'message')} sent, ${missing} not yet received by both.`, tone: 'warn' }
   if (!lists.every((ids) => isEqual(ids, lists[0] ?? [])))
     return { text: 'Ann and Ben received different orders.', tone: 'bad' }
   return {
-    text: `${countOf(sent.length, 'message')} sent. Ann and Ben have all of them, once and in the same order.`,
+    text: `${formatCount(sent.length, 'message')} sent. Ann and Ben have all of them, once and in the same order.`,
     tone: 'good',
   }
 }

@@ -1,13 +1,13 @@
-import type { MemberStatus } from '../../core/protocol.js'
-import { type Standing, standingOf } from './format.js'
-import type { Poller, Report } from './poller.js'
+import type { MemberStatus } from '../../core/step.js'
+import { describeStanding, type Standing } from './format.js'
+import type { NodeReport, Poller } from './poller.js'
 import type { Point } from './rates.js'
 
 /** Node names are abbreviated only if at least one of them has this many characters. */
 const longMin = 17
 
 /** Splits a name into words and separators. */
-const wordsOf = (name: string): readonly string[] => name.match(/[^-._:/ ]+|[-._:/ ]+/g) ?? [name]
+const splitWords = (name: string): readonly string[] => name.match(/[^-._:/ ]+|[-._:/ ]+/g) ?? [name]
 
 const shared = (all: readonly (readonly string[])[]): number => {
   const [first = []] = all
@@ -18,9 +18,9 @@ const shared = (all: readonly (readonly string[])[]): number => {
 }
 
 /** Abbreviates long node names by removing the prefix and suffix that all share. A number keeps the word before it. */
-export const labelsOf = (names: readonly string[]): readonly string[] => {
+export const shortenLabels = (names: readonly string[]): readonly string[] => {
   if (names.length < 2 || names.every((name) => name.length < longMin)) return names
-  const words = names.map(wordsOf)
+  const words = names.map(splitWords)
   let begin = shared(words)
   if (begin >= 2 && words.some((each) => /^\d/.test(each[begin] ?? ''))) begin -= 2
   const rest = words.map((each) => each.slice(begin))
@@ -46,7 +46,7 @@ export interface NodeModel {
   readonly subscribers: number | undefined
   readonly heardMs: number
   /** The status that the node itself has reported, if the page can reach the node. */
-  readonly own: Report['status'] | undefined
+  readonly own: NodeReport['status'] | undefined
   readonly point: Point | undefined
 }
 
@@ -78,7 +78,7 @@ const linkState = (a: MemberStatus, b: MemberStatus): LinkModel['state'] => {
   return a.unheard.includes(b.id) || b.unheard.includes(a.id) ? 'broken' : 'up'
 }
 
-const linksOf = (members: readonly MemberStatus[], publishes: readonly boolean[]): readonly LinkModel[] =>
+const listLinks = (members: readonly MemberStatus[], publishes: readonly boolean[]): readonly LinkModel[] =>
   members.flatMap((a, from) =>
     members.slice(from + 1).flatMap((b, i) => {
       if (hasEnded(a) || hasEnded(b)) return []
@@ -97,14 +97,14 @@ const byName = <Named extends { readonly name: string }>(nodes: readonly Named[]
   [...nodes].sort((a, b) => byText(a.name, b.name))
 
 /** Combines the latest reports into what the page shows: members first, then observers. */
-export const modelOf = (poller: Poller): Model => {
+export const createModel = (poller: Poller): Model => {
   const status = poller.listening.report?.status
   const members = byName(status?.members ?? [])
   const observers = byName(status?.observers ?? []).map(
     (each) => ({ ...each, state: 'alive', inView: true, heardMs: 0 }) as const,
   )
   const all = [...members, ...observers]
-  const labels = labelsOf(all.map(({ name }) => name))
+  const labels = shortenLabels(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
     const { name, url, subscribers, heardMs } = node
     const { status: own, point } = (hasEnded(node) ? undefined : poller.own(name)) ?? {}
@@ -112,7 +112,7 @@ export const modelOf = (poller: Poller): Model => {
       name,
       label: labels[i] ?? name,
       url,
-      standing: standingOf(node, own?.state),
+      standing: describeStanding(node, own?.state),
       isObserver: i >= members.length,
       isHidden: !own && poller.sources.some((source) => source.url === url && source.silence !== undefined),
       subscribers: hasEnded(node) ? undefined : subscribers,
@@ -129,14 +129,14 @@ export const modelOf = (poller: Poller): Model => {
     return from < 0 ? [] : [{ from, to: members.length + i, state: 'up', forth, back: false }]
   })
   // Nodes on JetStream have no links.
-  return { nodes, links: status?.log.kind === 'mesh' ? [...linksOf(members, publishes), ...followed] : [] }
+  return { nodes, links: status?.log.kind === 'mesh' ? [...listLinks(members, publishes), ...followed] : [] }
 }
 
 /** The figures of the whole cluster. A figure is undefined if no node has reported it. */
 export type Totals = { readonly [Name in 'subscribers' | 'published' | 'delivered' | 'delivery99']: number | undefined }
 
 /** Sums the figures of all nodes. For the latency, the slowest node's value is taken. */
-export const totalsOf = (nodes: readonly NodeModel[]): Totals => {
+export const sumTotals = (nodes: readonly NodeModel[]): Totals => {
   const total = (partOf: (node: NodeModel) => number | undefined, combine = (a: number, b: number) => a + b) => {
     const parts = nodes.flatMap((node) => partOf(node) ?? [])
     return parts.length === 0 ? undefined : parts.reduce((a, b) => combine(a, b))

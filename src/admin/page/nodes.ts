@@ -2,12 +2,12 @@ import { el, elementById, Keyed, setCells, setText, setTone } from './dom.js'
 import { bytes, duration, perSecond, standings, whole } from './format.js'
 import type { NodeModel } from './model.js'
 
-const stateOf = ({ standing, heardMs, isObserver }: NodeModel): string => {
+const describeState = ({ standing, heardMs, isObserver }: NodeModel): string => {
   const is = `${standings[standing].is}${isObserver ? ' (observer)' : ''}`
   return standing === 'down' ? `${is} for ${duration(heardMs)}` : is
 }
 
-const workersOf = ({ own }: NodeModel): string | undefined => {
+const describeWorkers = ({ own }: NodeModel): string | undefined => {
   if (!own?.workers?.length) return own && 'none'
   const ready = own.workers.filter((worker) => worker.ready).length
   return ready === own.workers.length ? `${ready}` : `${ready} of ${own.workers.length}`
@@ -23,11 +23,11 @@ const gauge =
  * that node.
  */
 const columns: { readonly [title: string]: (node: NodeModel) => string | undefined } = {
-  State: stateOf,
+  State: describeState,
   Subscribers: ({ subscribers }) => (subscribers === undefined ? undefined : whole(subscribers)),
   'Published/s': ({ point }) => perSecond(point?.published),
   'Delivered/s': ({ point }) => perSecond(point?.delivered),
-  Workers: workersOf,
+  Workers: describeWorkers,
   Memory: gauge('resident_bytes', bytes),
   Uptime: gauge('uptime_seconds', (seconds) => duration(seconds * 1000)),
   Version: ({ own }) => own?.version,

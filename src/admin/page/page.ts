@@ -1,9 +1,9 @@
 import { ChannelTable } from './channels.js'
-import { chartOf, type Make } from './chart.js'
+import { type CreateElement, drawChart } from './chart.js'
 import { ClusterGraph } from './cluster-graph.js'
 import { browserPorts, el, elementById, setMessage, setText, svg } from './dom.js'
 import { duration, jetstreamState, type Sentence, sentence, short } from './format.js'
-import { type Model, modelOf, type Totals, totalsOf } from './model.js'
+import { createModel, type Model, sumTotals, type Totals } from './model.js'
 import { NodeTable } from './nodes.js'
 import { Poller } from './poller.js'
 import { Tail } from './tail.js'
@@ -74,7 +74,7 @@ const showSources = ({ nodes }: Model): void => {
 }
 
 const render = (): void => {
-  const model = modelOf(poller)
+  const model = createModel(poller)
   showHeadline(model)
   showSources(model)
   picture.draw(model)
@@ -98,7 +98,7 @@ const charts = [
   { key: 'delivery99', title: 'Delivery latency, p99', format: duration },
 ] as const
 
-const make: Make<Element> = (name, attributes, ...children) =>
+const make: CreateElement<Element> = (name, attributes, ...children) =>
   name === 'svg' || name === 'path' ? svg(name, attributes, ...children) : el(name as 'div', attributes, ...children)
 
 let samples: readonly (Totals & { readonly at: number })[] = []
@@ -106,13 +106,13 @@ let samples: readonly (Totals & { readonly at: number })[] = []
 /** Adds the current totals to the charts. */
 const sample = (): void => {
   const now = performance.now() / 1000
-  const totals = totalsOf(poller.isDisconnected ? [] : modelOf(poller).nodes)
+  const totals = sumTotals(poller.isDisconnected ? [] : createModel(poller).nodes)
   samples = [...samples.filter(({ at }) => now - at <= span.mostSeconds), { ...totals, at: now }]
   const seconds = Math.min(span.mostSeconds, Math.ceil(now / span.stepSeconds) * span.stepSeconds)
   const times = [`−${seconds} s`, `−${seconds / 2} s`, 'now']
   const cards = charts.map(({ key, ...chart }) => {
     const dots = samples.map((each) => ({ x: 1 - (now - each.at) / seconds, value: each[key] }))
-    return chartOf(make, { ...chart, value: totals[key], dots, times })
+    return drawChart(make, { ...chart, value: totals[key], dots, times })
   })
   elementById('charts').replaceChildren(...cards)
 }

@@ -1,11 +1,11 @@
 // Polls `/cluster` on every node for the status page and the example page. One node at a time is the source of the
 // cluster's state; when it stops responding, another takes over, so the page survives the loss of the node that served
 // it. The browser's functions are passed in, so that tests run without a browser.
-import type { Status } from '../../core/protocol.js'
+import type { Status } from '../../core/step.js'
 import { type Point, pointOf } from './rates.js'
 
 /** The reduced response of `/cluster` that clients without admin rights get. */
-interface Directory {
+interface NodeDirectory {
   readonly ready: boolean
   readonly members: readonly {
     readonly url: string
@@ -19,13 +19,13 @@ interface Directory {
 
 type Observer = NonNullable<Status['observers']>[number]
 
-interface Refused {
+interface AccessRefusal {
   readonly status: number
   readonly code: string
   readonly message: string
 }
 
-export interface Report {
+export interface NodeReport {
   readonly status: Status & { readonly version?: string }
   /** True if the report was built from the reduced response for clients without admin rights. */
   readonly isPartial: boolean
@@ -34,12 +34,12 @@ export interface Report {
 }
 
 /** A node that is polled, with its base URL. */
-export interface Source {
+export interface PolledNode {
   readonly url: string
-  report?: Report
+  report?: NodeReport
   /** Why the last request got no response. */
   silence?: string | undefined
-  refused?: Refused | undefined
+  refused?: AccessRefusal | undefined
 }
 
 export interface PollerPorts {
@@ -79,7 +79,7 @@ const emptyHistogram = { bounds: [], counts: [], sum: 0 }
 /**
  * Converts the reduced response of `/cluster` to a `Status`. It contains no node names, so host names are used instead.
  */
-const ofDirectory = ({ ready, members, observers = [] }: Directory, url: string): Status => {
+const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
   const host = hostOf(url)
   const named = members.map((member) => ({
     ...member,
@@ -125,13 +125,13 @@ const completed = (status: Status): Status => ({
 export class Poller {
   readonly #ports: PollerPorts
   readonly #changed: () => void
-  readonly #sources = new Map<string, Source>()
+  readonly #sources = new Map<string, PolledNode>()
   /**
    * The latest report of each node, by node name rather than URL, because a proxy may pass each request to a different
    * node.
    */
-  readonly #reports = new Map<string, Report>()
-  #listening: Source
+  readonly #reports = new Map<string, NodeReport>()
+  #listening: PolledNode
   #wakers = new Set<() => void>()
 
   /**
@@ -144,16 +144,16 @@ export class Poller {
     this.#listening = this.#add(home)
   }
 
-  get listening(): Source {
+  get listening(): PolledNode {
     return this.#listening
   }
 
-  get sources(): readonly Source[] {
+  get sources(): readonly PolledNode[] {
     return [...this.#sources.values()]
   }
 
   /** Returns the latest report that the named node has given about itself, unless that report is stale. */
-  own(name: string): Report | undefined {
+  own(name: string): NodeReport | undefined {
     return this.#reports.get(name)
   }
 
@@ -186,19 +186,19 @@ export class Poller {
     return this.#ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
   }
 
-  #isFresh({ atMs }: Report): boolean {
+  #isFresh({ atMs }: NodeReport): boolean {
     return this.#ports.now() - atMs < (this.#ports.isHidden() ? hiddenMs + staleMs : staleMs)
   }
 
-  #add(url: string): Source {
-    const source: Source = { url }
+  #add(url: string): PolledNode {
+    const source: PolledNode = { url }
     this.#sources.set(url, source)
     void this.#follow(source)
     return source
   }
 
   /** Polls a node until it leaves the cluster. */
-  async #follow(source: Source): Promise<void> {
+  async #follow(source: PolledNode): Promise<void> {
     while (this.#sources.get(source.url) === source) {
       await this.#ask(source)
       const { isHidden } = this.#ports
@@ -218,11 +218,13 @@ export class Poller {
     })
   }
 
-  async #ask(source: Source): Promise<void> {
+  async #ask(source: PolledNode): Promise<void> {
     const token = this.#ports.token()
     try {
       const answer = await this.request(`${source.url}/cluster`, timeoutMs)
-      const response = (await answer.json()) as (Status | Directory) & { readonly error: Omit<Refused, 'status'> }
+      const response = (await answer.json()) as (Status | NodeDirectory) & {
+        readonly error: Omit<AccessRefusal, 'status'>
+      }
       // If the user entered a new token during the request, ask again, so that a refusal of the old token is not shown.
       if (token !== this.#ports.token()) return await this.#ask(source)
       if (answer.ok) this.#received(source, response)
@@ -236,7 +238,7 @@ export class Poller {
     this.#changed()
   }
 
-  #received(source: Source, response: Status | Directory): void {
+  #received(source: PolledNode, response: Status | NodeDirectory): void {
     const isPartial = !('counters' in response)
     source.report = {
       status: completed(isPartial ? ofDirectory(response, source.url) : response),
@@ -250,19 +252,19 @@ export class Poller {
     if (this.#listening === source) this.#learn(source)
   }
 
-  #keep(report: Report): void {
+  #keep(report: NodeReport): void {
     const last = this.#reports.get(report.status.name)
     if (last && report.atMs - last.atMs < rateMs) return
     this.#reports.set(report.status.name, { ...report, point: last && pointOf(last, report) })
   }
 
-  #refused(source: Source, refused: Refused): void {
+  #refused(source: PolledNode, refused: AccessRefusal): void {
     delete source.report
     source.refused = refused
     source.silence = undefined
   }
 
-  #missed(source: Source, why: string): void {
+  #missed(source: PolledNode, why: string): void {
     source.silence = why
     if (source !== this.#listening) return
     const other = this.sources.find((each) => each.report && each.silence === undefined && this.#isFresh(each.report))
@@ -276,7 +278,7 @@ export class Poller {
    * Updates the list of polled nodes from a report. The node that served the page always stays, because its peers may
    * know it by another URL.
    */
-  #learn({ report, url: own }: Source): void {
+  #learn({ report, url: own }: PolledNode): void {
     const members = report?.status.members ?? []
     const others = [...members, ...(report?.status.observers ?? [])].filter(({ name }) => name !== report?.status.name)
     const known = new Set([own, ...others.map(({ url }) => url)].slice(0, othersMax + 1))

@@ -24,16 +24,16 @@ const cut = (text: string): string =>
  * Removes the message id from a message's JSON before it is displayed, because the id is long and of no use to the
  * reader.
  */
-const contentOf = (text: string, id: string): string =>
+const formatContent = (text: string, id: string): string =>
   text
     .replace(`"message_id":"${id}"`, '')
     .replace(/^\{\s*,/, '{')
     .replace(/,\s*\}$/, '}')
 
-const lineOf = (event: Event, withChannel: boolean): HTMLElement => {
+const renderLine = (event: Event, withChannel: boolean): HTMLElement => {
   if (event.type === 'gap') return el('li', { class: 'warn' }, `Messages are missing here (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
-  const text = visible(cut(`${names}${contentOf(event.text ?? '', event.id)}`))
+  const text = visible(cut(`${names}${formatContent(event.text ?? '', event.id)}`))
   const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
   return el('li', {}, time, el('bdi', { dir: 'ltr' }, event.late ? `${text} (late)` : text))
 }
@@ -91,7 +91,7 @@ export class Tail {
   }
 
   #show(withChannel: boolean): void {
-    const lines = this.#waiting.splice(0).map((event) => lineOf(event, withChannel))
+    const lines = this.#waiting.splice(0).map((event) => renderLine(event, withChannel))
     this.#list.prepend(...lines.reverse())
     while (this.#list.children.length > linesMax) this.#list.lastElementChild?.remove()
   }
@@ -102,12 +102,12 @@ export class Tail {
   }
 
   #fail(error: unknown): void {
-    const why = this.#reasonOf(error)
+    const why = this.#describeError(error)
     setMessage(this.#news, `Stopped: ${why}`, 'bad')
     if (error instanceof RefusedError && (error.status === 401 || error.status === 403)) this.token.ask(why)
   }
 
-  #reasonOf(error: unknown): string {
+  #describeError(error: unknown): string {
     if (!(error instanceof RefusedError)) return error instanceof Error ? error.message : String(error)
     if (error.code !== 'not_found') return `${error.status} ${error.code}: ${error.message}`
     // The page was opened on the admin port (`--admin-listen`), which serves no messages, so point the user to the

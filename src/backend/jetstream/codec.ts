@@ -1,4 +1,4 @@
-import { type Announcement, type Batch, messagesMax, type OpenDatabase } from '../../core/jetstream/port.js'
+import { type Announcement, messagesMax, type OpenDatabase, type StreamBatch } from '../../core/jetstream-messages.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
@@ -10,7 +10,7 @@ import { messageList, name } from '../wire/records.js'
  */
 const version = 1
 
-const batch = struct<Batch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
+const batch = struct<StreamBatch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
 
 const announcement = struct<Announcement>({
   id: nodeId,
@@ -34,9 +34,9 @@ const parse = <T>(field: Field<T>, bytes: Uint8Array): T | undefined => {
   return read instanceof PeerError ? undefined : read
 }
 
-export const encodeBatch = (value: Batch): Uint8Array => pack(batch, value)
+export const encodeBatch = (value: StreamBatch): Uint8Array => pack(batch, value)
 
-export const decodeBatch = (bytes: Uint8Array, database: string): Batch | undefined => {
+export const decodeBatch = (bytes: Uint8Array, database: string): StreamBatch | undefined => {
   const read = parse(batch, bytes)
   return read?.messages.every((message) => message.database === database) ? read : undefined
 }

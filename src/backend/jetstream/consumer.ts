@@ -1,6 +1,6 @@
 import type { ConsumerConfig } from '@nats-io/jetstream'
 import type { Msg, Subscription } from '@nats-io/transport-node'
-import type { Delivery, StreamStart } from '../../core/jetstream/port.js'
+import type { Delivery, StreamStart } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
 
@@ -17,7 +17,7 @@ export interface Delivered extends Omit<Delivery, 'batch'> {
 const wordsMin = 9
 const wordsOfNewServers = 12
 
-export const deliveredOf = (reply: string | undefined): Delivered | undefined => {
+export const parseReplySubject = (reply: string | undefined): Delivered | undefined => {
   const words = reply?.split('.') ?? []
   if (words[0] !== '$JS' || words[1] !== 'ACK' || words.length < wordsMin) return undefined
   const end = words.length >= wordsOfNewServers ? words.length - 1 : words.length
@@ -35,7 +35,7 @@ interface ConsumerOptions extends NatsAccess {
   readonly database: string
   readonly from: StreamStart
   readonly on: {
-    arrived(packets: readonly Delivery[]): void
+    arrived(messages: readonly Delivery[]): void
     idle(delivery: number): void
     broken(reason: string): void
   }
@@ -122,21 +122,21 @@ export class StreamConsumer {
       this.#control(message, headers.code)
       return
     }
-    const delivered = deliveredOf(message.reply)
+    const delivered = parseReplySubject(message.reply)
     if (!delivered) return
-    const packet = { ...delivered, batch: decodeBatch(message.data, this.#options.database) }
-    if (this.#heldBack) this.#heldBack.push(packet)
-    else this.#collect(packet)
+    const streamMessage = { ...delivered, batch: decodeBatch(message.data, this.#options.database) }
+    if (this.#heldBack) this.#heldBack.push(streamMessage)
+    else this.#collect(streamMessage)
   }
 
   /** Collects the messages of one socket read, so that the core receives them in one step. */
-  #collect(packet: Delivery): void {
-    this.#collected.push(packet)
+  #collect(message: Delivery): void {
+    this.#collected.push(message)
     if (this.#collected.length > 1) return
     queueMicrotask(() => {
-      const packets = this.#collected
+      const messages = this.#collected
       this.#collected = []
-      if (!this.#closed) this.#options.on.arrived(packets)
+      if (!this.#closed) this.#options.on.arrived(messages)
     })
   }
 

@@ -6,9 +6,9 @@ import type { JetStreamManager } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { Engine } from '../../core/engine.js'
 import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
-import type { LogEvent, LogRequest } from '../../core/jetstream/port.js'
+import type { LogEvent, LogRequest } from '../../core/jetstream-messages.js'
 import type { CoreOptions } from '../../core/options.js'
-import type { Effect } from '../../core/protocol.js'
+import type { Effect } from '../../core/step.js'
 import { clock, random } from '../../runtime/clock.js'
 import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
@@ -28,8 +28,8 @@ import { fetchPage } from './pages.js'
 import {
   announcementsOf,
   type DatabaseResult,
+  type NatsStoreRequest,
   openStream,
-  type StoreRequest,
   store,
   streamFrom,
   streamOf,
@@ -109,7 +109,7 @@ class JetStreamBackend implements Backend {
     connection.subscribe(announcementsOf(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
-        if (announcement) this.#heard({ is: 'heard', announcement })
+        if (announcement) this.#heard({ type: 'heard', announcement })
       },
     })
     void this.#watch(connection)
@@ -131,7 +131,7 @@ class JetStreamBackend implements Backend {
     this.#isConnected = true
     const server = this.#connection?.info?.server_name ?? ''
     this.#dependencies.report({ event: 'log_connected', detail: { server } })
-    this.#heard({ is: 'connected' })
+    this.#heard({ type: 'connected' })
   }
 
   #disconnected(reason: string): void {
@@ -141,7 +141,7 @@ class JetStreamBackend implements Backend {
     for (const consumer of this.#consumers.values()) consumer.close()
     this.#consumers.clear()
     // Clients get this reason with their refusals, so it must not name the addresses of the servers.
-    this.#heard({ is: 'away', reason: 'there is no connection to NATS; the log of the node says why' })
+    this.#heard({ type: 'away', reason: 'there is no connection to NATS; the log of the node says why' })
   }
 
   async close(): Promise<void> {
@@ -154,7 +154,7 @@ class JetStreamBackend implements Backend {
   }
 
   #ask(request: LogRequest): void {
-    switch (request.is) {
+    switch (request.type) {
       case 'open':
         void this.#open(request)
         break
@@ -202,18 +202,18 @@ class JetStreamBackend implements Backend {
     return this.#dependencies.options.jetstreamPrefix
   }
 
-  async #open(request: Extract<LogRequest, { is: 'open' }>): Promise<void> {
+  async #open(request: Extract<LogRequest, { type: 'open' }>): Promise<void> {
     const { options } = this.#dependencies
     await this.#try(
       request.database,
-      async () => ({ is: 'opened', stream: await openStream(this.#access, options, request) }),
-      (reason) => ({ is: 'unopened', reason }),
+      async () => ({ type: 'opened', stream: await openStream(this.#access, options, request) }),
+      (reason) => ({ type: 'open_failed', reason }),
     )
   }
 
-  async #read({ database, epoch, from }: Extract<LogRequest, { is: 'read' }>): Promise<void> {
+  async #read({ database, epoch, from }: Extract<LogRequest, { type: 'read' }>): Promise<void> {
     this.#consumers.get(database)?.close()
-    const broken = (reason: string): DatabaseResult => ({ is: 'broken', epoch, reason })
+    const broken = (reason: string): DatabaseResult => ({ type: 'broken', epoch, reason })
     await this.#try(
       database,
       async () => {
@@ -225,8 +225,8 @@ class JetStreamBackend implements Backend {
           database,
           from,
           on: {
-            arrived: (packets) => emit({ is: 'arrived', epoch, packets }),
-            idle: (delivery) => emit({ is: 'idle', epoch, delivery }),
+            arrived: (messages) => emit({ type: 'arrived', epoch, messages }),
+            idle: (delivery) => emit({ type: 'idle', epoch, delivery }),
             broken: (reason) => emit(broken(reason)),
           },
         })
@@ -235,7 +235,7 @@ class JetStreamBackend implements Backend {
         // The stream may have been replaced since it was opened. Report the identity of the one that is being read.
         const { id } = streamFrom(await this.#access.manager.streams.info(stream))
         setImmediate(() => consumer.release())
-        return { is: 'reading', epoch, stream: id, ...start }
+        return { type: 'reading', epoch, stream: id, ...start }
       },
       broken,
     )
@@ -247,24 +247,24 @@ class JetStreamBackend implements Backend {
     return { nats, connection: this.#connection, manager: this.#manager }
   }
 
-  async #store(request: StoreRequest): Promise<void> {
+  async #store(request: NatsStoreRequest): Promise<void> {
     const { database, ticket } = request
     await this.#try(
       database,
       () => store(this.#access, this.#prefix, request),
       // The request was not sent, so the message is certainly not stored.
-      (reason) => ({ is: 'unstored', ticket, reason, sure: true }),
+      (reason) => ({ type: 'store_failed', ticket, reason, sure: true }),
     )
   }
 
-  async #fetch(request: Extract<LogRequest, { is: 'fetch' }>): Promise<void> {
+  async #fetch(request: Extract<LogRequest, { type: 'fetch' }>): Promise<void> {
     const { database, fetch } = request
     const { pageBytes, jetstreamPrefix: prefix } = this.#dependencies.options
     const bytes = Math.min(pageBytes, request.bytes ?? pageBytes)
     await this.#try(
       database,
-      async () => ({ is: 'fetched', fetch, page: await fetchPage({ ...this.#access, ...request, prefix, bytes }) }),
-      (reason) => ({ is: 'unfetched', fetch, reason }),
+      async () => ({ type: 'fetched', fetch, page: await fetchPage({ ...this.#access, ...request, prefix, bytes }) }),
+      (reason) => ({ type: 'fetch_failed', fetch, reason }),
     )
   }
 }

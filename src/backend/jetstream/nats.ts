@@ -65,7 +65,7 @@ export interface JetStreamOptions extends JetStreamLimits {
   readonly jetstreamTlsCa: string
 }
 
-const urlsOf = (log: string): readonly URL[] =>
+const parseUrls = (log: string): readonly URL[] =>
   log.split(',').map((each) => new URL(each.includes('://') ? each : `nats://${each}`))
 
 /** The certificates and credentials for NATS, which a reload may replace. */
@@ -73,7 +73,7 @@ export type NatsSecrets = Pick<BackendOptions, 'tls' | 'natsLogin'>
 
 const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: string): Transport.Auth => {
   const { servers = '', token, credentials } = natsLogin ?? {}
-  const login = urlsOf(servers).find(({ username }) => username !== '')
+  const login = parseUrls(servers).find(({ username }) => username !== '')
   return {
     ...(login && { user: decodeURIComponent(login.username), pass: decodeURIComponent(login.password) }),
     ...(token && { auth_token: token }),
@@ -101,7 +101,7 @@ export const connectionOptions = (
   }
   return {
     name: `carillon ${name}`.trim(),
-    servers: urlsOf(jetstream).map(({ protocol, host }) => `${protocol}//${host}`),
+    servers: parseUrls(jetstream).map(({ protocol, host }) => `${protocol}//${host}`),
     maxReconnectAttempts: -1,
     reconnectTimeWait: 250,
     reconnectJitter: 100,

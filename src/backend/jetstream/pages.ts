@@ -4,9 +4,15 @@
 // but passes any number of others, so it suits a quiet channel. A scan reads consecutive messages through a temporary
 // consumer. A filtered consumer would do both, but NATS 2.9 allows it only one subject, and a channel's messages have
 // two: its own, and the shared one.
-import { deletedUpTo, type Page, type PageRange, type StreamMessage, unseenFrom } from '../../core/jetstream/port.js'
+import {
+  deletedUpTo,
+  type PageRange,
+  type StreamMessage,
+  type StreamPage,
+  unseenFrom,
+} from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
-import { deliveredOf, startOf } from './consumer.js'
+import { parseReplySubject, startOf } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { streamFrom, streamOf, subjectOf } from './streams.js'
 
@@ -30,14 +36,18 @@ interface PageOptions extends NatsAccess, PageRange {
 }
 
 /** Returns the next page of a range. Rejects if the servers cannot provide it now. */
-export const fetchPage = async (options: PageOptions): Promise<Page> => {
+export const fetchPage = async (options: PageOptions): Promise<StreamPage> => {
   const { from, channels } = options
   const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.channels
   return (canLookUp && (await lookUp(options, from, channels))) || scan(options)
 }
 
 /** Returns a page with the messages of these channels, or undefined if the range must be scanned. */
-const lookUp = async (options: PageOptions, from: number, channels: readonly string[]): Promise<Page | undefined> => {
+const lookUp = async (
+  options: PageOptions,
+  from: number,
+  channels: readonly string[],
+): Promise<StreamPage | undefined> => {
   const { manager, prefix, database, until } = options
   const name = streamOf(prefix, database)
   const before = await manager.streams.info(name)
@@ -53,20 +63,20 @@ const lookUp = async (options: PageOptions, from: number, channels: readonly str
   const heads = await Promise.all(
     [undefined, ...channels].map((each) => next(subjectOf(prefix, database, each), start)),
   )
-  const packets: StreamMessage[] = []
+  const messages: StreamMessage[] = []
   const endMs = performance.now() + pageLimits.lookupMs
   let end = until
   for (let bytes = 0; ; ) {
     const { subject, found, seq } = heads.sort((a, b) => b.seq - a.seq).pop() ?? { subject: '', seq: until + 1 }
     if (!found || seq > until) break
     const { data, time } = found
-    const packet = { seq, storedMs: time.getTime(), batch: decodeBatch(data, database) }
-    if (packets.push(packet) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
+    const message = { seq, storedMs: time.getTime(), batch: decodeBatch(data, database) }
+    if (messages.push(message) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
       return undefined
     bytes += data.length
     // The core scans the messages before one whose key another channel may have used first. Later ones would be wasted.
     const needsScan =
-      unseenFrom(packet) < seq && packet.batch?.messages.some(({ claim }) => claim?.digest !== undefined)
+      unseenFrom(message) < seq && message.batch?.messages.some(({ claim }) => claim?.digest !== undefined)
     if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
       end = seq
       break
@@ -80,13 +90,13 @@ const lookUp = async (options: PageOptions, from: number, channels: readonly str
   return {
     start: Math.max(start, stream.first),
     end,
-    packets: packets.filter(({ seq }) => seq >= stream.first),
+    messages: messages.filter(({ seq }) => seq >= stream.first),
     stream,
   }
 }
 
 /** Returns a page with all messages of its part of the stream. */
-const scan = async (options: PageOptions): Promise<Page> => {
+const scan = async (options: PageOptions): Promise<StreamPage> => {
   const { manager, prefix, database, from, until, bytes } = options
   const stream = streamOf(prefix, database)
   const { name } = await manager.consumers.add(stream, {
@@ -99,9 +109,9 @@ const scan = async (options: PageOptions): Promise<Page> => {
   })
   try {
     const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - (typeof from === 'number' ? from : 0)))
-    let packets = await pull(options, `${stream}.${name}`, { batch, max_bytes: bytes })
-    if (packets.length === 0) packets = await pull(options, `${stream}.${name}`, { batch: 1 })
-    return toPage(packets, from, streamFrom(await manager.streams.info(stream)))
+    let messages = await pull(options, `${stream}.${name}`, { batch, max_bytes: bytes })
+    if (messages.length === 0) messages = await pull(options, `${stream}.${name}`, { batch: 1 })
+    return toPage(messages, from, streamFrom(await manager.streams.info(stream)))
   } finally {
     manager.consumers.delete(stream, name).catch(() => {})
   }
@@ -111,14 +121,18 @@ const scan = async (options: PageOptions): Promise<Page> => {
  * Returns the scanned messages up to the first deleted one. Throws if a replica that is behind has returned none,
  * because that would look as if they were deleted.
  */
-export const toPage = (scanned: readonly StreamMessage[], from: PageRange['from'], stream: Page['stream']): Page => {
+export const toPage = (
+  scanned: readonly StreamMessage[],
+  from: PageRange['from'],
+  stream: StreamPage['stream'],
+): StreamPage => {
   const start = scanned[0]?.seq ?? stream.last + 1
-  const packets = scanned.filter(({ seq }, i) => seq === start + i)
+  const messages = scanned.filter(({ seq }, i) => seq === start + i)
   const isLate =
     typeof from === 'number' ? Math.max(from, stream.first) > deletedUpTo(stream) : stream.lastMs >= from.sinceMs
-  if (packets.length === 0 && stream.messages > 0 && isLate)
+  if (messages.length === 0 && stream.messages > 0 && isLate)
     throw new Error('a server has not caught up with the stream yet')
-  return { start, end: start + packets.length - 1, packets, stream }
+  return { start, end: start + messages.length - 1, messages, stream }
 }
 
 /** Requests the messages that a consumer has ready. `consumer` is the name of the stream, a dot and its own name. */
@@ -129,25 +143,25 @@ const pull = (
 ): Promise<readonly StreamMessage[]> =>
   new Promise((resolve, reject) => {
     const inbox = nats.transport.createInbox()
-    const packets: StreamMessage[] = []
+    const messages: StreamMessage[] = []
     let bytesLeft = limits.max_bytes ?? Number.POSITIVE_INFINITY
     const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
     const end = (error?: Error | null): void => {
       clearTimeout(timer)
       subscription.unsubscribe()
       if (error) reject(error)
-      else resolve(packets)
+      else resolve(messages)
     }
     const subscription = connection.subscribe(inbox, {
       callback: (error, message) => {
         // A status ends the request: there are no more messages, or its bytes are used up.
         if (error || message.headers?.code) return end(error)
-        const delivered = deliveredOf(message.reply)
-        if (delivered) packets.push({ ...delivered, batch: decodeBatch(message.data, database) })
+        const delivered = parseReplySubject(message.reply)
+        if (delivered) messages.push({ ...delivered, batch: decodeBatch(message.data, database) })
         // NATS 2.9 sends no status if the messages have exactly `max_bytes`, in which it counts subjects and headers.
         const { subject, reply = '', headers, data } = message
         bytesLeft -= Buffer.byteLength(`${subject}${reply}${headers ?? ''}`) + data.length
-        if (delivered?.pending === 0 || packets.length === limits.batch || bytesLeft <= 0) end()
+        if (delivered?.pending === 0 || messages.length === limits.batch || bytesLeft <= 0) end()
       },
     })
     const request = JSON.stringify({ no_wait: true, ...limits })

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import type { StreamInfo } from '@nats-io/jetstream'
 import { isJoined, isLeaseDatabase } from '../../core/channels/names.js'
-import type { Batch, DatabaseEvent, LogRequest, Stream } from '../../core/jetstream/port.js'
+import type { DatabaseEvent, LogRequest, StreamBatch, StreamDescription } from '../../core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
@@ -17,28 +17,28 @@ const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
 /** Maximum length of an encoded name. NATS uses it as a directory name, which may have 255 bytes. */
 const encodedMax = 160
 
-const tokenOf = (name: string): string => {
+const encodeToken = (name: string): string => {
   if (plain.test(name)) return name
   const text = Buffer.from(name).toString('base64url')
   return text.length <= encodedMax ? `_${text}` : `__${createHash('sha256').update(name).digest('base64url')}`
 }
 
-export const streamOf = (prefix: string, database: string): string => `${prefix}_${tokenOf(database)}`
+export const streamOf = (prefix: string, database: string): string => `${prefix}_${encodeToken(database)}`
 
 /**
  * Returns the subject of a channel, by which NATS finds its old messages. Without a channel, it returns the subject that
  * all batches for several channels share: a batch is one stream message, so that it is stored as a whole or not at all.
  */
 export const subjectOf = (prefix: string, database: string, channel?: string): string =>
-  `${prefix}.db.${tokenOf(database)}.${channel === undefined ? '_' : tokenOf(channel)}`
+  `${prefix}.db.${encodeToken(database)}.${channel === undefined ? '_' : encodeToken(channel)}`
 
-const subjectsOf = (prefix: string, database: string): string => `${prefix}.db.${tokenOf(database)}.*`
+const subjectsOf = (prefix: string, database: string): string => `${prefix}.db.${encodeToken(database)}.*`
 
 /**
  * Returns the channel of a batch whose messages all have the same one. Leases get none, because nobody looks them up by
  * subject.
  */
-const channelOf = ({ messages }: Batch): string | undefined => {
+const channelOf = ({ messages }: StreamBatch): string | undefined => {
   const [{ database = '', channel = '' } = {}] = messages
   const isAlone = !isJoined(channel) && messages.every((message) => message.channel === channel)
   return isAlone && !isLeaseDatabase(database) ? channel : undefined
@@ -48,7 +48,7 @@ const channelOf = ({ messages }: Batch): string | undefined => {
 export const announcementsOf = (prefix: string): string => `${prefix}.nodes`
 
 /** Returns the id of a stream. It includes the creation time, so a replaced stream has another id. */
-const identityOf = (name: string, created: string): NodeId => {
+const createStreamId = (name: string, created: string): NodeId => {
   const digest = createHash('sha256').update(`${name}\n${created}`).digest()
   return makeStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
 }
@@ -63,8 +63,8 @@ const repeatMs = 200
 export const openStream = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { database, creates }: Extract<LogRequest, { is: 'open' }>,
-): Promise<Stream | undefined> => {
+  { database, creates }: Extract<LogRequest, { type: 'open' }>,
+): Promise<StreamDescription | undefined> => {
   const name = streamOf(options.jetstreamPrefix, database)
   const subjects = subjectsOf(options.jetstreamPrefix, database)
   const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, database) : undefined)
@@ -136,8 +136,8 @@ const create = async (access: NatsAccess, options: JetStreamOptions, database: s
   return info
 }
 
-export const streamFrom = ({ config, created, state }: StreamInfo): Stream => ({
-  id: identityOf(config.name, String(created)),
+export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescription => ({
+  id: createStreamId(config.name, String(created)),
   name: config.name,
   // NATS reports 0 as the first sequence number of a stream that never had a message, but its first message will be
   // number 1.
@@ -154,7 +154,7 @@ export const streamFrom = ({ config, created, state }: StreamInfo): Stream => ({
 type WithoutDatabase<Event> = Event extends unknown ? Omit<Event, 'database'> : never
 export type DatabaseResult = WithoutDatabase<DatabaseEvent>
 
-export type StoreRequest = Extract<LogRequest, { is: 'store' }>
+export type NatsStoreRequest = Extract<LogRequest, { type: 'store' }>
 
 /**
  * How long the node waits for JetStream to acknowledge a stored message. After that, the core sends the message again.
@@ -174,12 +174,12 @@ interface Confirmation {
 export const store = async (
   { nats, connection }: NatsAccess,
   prefix: string,
-  request: StoreRequest,
+  request: NatsStoreRequest,
 ): Promise<DatabaseResult> => {
   const { database, ticket, id, batch } = request
   const subject = subjectOf(prefix, database, channelOf(batch))
   const refused = (reason: string): DatabaseResult => ({
-    is: 'unstored',
+    type: 'store_failed',
     ticket,
     reason,
     sure: true,
@@ -194,12 +194,12 @@ export const store = async (
   try {
     const reply = await connection.request(subject, data, { timeout: confirmMs, headers })
     const { seq, error }: Confirmation = reply.json()
-    if (seq !== undefined) return { is: 'stored', ticket, seq }
+    if (seq !== undefined) return { type: 'stored', ticket, seq }
     const reason = error?.description ?? 'the log has refused it'
-    return error?.err_code === tooLarge ? refused(reason) : { is: 'unstored', ticket, reason, sure: true }
+    return error?.err_code === tooLarge ? refused(reason) : { type: 'store_failed', ticket, reason, sure: true }
   } catch (error) {
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
     const reason = isNobody ? 'no server has the stream' : messageOf(error)
-    return { is: 'unstored', ticket, reason, sure: isNobody }
+    return { type: 'store_failed', ticket, reason, sure: isNobody }
   }
 }

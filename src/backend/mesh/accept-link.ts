@@ -4,11 +4,11 @@ import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
-import { closeCodes, isAnswer, meaningOf, PeerError } from '../wire/peer-error.js'
-import { agree, type Protocols } from '../wire/protocol.js'
-import { dial, type Failure } from './dial.js'
-import type { Outcome } from './dialer.js'
-import { Handshake, HandshakeSession, type Hello, nonceBytes, type Role } from './handshake.js'
+import { closeCodes, describeCloseCode, isAnswer, PeerError } from '../wire/peer-error.js'
+import { agree, type Protocols } from '../wire/versions.js'
+import { type DialFailure, dial } from './dial.js'
+import type { DialOutcome } from './dialer.js'
+import { HandshakeSession, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import type { PeerOptions } from './limits.js'
 import type { Link, PeerInfo } from './link.js'
 import type { UnauthenticatedPeer } from './listener.js'
@@ -87,7 +87,7 @@ export class LinkAcceptor {
     return (refusal) => greeting.refuse(refusal)
   }
 
-  async dial(address: string, ip?: string): Promise<Outcome> {
+  async dial(address: string, ip?: string): Promise<DialOutcome> {
     const sinceMs = performance.now()
     let reached: Hello | undefined
     let greeting = false
@@ -106,7 +106,7 @@ export class LinkAcceptor {
         if (greeting) this.#inProgress.add(hello.id)
         // Close the outdated link now, or the peer would keep it and refuse the new one, which is only one round trip
         // from complete.
-        if (greeting && old?.isOutdated) old.cut(closeCodes.doubled)
+        if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
         return refusal
       },
       greeted: (hello, socket, protocol) => this.#accepted(hello, socket, protocol, sinceMs),
@@ -115,18 +115,19 @@ export class LinkAcceptor {
     return this.#outcome(address, reached, failure)
   }
 
-  #handshake(role: Role, protocol: number): Handshake {
+  #handshake(role: Role, protocol: number): PeerHandshake {
     const { self, cluster, secrets } = this.#dependencies
     const { id, name, address, observes = false } = self
     const own = { cluster, id, name, address, observes, nonce: randomBytes(nonceBytes) }
-    return new Handshake({ role, self: own, secrets, protocol })
+    return new PeerHandshake({ role, self: own, secrets, protocol })
   }
 
   /** Returns why this peer is refused even before its proof, or undefined if the handshake may go on. */
   #reasonToRefuse(peer: NodeId): PeerError | undefined {
     const { self, links, options } = this.#dependencies
     if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
-    if (this.#dependencies.blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
+    if (this.#dependencies.blockedMs(peer) > 0)
+      return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
     if (links.size >= options.linksMax && !links.has(peer)) return new PeerError(closeCodes.tryLater, 'too many links')
     return undefined
   }
@@ -138,7 +139,7 @@ export class LinkAcceptor {
    */
   #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#dependencies.links.get(peer)
-    if (!old?.partner.dialled || old.isQuiet || peer < this.#dependencies.self.id) decide()
+    if (!old?.peer.dialled || old.isQuiet || peer < this.#dependencies.self.id) decide()
     else old.probe((alive) => decide(alive ? alreadyLinked : undefined))
   }
 
@@ -153,14 +154,14 @@ export class LinkAcceptor {
     else met(hello, socket, { dialled: true, protocol }, sinceMs)
   }
 
-  #outcome(address: string, reached: Hello | undefined, failure: Failure | undefined): Outcome {
+  #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
     if (reached?.id === this.#dependencies.self.id) return { type: 'self' }
     if (reached && (!failure || failure.code === closeCodes.doubled)) {
       return { type: 'found', peer: reached.id, own: reached.address === address }
     }
     if (!failure || unreported.has(failure.code))
       return { type: failure?.code === 'ECONNREFUSED' ? 'nobody' : 'failed' }
-    const reason = failure.reason ?? meaningOf(failure.code)
+    const reason = failure.reason ?? describeCloseCode(failure.code)
     this.#dependencies.refused(address, reason, failure.code)
     return isAnswer(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
   }

@@ -7,11 +7,11 @@ import { isIP, type LookupFunction, type Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
-import { dayOf, peerDial } from '../../runtime/tls.js'
+import { formatDay, peerDial } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { isAnswer, PeerError, tooSlow } from '../wire/peer-error.js'
-import { agree, announce, type Protocols, protocolHeader } from '../wire/protocol.js'
-import { type Handshake, HandshakeSession, type Hello } from './handshake.js'
+import { agree, announce, type Protocols, protocolHeader } from '../wire/versions.js'
+import { HandshakeSession, type Hello, type PeerHandshake } from './handshake.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
 interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
@@ -21,13 +21,13 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
   readonly address: string
   /** If `address` has a host name, the one of its IP addresses to connect to. */
   readonly ip: string | undefined
-  handshake(protocol: number): Handshake
+  handshake(protocol: number): PeerHandshake
   met(hello: Hello): PeerError | undefined
   greeted(hello: Hello, socket: WebSocket, protocol: number): void
 }
 
 /** Why an attempt has produced no link: the close code of the WebSocket, or an error code of the operating system. */
-export interface Failure {
+export interface DialFailure {
   readonly code: number | string
   /** An explanation for the operator, if this side has detected the error itself. */
   readonly reason?: string
@@ -39,7 +39,7 @@ const codeOf = (error: Error): string => ('code' in error ? String(error.code) :
  * Returns the `User-Agent` that names this node in the logs of proxies. The name is percent-encoded, because it may
  * contain any characters.
  */
-export const userAgentOf = (name: string): string => `carillon (${encodeURIComponent(name)})`
+export const formatUserAgent = (name: string): string => `carillon (${encodeURIComponent(name)})`
 
 /**
  * Returns a DNS lookup function that always yields this IP address. The certificate is still checked against the host
@@ -60,7 +60,7 @@ class Dial {
   #raw: Socket | undefined
   #announced: unknown
   #greeting: HandshakeSession | undefined
-  #failure: Failure | undefined
+  #failure: DialFailure | undefined
   /**
    * True once our side of the TLS handshake is done. With TLS 1.3 the peer checks our certificate only afterwards, so a
    * reset from then on suggests that it has refused the certificate.
@@ -77,7 +77,7 @@ class Dial {
       ...(tls ? peerDial(tls) : {}),
       ...socketOptions(dependencies.options),
       ...(dependencies.ip && { lookup: answering(dependencies.ip) }),
-      headers: { 'User-Agent': userAgentOf(self.name), [protocolHeader]: announce(protocols) },
+      headers: { 'User-Agent': formatUserAgent(self.name), [protocolHeader]: announce(protocols) },
       finishRequest: (request) => {
         request.on('socket', (raw) => {
           raw.once('connect', () => {
@@ -95,13 +95,13 @@ class Dial {
     })
   }
 
-  run(): Promise<Failure | undefined> {
+  run(): Promise<DialFailure | undefined> {
     const { options, signal } = this.#dependencies
     const socket = this.#socket
     return new Promise((resolve) => {
       const abort = (): void => socket.terminate()
       const timer = setTimeout(() => this.#expire(), options.preauthMs)
-      const settle = (failure?: Failure): void => {
+      const settle = (failure?: DialFailure): void => {
         clearTimeout(timer)
         signal.removeEventListener('abort', abort)
         resolve(failure)
@@ -134,7 +134,7 @@ class Dial {
   }
 
   /** Records why the attempt has failed. Only the first failure is kept, because later ones are its consequences. */
-  #fail(failure: Failure): void {
+  #fail(failure: DialFailure): void {
     this.#failure ??= failure
   }
 
@@ -206,10 +206,12 @@ const detectTls = async ({ address, ip, options, signal }: DialDependencies): Pr
 
 /** Explains the error `CERT_HAS_EXPIRED`, which is also reported if only the certificate's CA has expired. */
 const expired = (endMs = Number.POSITIVE_INFINITY): string =>
-  endMs < Date.now() ? `its certificate expired on ${dayOf(endMs)}: renew it` : 'the CA of its certificate has expired'
+  endMs < Date.now()
+    ? `its certificate expired on ${formatDay(endMs)}: renew it`
+    : 'the CA of its certificate has expired'
 
 /** Tries to open a link. Resolves with undefined on success, and otherwise with the reason for the failure. */
-export const dial = async (dependencies: DialDependencies): Promise<Failure | undefined> => {
+export const dial = async (dependencies: DialDependencies): Promise<DialFailure | undefined> => {
   const attempt = new Dial(dependencies)
   const failure = await attempt.run()
   const hasExpired = failure?.code === 'CERT_HAS_EXPIRED'

@@ -23,7 +23,7 @@ export const resolveHost: Resolve = async (host) => {
 export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
 
 /** The result of one attempt to connect to an address. */
-export type Outcome =
+export type DialOutcome =
   /** A peer has answered at the address, and is linked. `own` is true if it gives this address as its own. */
   | { readonly type: 'found'; readonly peer: NodeId; readonly own: boolean }
   | { readonly type: 'self' }
@@ -33,7 +33,7 @@ export type Outcome =
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'failed' }
 
-interface Target {
+interface DialTarget {
   readonly address: string
   readonly seed: boolean
   /** If `address` has a host name, the one of its IP addresses that this target dials. */
@@ -64,7 +64,7 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
   cannotJoin(peer: NodeId): boolean
   /** Returns for how many more milliseconds this peer is blocked for having violated the protocol. */
   blockedMs(peer: NodeId): number
-  connect(address: string, ip?: string): Promise<Outcome>
+  connect(address: string, ip?: string): Promise<DialOutcome>
   readonly resolve: Resolve
 }
 
@@ -74,7 +74,7 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
  */
 export class Dialer {
   readonly #dependencies: DialerDependencies
-  readonly #targets = new Map<string, Target>()
+  readonly #targets = new Map<string, DialTarget>()
   #closed = false
   /** True if one of the addresses has led to this node itself. */
   #hasFoundSelf = false
@@ -188,7 +188,7 @@ export class Dialer {
    * Makes one connection attempt beside an existing link. A new link replaces the old one by itself, and a refusal
    * shows that the peer's process has ended.
    */
-  async #dialBeside({ address, ip, own }: Target, peer: NodeId): Promise<void> {
+  async #dialBeside({ address, ip, own }: DialTarget, peer: NodeId): Promise<void> {
     const outcome = await this.#dependencies.connect(address, ip)
     if (outcome.type === 'nobody' && own && !this.#closed) this.#dependencies.step({ type: 'refused', peer })
   }
@@ -200,23 +200,23 @@ export class Dialer {
     this.#targets.clear()
   }
 
-  #targetsOf(peer: NodeId): Target[] {
+  #targetsOf(peer: NodeId): DialTarget[] {
     return [...this.#targets.values()].filter((target) => target.peer === peer)
   }
 
-  #add(address: string, seed: boolean, ip?: string): Target | undefined {
+  #add(address: string, seed: boolean, ip?: string): DialTarget | undefined {
     const key = keyOf(address, ip)
     const full = this.#targets.size >= this.#dependencies.options.addressesMax
     if (this.#closed || full || this.#targets.has(key) || !canDial(address)) return undefined
     const initial = { own: false, attempts: 0, dialling: false, isTried: false, refusal: undefined, timer: undefined }
-    const target: Target = { address, seed, ip, peer: undefined, ...initial }
+    const target: DialTarget = { address, seed, ip, peer: undefined, ...initial }
     this.#targets.set(key, target)
     this.#report()
     this.#schedule(target, 0)
     return target
   }
 
-  #remove(target: Target): void {
+  #remove(target: DialTarget): void {
     this.#cancel(target)
     this.#targets.delete(keyOf(target.address, target.ip))
     this.#report()
@@ -242,18 +242,18 @@ export class Dialer {
     this.#dependencies.step({ type: 'dialled', refusals, isUndecided })
   }
 
-  #cancel(target: Target): void {
+  #cancel(target: DialTarget): void {
     clearTimeout(target.timer)
     target.timer = undefined
   }
 
-  #assign(target: Target, peer: NodeId, own: boolean): void {
+  #assign(target: DialTarget, peer: NodeId, own: boolean): void {
     if (target.peer !== peer) target.attempts = 0
     target.peer = peer
     target.own = own
   }
 
-  #schedule(target: Target, ms: number): void {
+  #schedule(target: DialTarget, ms: number): void {
     this.#cancel(target)
     target.timer = setTimeout(() => {
       target.timer = undefined
@@ -261,11 +261,11 @@ export class Dialer {
     }, ms)
   }
 
-  #retry(target: Target): void {
+  #retry(target: DialTarget): void {
     this.#schedule(target, delayMs(target.attempts, this.#dependencies.options, this.#dependencies.random()))
   }
 
-  async #dial(target: Target): Promise<void> {
+  async #dial(target: DialTarget): Promise<void> {
     const { peer } = target
     if (peer !== undefined && this.#dependencies.linked(peer)) return
     const blockedMs = peer === undefined ? 0 : this.#dependencies.blockedMs(peer)
@@ -280,7 +280,7 @@ export class Dialer {
     if (this.#targets.get(keyOf(target.address, target.ip)) === target) this.#handleOutcome(target, outcome)
   }
 
-  #handleOutcome(target: Target, outcome: Outcome): void {
+  #handleOutcome(target: DialTarget, outcome: DialOutcome): void {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
     this.#hasFoundSelf ||= outcome.type === 'self'

@@ -1,6 +1,6 @@
 // The handshake by which two nodes prove to each other that they know the cluster's secret, without revealing it.
 //
-// `Handshake` computes and checks the frames, and `HandshakeSession` exchanges them on a WebSocket, for `dial` and for
+// `PeerHandshake` computes and checks the frames, and `HandshakeSession` exchanges them on a WebSocket, for `dial` and for
 // `LinkAcceptor`. It is a mutual challenge-response with HMAC-SHA256. A socket becomes a link only after both proofs,
 // and until then a peer can make this node read only a few kilobytes.
 import { createHmac, timingSafeEqual } from 'node:crypto'
@@ -11,7 +11,7 @@ import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, bytes, count, flag, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, closeCodes, PeerError, secretsDiffer } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
-import { frameOf } from './link.js'
+import { readFrame } from './link.js'
 
 export const nonceBytes = 32
 
@@ -54,7 +54,7 @@ const parseHello = (frame: Uint8Array, protocol: number): Hello => {
   return hello.parse(fields)
 }
 
-const lengthOf = (part: Uint8Array): Uint8Array => {
+const encodeLength = (part: Uint8Array): Uint8Array => {
   const length = Buffer.alloc(4)
   length.writeUInt32BE(part.length)
   return length
@@ -68,7 +68,7 @@ const otherRole = (role: Role): Role => (role === 'dial' ? 'accept' : 'dial')
  * it is valid only for these nodes and nonces, and cannot be reflected to its sender. Without secrets, proofs are
  * empty.
  */
-export class Handshake {
+export class PeerHandshake {
   readonly hello: Uint8Array
   /** The protocol version, on which the two nodes have agreed in the headers of the WebSocket upgrade. */
   readonly protocol: number
@@ -87,7 +87,7 @@ export class Handshake {
     this.hello = packValue([magic, options.protocol, ...(hello.pack(options.self) as unknown[])])
   }
 
-  meet(frame: Uint8Array): Hello | PeerError {
+  readHello(frame: Uint8Array): Hello | PeerError {
     const theirs = attempt(() => parseHello(frame, this.protocol))
     if (theirs instanceof PeerError) return theirs
     if (theirs.cluster !== this.#cluster) return new PeerError(closeCodes.wrongCluster, 'another cluster')
@@ -117,7 +117,7 @@ export class Handshake {
   #mac(secret: Uint8Array, role: Role): Uint8Array {
     const [dialler, accepter] = this.role === 'dial' ? [this.hello, this.#theirHello] : [this.#theirHello, this.hello]
     const mac = createHmac('sha256', secret).update(role)
-    for (const part of [dialler, accepter]) mac.update(lengthOf(part)).update(part)
+    for (const part of [dialler, accepter]) mac.update(encodeLength(part)).update(part)
     return mac.digest()
   }
 }
@@ -144,7 +144,7 @@ export interface HandshakeSessionEvents {
 interface HandshakeSessionOptions {
   readonly socket: WebSocket
   readonly raw: Socket
-  readonly handshake: Handshake
+  readonly handshake: PeerHandshake
   readonly options: PeerOptions
   readonly on: HandshakeSessionEvents
 }
@@ -160,7 +160,7 @@ export class HandshakeSession {
   #isOver = false
   #isVerified = false
   #receivedBytes = 0
-  readonly #onFrame = (data: RawData, isBinary: boolean): void => this.#receive(frameOf(data, isBinary))
+  readonly #onFrame = (data: RawData, isBinary: boolean): void => this.#receive(readFrame(data, isBinary))
   readonly #onData = (chunk: Buffer): void => this.#count(chunk.length)
 
   constructor(dependencies: HandshakeSessionOptions) {
@@ -203,7 +203,7 @@ export class HandshakeSession {
 
   #readHello(frame: Uint8Array): PeerError | undefined {
     const { socket, handshake, on } = this.#dependencies
-    const hello = handshake.meet(frame)
+    const hello = handshake.readHello(frame)
     if (hello instanceof PeerError) return hello
     this.#hello = hello
     // Answer with our hello even if we then refuse, because the dialling side must learn which node it has reached. It

@@ -1,7 +1,7 @@
 // One authenticated WebSocket to a peer: it sends and decodes frames, and notices when the connection has gone silent.
 import type { RawData, WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
-import type { Message } from '../../core/peer-messages.js'
+import type { PeerMessage } from '../../core/peer-messages.js'
 import { decode } from '../wire/codec.js'
 import { badFrame, closeCodes, PeerError } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
@@ -19,13 +19,13 @@ export interface PeerInfo {
 
 interface LinkDependencies {
   readonly socket: WebSocket
-  readonly partner: PeerInfo
+  readonly peer: PeerInfo
   readonly options: PeerOptions
   readonly on: LinkEvents
 }
 
 export interface LinkEvents {
-  message(link: Link, message: Message): void
+  message(link: Link, message: PeerMessage): void
   /** Called when the peer has sent an invalid message. The link is still open at that point. */
   broken(link: Link, refusal: PeerError): void
   /** Called when the link's send queue has overflowed, and the link is being closed. */
@@ -53,7 +53,7 @@ const quietAfter = 4
 const eagerChecks = 16
 
 /** Returns the bytes of a binary WebSocket frame, or an error for a text frame. */
-export const frameOf = (data: RawData, isBinary: boolean): Uint8Array | PeerError =>
+export const readFrame = (data: RawData, isBinary: boolean): Uint8Array | PeerError =>
   isBinary && data instanceof Uint8Array ? data : badFrame('a frame of text')
 
 /**
@@ -62,7 +62,7 @@ export const frameOf = (data: RawData, isBinary: boolean): Uint8Array | PeerErro
  * broken connection, which TCP with its growing retry delays would notice too late.
  */
 export class Link {
-  readonly partner: PeerInfo
+  readonly peer: PeerInfo
   readonly #socket: WebSocket
   readonly #options: PeerOptions
   readonly #on: LinkEvents
@@ -74,12 +74,12 @@ export class Link {
    */
   endMs = Number.POSITIVE_INFINITY
 
-  constructor({ socket, partner, options, on }: LinkDependencies) {
+  constructor({ socket, peer, options, on }: LinkDependencies) {
     this.#socket = socket
-    this.partner = partner
+    this.peer = peer
     this.#options = options
     this.#on = on
-    this.#socket.on('message', (data, isBinary) => this.#receive(frameOf(data, isBinary)))
+    this.#socket.on('message', (data, isBinary) => this.#receive(readFrame(data, isBinary)))
     this.#socket.on('pong', () => {
       this.#silentChecks = 0
     })
@@ -116,7 +116,7 @@ export class Link {
     if (!this.open) return 0
     if (this.queued + bytes.length <= this.#options.queueBytes) {
       this.#socket.send(bytes)
-      return bytes.length + headerBytes(bytes.length, this.partner.dialled)
+      return bytes.length + headerBytes(bytes.length, this.peer.dialled)
     }
     this.close(closeCodes.tryLater, 'queue full')
     this.#on.full(this)
@@ -129,7 +129,7 @@ export class Link {
   }
 
   /** Closes the link, and ignores any messages that still arrive on it. */
-  cut(code: number): void {
+  abort(code: number): void {
     this.#ignoresMessages = true
     this.close(code, '')
   }

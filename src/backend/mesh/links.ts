@@ -6,13 +6,13 @@
 import { setMaxListeners } from 'node:events'
 import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
-import type { Message } from '../../core/peer-messages.js'
-import type { Report } from '../../core/protocol.js'
+import type { PeerMessage } from '../../core/peer-messages.js'
+import type { Report } from '../../core/step.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { encode } from '../wire/codec.js'
 import { closeCodes } from '../wire/peer-error.js'
-import { protocols as ours, type Protocols } from '../wire/protocol.js'
+import { protocols as ours, type Protocols } from '../wire/versions.js'
 import { LinkAcceptor, type LinkOrigin } from './accept-link.js'
 import { Dialer, type Resolve, resolveHost } from './dialer.js'
 import type { Hello } from './handshake.js'
@@ -62,7 +62,7 @@ export class Links {
   constructor(dependencies: LinksOptions) {
     this.#dependencies = dependencies
     const { options, step, report, tls, protocols = ours, resolve = resolveHost } = dependencies
-    this.#trust = trustOf(dependencies.secrets, tls)
+    this.#trust = createTrust(dependencies.secrets, tls)
     // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
@@ -86,14 +86,14 @@ export class Links {
       ...dependencies,
       resolve,
       linked: (peer) => this.#links.has(peer),
-      cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.partner.observes === true,
+      cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.peer.observes === true,
       blockedMs: (peer) => this.#blockedMs(peer),
       connect: (address, ip) => acceptor.dial(address, ip),
     })
     this.#events = {
-      message: ({ partner }, message) => step({ type: 'received', from: partner.id, message }),
-      broken: ({ partner }, { code, reason }) => this.hangup(partner.id, code, reason),
-      full: ({ partner }) => report({ event: 'peer_too_slow', detail: { peer: partner.name, id: partner.id } }),
+      message: ({ peer }, message) => step({ type: 'received', from: peer.id, message }),
+      broken: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
+      full: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
       closed: (link, code) => this.#closed(link, code),
     }
   }
@@ -115,11 +115,11 @@ export class Links {
       this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
     }
     const before = this.#trust
-    this.#trust = trustOf(this.#dependencies.secrets, this.#acceptor.tls)
+    this.#trust = createTrust(this.#dependencies.secrets, this.#acceptor.tls)
     if (!isNarrower(before, this.#trust)) return
     this.#trustRemovedMs = performance.now()
     this.#dependencies.report({ event: 'peer_trust_removed', detail: { links: this.#links.size } })
-    for (const link of this.#open) link.endMs = Math.min(link.endMs, this.#endMsFor(link.partner.observes))
+    for (const link of this.#open) link.endMs = Math.min(link.endMs, this.#endMsFor(link.peer.observes))
     this.#replaceLinks()
   }
 
@@ -149,7 +149,7 @@ export class Links {
   }
 
   /** Sends a message to those of the given peers that have a link. The message is encoded only once. */
-  send(to: readonly NodeId[], message: Message): void {
+  send(to: readonly NodeId[], message: PeerMessage): void {
     const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
     if (links.length === 0) return
     const bytes = encode(message)
@@ -169,14 +169,14 @@ export class Links {
     this.#blockedUntil.set(peer, now + this.#dependencies.options.blockedMs)
     const link = this.#links.get(peer)
     if (!link) return
-    this.#refusals.add(link.partner.address, reason, code)
-    link.cut(code)
+    this.#refusals.add(link.peer.address, reason, code)
+    link.abort(code)
     this.#unlink(link, code)
   }
 
   status() {
     return {
-      links: [...this.#links.values()].map(({ partner, queued }) => ({ ...partner, queued })),
+      links: [...this.#links.values()].map(({ peer, queued }) => ({ ...peer, queued })),
       addresses: this.#dialer.all,
       unauthenticated: this.#listener.unauthenticated,
       refused: this.#refusals.count,
@@ -218,7 +218,7 @@ export class Links {
     const old = this.#links.get(id)
     const link = new Link({
       socket,
-      partner: { id, name, address, observes, ...how },
+      peer: { id, name, address, observes, ...how },
       options: this.#dependencies.options,
       on: this.#events,
     })
@@ -241,19 +241,19 @@ export class Links {
    * True if this node is an observer and may follow the peer of this link. It follows only the nodes that `--observe`
    * leads to.
    */
-  #isToFollow({ partner: { id, address, dialled } }: Link): boolean {
+  #isToFollow({ peer: { id, address, dialled } }: Link): boolean {
     return this.#dependencies.self.observes === true && (dialled || this.#dialer.isSeed(id, address))
   }
 
   #unlink(link: Link, code: number): void {
-    const { id, name } = link.partner
+    const { id, name } = link.peer
     this.#links.delete(id)
     this.#dependencies.report({ event: 'unlinked', detail: { peer: name, id, code } })
     this.#dependencies.step({ type: 'unlinked', peer: id })
   }
 
   #closed(link: Link, code: number): void {
-    const { id } = link.partner
+    const { id } = link.peer
     this.#open.delete(link)
     if (this.#links.get(id) === link) this.#unlink(link, code)
     if (!this.#links.has(id)) this.#dialer.unlinked(id)
@@ -271,7 +271,7 @@ export class Links {
   /** Closes outdated links whose time is over, and dials a second link beside each silent or outdated one. */
   #replaceLinks(): void {
     const nowMs = performance.now()
-    for (const link of this.#open) if (link.endMs <= nowMs) link.cut(closeCodes.tryLater)
+    for (const link of this.#open) if (link.endMs <= nowMs) link.abort(closeCodes.tryLater)
     for (const [peer, link] of this.#links)
       if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
   }
@@ -314,7 +314,7 @@ export interface Trust {
 }
 
 /** Takes a snapshot of what this node trusts. It copies the secrets, because a reload changes their array in place. */
-const trustOf = (secrets: readonly Uint8Array[], tls: Tls | undefined): Trust => ({
+const createTrust = (secrets: readonly Uint8Array[], tls: Tls | undefined): Trust => ({
   secrets: [...secrets],
   authorities: tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? [],
 })

@@ -11,9 +11,9 @@ import type { TLSSocket } from 'node:tls'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { listenToo, ownPort } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
-import { endsOf, peerPort } from '../../runtime/tls.js'
+import { describeEndpoints, peerPort } from '../../runtime/tls.js'
 import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
-import { announce, type Protocols, protocolHeader } from '../wire/protocol.js'
+import { announce, type Protocols, protocolHeader } from '../wire/versions.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
 /** An incoming WebSocket whose peer has not proven the cluster's secret yet. */
@@ -159,14 +159,14 @@ export class PeerListener {
       this.#beforeTls.delete(oldest.ends)
       oldest.raw.destroy()
     }
-    const ends = endsOf(raw)
+    const ends = describeEndpoints(raw)
     this.#beforeTls.set(ends, { raw, from: raw.remoteAddress ?? '', ends, sinceMs: performance.now() })
     raw.on('close', () => this.#beforeTls.delete(ends))
   }
 
   #accept(raw: Socket): void {
-    const sinceMs = this.#beforeTls.get(endsOf(raw))?.sinceMs ?? performance.now()
-    this.#beforeTls.delete(endsOf(raw))
+    const sinceMs = this.#beforeTls.get(describeEndpoints(raw))?.sinceMs ?? performance.now()
+    this.#beforeTls.delete(describeEndpoints(raw))
     raw.setNoDelay(true)
     if (this.#unauthenticated.size >= this.#options.unauthenticatedMax) this.#makeRoom()
     const timer = setTimeout(() => this.#unauthenticated.get(raw)?.refuse(tooSlow), this.#options.preauthMs)

@@ -3,11 +3,11 @@ import { Engine } from '../../core/engine.js'
 import { MeshLog } from '../../core/mesh/mesh-log.js'
 import { ObserverLog } from '../../core/observer/observer-log.js'
 import type { CoreOptions } from '../../core/options.js'
-import type { Effect } from '../../core/protocol.js'
+import type { Effect } from '../../core/step.js'
 import type { Address } from '../../runtime/address.js'
 import { parseAddress } from '../../runtime/address.js'
 import { clock, random } from '../../runtime/clock.js'
-import { addressesOf } from '../../runtime/listening.js'
+import { resolveAddresses } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions } from '../backend.js'
 import { isNamed, resolveHost } from './dialer.js'
@@ -75,7 +75,7 @@ export class Mesh implements Backend {
   async listen(): Promise<Address | undefined> {
     const peer = this.#options.listen
     if (!peer) return undefined
-    const bound = await this.#links.listen(await addressesOf(peer.host), peer.port)
+    const bound = await this.#links.listen(await resolveAddresses(peer.host), peer.port)
     return { ...peer, port: bound.port }
   }
 

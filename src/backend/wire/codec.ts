@@ -6,7 +6,6 @@
 import { Packr, Unpackr } from 'msgpackr'
 import { refusalCodes, refusalLimits } from '../../core/errors.js'
 import {
-  type Batch,
   type ClockTimes,
   type ClosedLog,
   type CommittedRun,
@@ -19,23 +18,24 @@ import {
   isOfObserver,
   type KnownMember,
   type MemberState,
-  type Message,
   type NamedNode,
   type NodeInfo,
   type ObserverState,
+  type PeerMessage,
   type Pulse,
+  type RecordBatch,
   type Roster,
   type SourceClocks,
   type ViewId,
 } from '../../core/peer-messages.js'
-import type { Outcome } from '../../core/protocol.js'
+import type { Outcome } from '../../core/step.js'
 import {
   array,
   ascends,
   clock,
   count,
   type Field,
-  type Fields,
+  type FieldCodecs,
   flag,
   list,
   logEnds,
@@ -62,7 +62,7 @@ const messagesMax = 65_536
 const settingsMax = 64
 const idBytes = 6144
 
-type Body<M> = Omit<M, 'type'>
+type FrameBody<M> = Omit<M, 'type'>
 
 const pulse = struct<Pulse>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
@@ -100,15 +100,15 @@ const run: Field<CommittedRun> = {
 
 const ack: Field<Forward['ack']> = oneOf('all', 'local')
 
-type Accepted = Extract<Outcome, { ok: true }>
-type Refused = Extract<Outcome, { ok: false }>
+type AcceptedOutcome = Extract<Outcome, { ok: true }>
+type RefusedOutcome = Extract<Outcome, { ok: false }>
 
-const accepted = struct<Omit<Accepted, 'ok'>>({
+const accepted = struct<Omit<AcceptedOutcome, 'ok'>>({
   ids: list(text(idBytes), messagesMax),
   copies: count,
   duplicates: list(flag, messagesMax),
 })
-const refused = struct<Omit<Required<Refused>, 'ok'>>({
+const refused = struct<Omit<Required<RefusedOutcome>, 'ok'>>({
   code: oneOf(...refusalCodes),
   reason: text(1024),
   unknown: flag,
@@ -149,7 +149,7 @@ const memberState = struct<MemberState>({
 const want = struct<FetchRequest['wants'][number]>({ origin: nodeId, after: count, to: count })
 
 /** The codec of a batch. It parses the records last, because their sequence numbers follow from the field `first`. */
-const batch: Field<Body<Batch>> = {
+const batch: Field<FrameBody<RecordBatch>> = {
   pack: ({ view, row, first, records }) => [viewId.pack(view), row, first, packRecords(records)],
   parse: (raw) => {
     const [view, row, number, records] = array(raw, 4, 4)
@@ -163,7 +163,7 @@ const batch: Field<Body<Batch>> = {
   },
 }
 
-const span = struct<Omit<Body<FetchResponse>, 'records'>>({
+const span = struct<Omit<FrameBody<FetchResponse>, 'records'>>({
   origin: nodeId,
   after: count,
   to: count,
@@ -173,7 +173,7 @@ const span = struct<Omit<Body<FetchResponse>, 'records'>>({
   last: flag,
 })
 
-const copies: Field<Body<FetchResponse>> = {
+const copies: Field<FrameBody<FetchResponse>> = {
   pack: (value) => [span.pack(value), packCopies(value.records, value.after)],
   parse: (raw) => {
     const [first, records] = array(raw, 2, 2)
@@ -192,11 +192,11 @@ const direct: Field<Direct> = {
   },
 }
 
-type Of<Type extends Message['type']> = Body<Extract<Message, { type: Type }>>
+type Of<Type extends PeerMessage['type']> = FrameBody<Extract<PeerMessage, { type: Type }>>
 
-const shape = <Type extends Message['type']>(fields: Fields<Of<Type>>): Field<Of<Type>> => struct(fields)
+const shape = <Type extends PeerMessage['type']>(fields: FieldCodecs<Of<Type>>): Field<Of<Type>> => struct(fields)
 
-const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
+const shapes: { readonly [Type in PeerMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
   heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, nodesMax) })],
   batch: [2, batch],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
@@ -296,24 +296,24 @@ const shapes: { readonly [Type in Message['type']]: readonly [tag: number, body:
   directory: [23, shape<'directory'>({ observers })],
 }
 
-const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as Message['type']]))
+const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as PeerMessage['type']]))
 
 /**
  * Returns the codec for the fields of a message type. The cast is safe, because the table pairs each type with its own
  * fields.
  */
-const bodyOf = (type: Message['type']): Field<object> => shapes[type][1] as Field<object>
+const findBodyCodec = (type: PeerMessage['type']): Field<object> => shapes[type][1] as Field<object>
 
-const pack = (message: Message): unknown[] => [
+const pack = (message: PeerMessage): unknown[] => [
   shapes[message.type][0],
-  ...(bodyOf(message.type).pack(message) as unknown[]),
+  ...(findBodyCodec(message.type).pack(message) as unknown[]),
 ]
 
-const parse = (raw: unknown): Message => {
+const parse = (raw: unknown): PeerMessage => {
   const [tag, ...fields] = array(raw, 1, 16)
   const type = types.get(Number(count.parse(tag)))
   if (type === undefined) throw badFrame('an unknown message')
-  return { type, ...bodyOf(type).parse(fields) } as Message
+  return { type, ...findBodyCodec(type).parse(fields) } as PeerMessage
 }
 
 const packr = new Packr({ useRecords: false })
@@ -331,7 +331,7 @@ export const unpack = (bytes: Uint8Array): unknown => {
 
 export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
-export const encode = (message: Message): Uint8Array => packValue(pack(message))
+export const encode = (message: PeerMessage): Uint8Array => packValue(pack(message))
 
 /**
  * Calls `read`, and returns a `PeerError` that it throws instead of passing it on. Other errors are bugs, and are
@@ -347,4 +347,4 @@ export const attempt = <T>(read: () => T): T | PeerError => {
 }
 
 /** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
-export const decode = (bytes: Uint8Array): Message | PeerError => attempt(() => parse(unpack(bytes)))
+export const decode = (bytes: Uint8Array): PeerMessage | PeerError => attempt(() => parse(unpack(bytes)))

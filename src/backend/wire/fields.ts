@@ -33,7 +33,10 @@ export const oneOf = <const T extends readonly (string | undefined)[]>(...values
 export const flag = asIs('a boolean', (raw) => typeof raw === 'boolean')
 
 /** A field for a sequence number, Lamport time or ballot: an integer from 0 to 2^53 - 1. */
-export const count = asIs('a non-negative integer', (raw): raw is number => Number.isSafeInteger(raw) && Number(raw) >= 0)
+export const count = asIs(
+  'a non-negative integer',
+  (raw): raw is number => Number.isSafeInteger(raw) && Number(raw) >= 0,
+)
 
 /** A field for a duration, which is rounded to integer milliseconds to save bytes. */
 export const wholeMs: Field<number> = { pack: (value) => Math.max(0, Math.round(value)), parse: count.parse }
@@ -63,7 +66,10 @@ export const text = (maxBytes: number, minBytes = 0): Field<string> => ({
 })
 
 export const bytes = (min: number, max: number): Field<Uint8Array> =>
-  asIs(`${min} to ${max} bytes`, (raw): raw is Uint8Array => raw instanceof Uint8Array && raw.length >= min && raw.length <= max)
+  asIs(
+    `${min} to ${max} bytes`,
+    (raw): raw is Uint8Array => raw instanceof Uint8Array && raw.length >= min && raw.length <= max,
+  )
 
 export const array = (raw: unknown, min: number, max: number): readonly unknown[] => {
   if (!Array.isArray(raw) || raw.length < min || raw.length > max) throw notValid(`a list of ${min} to ${max} items`)
@@ -89,10 +95,10 @@ const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
   },
 })
 
-export type Fields<T> = { readonly [Name in keyof T]: Field<T[Name]> }
+export type FieldCodecs<T> = { readonly [Name in keyof T]: Field<T[Name]> }
 
 /** Returns a field that encodes an object as an array of its properties, in the order in which `fields` lists them. */
-export const struct = <T extends object>(fields: Fields<T>): Field<T> => {
+export const struct = <T extends object>(fields: FieldCodecs<T>): Field<T> => {
   const names = Object.keys(fields) as (keyof T)[]
   return {
     pack: (value) => names.map((name) => fields[name].pack(value[name])),

@@ -49,7 +49,7 @@ export const isAnswer = (code: number | string): boolean =>
 const otherTls =
   'one of the two nodes speaks TLS and the other does not, or no node is there: check --tls-cert and --join'
 
-export const meaningOf = (code: number | string): string => {
+export const describeCloseCode = (code: number | string): string => {
   const known = meanings.get(code)
   if (known) return known
   if (typeof code === 'number' || !isAnswer(code)) return `no link (${code})`

@@ -8,12 +8,12 @@ import type { NodeId } from '../../core/log/node-id.js'
 import {
   type BorrowedRecord,
   type Claim,
+  type Mutable,
   type OwnedMessage,
   Piece,
   type Position,
   type Record,
   type ReplicatedRecord,
-  type Unfinished,
 } from '../../core/log/record.js'
 import {
   array,
@@ -51,13 +51,13 @@ const claim = struct<Required<Claim>>({
   key: name,
   digest: optional(below(2 ** 31)),
   settled: optional(count),
-  seen: optional(count),
+  keyCheckedUpTo: optional(count),
   holdMs: optional(count),
 }) as Field<Claim>
 
 /** The fields of a record that are sent only if it has them, and if they do not follow from the previous record. */
 type Details = { readonly headLength?: number } & Partial<
-  Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'run' | 'more' | 'ttlMs' | 'attributes'>
+  Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'run' | 'batchRemaining' | 'ttlMs' | 'attributes'>
 >
 
 const details = struct({
@@ -79,7 +79,8 @@ const details = struct({
 const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined): unknown => {
   const { database, claim, number, head } = record
   const isNext = claim === before?.claim && (claim === undefined || number === (before?.number ?? Number.NaN) + 1)
-  const isPlain = head === '' && (record.more ?? record.ttlMs ?? record.attributes ?? record.since) === undefined
+  const isPlain =
+    head === '' && (record.batchRemaining ?? record.ttlMs ?? record.attributes ?? record.since) === undefined
   if (database === before?.database && isNext && isPlain) return null
   const changed = { database: database === before?.database ? undefined : database, claim: isNext ? undefined : claim }
   return details.pack({ ...record, ...changed, headLength: head.length || undefined } as Details)
@@ -110,10 +111,11 @@ export const packRecords = (records: readonly BorrowedRecord[]): unknown[] => {
 
 const rowLength = 4
 
-const addDetails = (record: Unfinished<BorrowedRecord>, raw: unknown, before: BorrowedRecord | undefined): void => {
+const addDetails = (record: Mutable<BorrowedRecord>, raw: unknown, before: BorrowedRecord | undefined): void => {
   const { database, claim, number, headLength = 0, ...rest } = details.parse(raw)
   const own = claim ?? (number === undefined ? undefined : before?.claim)
-  if ((number !== undefined) !== (own !== undefined && own.digest === undefined)) throw badFrame('a sequence number without a producer, or a producer without one')
+  if ((number !== undefined) !== (own !== undefined && own.digest === undefined))
+    throw badFrame('a sequence number without a producer, or a producer without one')
   if ((rest.since ?? 0) + (rest.run ?? 0) > (number ?? 0) || headLength > record.tail.length)
     throw badFrame('record details that contradict each other')
   if (database !== undefined) record.database = database
@@ -145,9 +147,10 @@ export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => 
     const time = count.parse((before?.time ?? 0) + count.parse(rows[i]))
     const tail = new Piece(texts, at, count.parse(rows[i + 1]))
     const channel = channels[count.parse(rows[i + 2])]
-    if (rows[i] === 0 || at + tail.length > length || channel === undefined) throw badFrame('a record with an invalid time, length or channel')
+    if (rows[i] === 0 || at + tail.length > length || channel === undefined)
+      throw badFrame('a record with an invalid time, length or channel')
     const seq = count.parse(first + records.length)
-    const record: Unfinished<BorrowedRecord> = { database: before?.database ?? '', channel, head: '', tail, seq, time }
+    const record: Mutable<BorrowedRecord> = { database: before?.database ?? '', channel, head: '', tail, seq, time }
     if (rows[i + 3] !== null) addDetails(record, rows[i + 3], before)
     else if (before?.claim && before.number !== undefined) {
       record.claim = before.claim
@@ -218,10 +221,10 @@ export const packCopies = (copies: readonly ReplicatedRecord[], after: number): 
 
 export const parseCopies = (raw: unknown, after: number, to: number): ReplicatedRecord[] => {
   const [records, places] = array(raw, 2, 2)
-  const copies = parseRecords(records, 1) as Unfinished<ReplicatedRecord>[]
+  const copies = parseRecords(records, 1) as Mutable<ReplicatedRecord>[]
   array(places, copies.length, copies.length).forEach((place, i) => {
     const [step, age, position] = array(place, 3, 3)
-    const [before, copy] = [copies[i - 1], copies[i] as Unfinished<ReplicatedRecord>]
+    const [before, copy] = [copies[i - 1], copies[i] as Mutable<ReplicatedRecord>]
     if (step === 0) throw badFrame('the same number twice')
     copy.seq = count.parse((before?.seq ?? after) + count.parse(step))
     copy.ageMs = wholeMs.parse(age)

@@ -1,6 +1,6 @@
 import type { Event } from './event.js'
 
-interface Entry {
+interface BacklogEntry {
   readonly event: Event
   readonly size: number
   /** The cursor from which a subscription continues once this event has been processed. */
@@ -26,7 +26,7 @@ export class Backlog {
    * events.
    */
   isFull = false
-  #entries: Entry[] = []
+  #entries: BacklogEntry[] = []
   /** Index of the first entry that is not processed. */
   #first = 0
   #size = 0

@@ -1,7 +1,7 @@
 import { type Failure, parseJson } from './failure.js'
 import type { Feed } from './feed.js'
 import type { Attempt, Exchange, Network } from './network.js'
-import type { Member } from './pool.js'
+import type { ReportedMember } from './pool.js'
 import type { Tokens } from './tokens.js'
 
 /** The timeout of a request to `/cluster`. The client leaves a node that exceeds it. */
@@ -12,9 +12,9 @@ const timeoutMs = 3000
  */
 const idleTimeoutMs = 200
 
-interface Directory {
-  readonly members: readonly Member[]
-  readonly observers: readonly Member[]
+interface ClusterDirectory {
+  readonly members: readonly ReportedMember[]
+  readonly observers: readonly ReportedMember[]
 }
 
 /**
@@ -23,9 +23,9 @@ interface Directory {
  */
 const directoryPath = (server: string): string => `/cluster?server=${encodeURIComponent(server)}`
 
-const directoryOf = (text: string): Directory => {
-  const { members, observers } = (parseJson(text) ?? {}) as { readonly [list in keyof Directory]?: unknown }
-  const nodesIn = (list: unknown): readonly Member[] =>
+const parseDirectory = (text: string): ClusterDirectory => {
+  const { members, observers } = (parseJson(text) ?? {}) as { readonly [list in keyof ClusterDirectory]?: unknown }
+  const nodesIn = (list: unknown): readonly ReportedMember[] =>
     Array.isArray(list) ? list.filter((each) => typeof each?.url === 'string') : []
   return { members: nodesIn(members), observers: nodesIn(observers).map((each) => ({ ...each, observes: true })) }
 }
@@ -74,7 +74,7 @@ export class Discovery {
     this.#checks++
     this.#ask({ server, token }, directoryPath(server), (text, failure) => {
       if (failure) return this.#failed(server, failure)
-      const { members, observers } = directoryOf(text)
+      const { members, observers } = parseDirectory(text)
       // Stop asking if the node lists no addresses. The client is then behind a proxy, and has no other node to choose.
       if (members.length === 0 && pool.urls.length === 1) this.#nextMs = Number.POSITIVE_INFINITY
       this.#learn(server, [...members, ...observers])
@@ -97,7 +97,7 @@ export class Discovery {
   /**
    * Adds the listed nodes to the pool, and probes the new ones: a node is used only after it has answered this client.
    */
-  #learn(server: string, members: readonly Member[]): void {
+  #learn(server: string, members: readonly ReportedMember[]): void {
     const { pool, now } = this.network
     for (const url of pool.learn(members))
       this.#ask({ server: url, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(url))

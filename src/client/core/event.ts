@@ -73,7 +73,7 @@ export interface Frame
  * Parses a frame. Returns undefined if the text cannot come from a node, so that a proxy's page never supplies a
  * cursor.
  */
-export const frameOf = (text: string): Frame | undefined => {
+export const parseFrame = (text: string): Frame | undefined => {
   const frame = parseJson(text) as Frame | null | undefined
   const cursor = frame?.type === 'message' ? frame.message?.message_id : (frame?.cursor ?? '')
   return (typeof frame?.type === 'string' || frame?.error) && typeof cursor === 'string' ? frame : undefined
@@ -83,11 +83,11 @@ export const frameOf = (text: string): Frame | undefined => {
  * Returns the message or gap in a frame, if it has one. If the frame's `text` is given, the message's raw JSON is
  * extracted from it.
  */
-export const eventOf = (frame: Frame, text: string | undefined): Event | undefined => {
+export const createEvent = (frame: Frame, text: string | undefined): Event | undefined => {
   const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
-  const own = text === undefined ? undefined : memberOf(text, 'message')
+  const own = text === undefined ? undefined : extractProperty(text, 'message')
   const event = { type, channel, message, id: message.message_id, late } as const
   if ((channels ?? traceparent ?? sender ?? own) === undefined) return event
   const attributes = { ...(traceparent && { traceparent }), ...(sender && { sender }) }
@@ -98,7 +98,7 @@ export const eventOf = (frame: Frame, text: string | undefined): Event | undefin
 // Parsing and serializing would change numbers beyond 2^53 and drop repeated keys.
 
 /** Splits the text of a JSON array into its elements, or the text of an object into alternating names and values. */
-const partsOf = (text: string): readonly string[] => {
+const splitJson = (text: string): readonly string[] => {
   const parts: string[] = []
   let depth = 0
   let start = 0
@@ -114,10 +114,11 @@ const partsOf = (text: string): readonly string[] => {
 }
 
 /** Returns the text of a member of an object that a node has written. */
-export const memberOf = (text: string, name: string): string | undefined => {
-  const parts = partsOf(text)
+export const extractProperty = (text: string, name: string): string | undefined => {
+  const parts = splitJson(text)
   return parts.find((_, i) => i % 2 === 1 && parts[i - 1] === `"${name}"`)
 }
 
 /** Returns the text of each element of the array in the member `name`. */
-export const elementsOf = (text: string, name: string): readonly string[] => partsOf(memberOf(text, name) ?? '')
+export const extractElements = (text: string, name: string): readonly string[] =>
+  splitJson(extractProperty(text, name) ?? '')

@@ -59,18 +59,18 @@ interface ErrorBody {
   readonly retry_after?: number
 }
 
-const hintOf = ({ retry_after: seconds }: ErrorBody, header?: string | null): number =>
+const readRetryHint = ({ retry_after: seconds }: ErrorBody, header?: string | null): number =>
   Math.min(hintMaxMs, Math.max(0, Number(header) || Number(seconds) || 0) * 1000)
 
 /** The error codes of temporary conditions at a node. The request itself is fine, and can be retried. */
 const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_requests|timeout|internal)$/
 
 /** Describes an error that a node has sent in a frame. */
-export const failureOfFrame = (frame: ErrorBody): Failure => {
+export const parseErrorFrame = (frame: ErrorBody): Failure => {
   const { code, message: why = 'the stream ended' } = frame.error ?? {}
   if (!isNodeCode(code)) return { why }
   const status = code === 'unauthorized' ? { status: 401 } : /^(bad_|too_large)/.test(code) && { status: 400 }
-  return { why, code, ...status, isFromNode: true, isRefusal: !passingCodes.test(code), hintMs: hintOf(frame) }
+  return { why, code, ...status, isFromNode: true, isRefusal: !passingCodes.test(code), hintMs: readRetryHint(frame) }
 }
 
 /** The 4xx statuses after which a request is retried, because they describe a temporary condition. */
@@ -83,13 +83,13 @@ const passingStatuses = new Set([408, 425, 429])
 const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 
 /** Classifies an unexpected HTTP response: an error from a node, or a page from something else, such as a proxy. */
-export const failureOfReply = (
+export const parseErrorReply = (
   path: string,
   { status, text, retryAfter, upgrade, redirectedTo: url }: HttpReply,
 ): Failure => {
   const body: ErrorBody = parseJson(text) ?? {}
   const code = body.error?.code
-  const hintMs = hintOf(body, retryAfter)
+  const hintMs = readRetryHint(body, retryAfter)
   const moved = url && `redirected to ${url.endsWith(path) ? url.slice(0, -path.length) : url}, use that URL`
   // A 401 or 405 after a redirect means that the redirect dropped the token or changed POST to GET, so report the
   // redirect.

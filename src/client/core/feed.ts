@@ -3,9 +3,9 @@
 // transports, and always resumes each subscription from its own cursor, so that no message is lost or delivered twice.
 import type { Backlog } from './backlog.js'
 import { type CarillonError, RefusedError } from './errors.js'
-import { elementsOf, eventOf, type Frame, frameOf, type Gap } from './event.js'
+import { createEvent, extractElements, type Frame, type Gap, parseFrame } from './event.js'
 import { Failover } from './failover.js'
-import { type Failure, failureOfFrame, failureOfReply, type HttpReply, parseJson, tooFast } from './failure.js'
+import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, parseJson, tooFast } from './failure.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import { type TransportName, transportsFor } from './options.js'
 import type { Tokens } from './tokens.js'
@@ -20,7 +20,7 @@ export type Status =
   | { readonly type: 'ended'; readonly error?: CarillonError }
 
 /** What a subscription asks a node for. */
-export interface Interest {
+export interface SubscriptionInterest {
   readonly channels: readonly string[]
   readonly patterns?: readonly string[] | undefined
   /** The id under which the client is a member of the subscribed rooms, for as long as the subscription is active. */
@@ -38,7 +38,7 @@ export interface Interest {
 export type PageState = 'active' | 'frozen' | 'left'
 
 /** A subscription as the shell hands it over. */
-export interface Subscriber extends Interest {
+export interface FeedSubscriber extends SubscriptionInterest {
   readonly backlog: Backlog
   /** True if each message should also carry its raw JSON text. */
   readonly withText: boolean
@@ -51,8 +51,8 @@ export interface Subscriber extends Interest {
   changed(status: Status): void
 }
 
-interface Entry {
-  readonly subscriber: Subscriber
+interface FeedEntry {
+  readonly subscriber: FeedSubscriber
   /** The deadline for the subscription's first connection. It becomes Infinity once the subscription has connected. */
   connectByMs: number
   /** The server named in the last `connected` status of this subscription. A failure clears it. */
@@ -81,10 +81,10 @@ interface Entry {
 }
 
 /** One WebSocket, event stream or poll. */
-interface Connection extends Attempt {
+interface FeedConnection extends Attempt {
   readonly transport: TransportName
   readonly exchange: Exchange
-  readonly entries: Map<number, Entry>
+  readonly entries: Map<number, FeedEntry>
   token: string
   numbers: number
   /** True once the WebSocket has opened and can send frames. */
@@ -112,7 +112,7 @@ export const feedLimits = {
   patienceMax: 16,
 }
 
-const isMember = ({ subscriber }: Entry): boolean => subscriber.member !== undefined
+const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== undefined
 
 const noState: Gap = { type: 'gap', reason: 'empty' }
 
@@ -134,10 +134,10 @@ export class Feed {
    * halves with each heartbeat, which shows that the line is free.
    */
   patience = 1
-  readonly #entries = new Map<Subscriber, Entry>()
+  readonly #entries = new Map<FeedSubscriber, FeedEntry>()
   readonly #failover: Failover
   readonly #transports: readonly TransportName[]
-  #connection: Connection | undefined
+  #connection: FeedConnection | undefined
   /** The server of the last connection, unless that failed. */
   #server: string | undefined
   #steadyFromMs = Number.POSITIVE_INFINITY
@@ -181,7 +181,7 @@ export class Feed {
     return this.#connection?.server
   }
 
-  add(subscriber: Subscriber): void {
+  add(subscriber: FeedSubscriber): void {
     const connectByMs = this.network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
     const unconnected = {
       server: undefined,
@@ -202,7 +202,7 @@ export class Feed {
     this.review()
   }
 
-  remove(subscriber: Subscriber): void {
+  remove(subscriber: FeedSubscriber): void {
     this.#entries.delete(subscriber)
     this.review()
   }
@@ -277,9 +277,9 @@ export class Feed {
   }
 
   /** Returns the subscriptions that want events, and ends those that have not connected in time. */
-  #wanted(): ReadonlySet<Entry> {
+  #wanted(): ReadonlySet<FeedEntry> {
     const nowMs = this.network.now.ms
-    const wanted = new Set<Entry>()
+    const wanted = new Set<FeedEntry>()
     this.#reviewMs = Number.POSITIVE_INFINITY
     let unproven = 0
     for (const entry of this.#entries.values()) {
@@ -295,7 +295,7 @@ export class Feed {
     return wanted
   }
 
-  #updateSocket(connection: Connection, wanted: ReadonlySet<Entry>, token: string | undefined): void {
+  #updateSocket(connection: FeedConnection, wanted: ReadonlySet<FeedEntry>, token: string | undefined): void {
     const { network } = this
     const { exchange, entries } = connection
     if (!connection.isOpen) return
@@ -324,7 +324,11 @@ export class Feed {
    * True if an event stream or poll must be replaced because the subscriptions or the token have changed. Pending
    * subscriptions get their answer first.
    */
-  #isOutdated({ entries, transport, token: used }: Connection, wanted: ReadonlySet<Entry>, token: string): boolean {
+  #isOutdated(
+    { entries, transport, token: used }: FeedConnection,
+    wanted: ReadonlySet<FeedEntry>,
+    token: string,
+  ): boolean {
     const requested = [...entries.values()].filter(({ state }) => state !== 'off')
     if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
     if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
@@ -337,7 +341,7 @@ export class Feed {
    * Returns the request for one subscription, under a new number, so that frames sent for an earlier request are
    * ignored.
    */
-  #request(connection: Pick<Connection, 'entries' | 'numbers'>, entry: Entry): object {
+  #request(connection: Pick<FeedConnection, 'entries' | 'numbers'>, entry: FeedEntry): object {
     const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
     const { now, options } = this.network
     // Behind a proxy, any poll may reach another node. But a poll from `last` cannot wait, so it is only sent now and then.
@@ -355,7 +359,7 @@ export class Feed {
   /**
    * Sets how long the connection may be silent: briefly while a request is unanswered, and longer between heartbeats.
    */
-  #limitSilence({ exchange, entries, transport }: Connection): void {
+  #limitSilence({ exchange, entries, transport }: FeedConnection): void {
     const { attemptMs, silenceMs } = this.network.options
     const states = [...entries.values()].map(({ state }) => state)
     if (transport === 'poll') return
@@ -363,14 +367,14 @@ export class Feed {
     else exchange.limitMs = states.includes('on') ? silenceMs * this.patience : Number.POSITIVE_INFINITY
   }
 
-  #connect(wanted: ReadonlySet<Entry>): void {
+  #connect(wanted: ReadonlySet<FeedEntry>): void {
     const { network } = this
     const { attemptMs, waitMs } = network.options
     const next = this.#failover.next()
     if (!next) return
     const attempt = { server: this.#server ?? next.server, token: next.token }
     const transport = this.#transports[this.#level] ?? 'poll'
-    const numbering = { entries: new Map<number, Entry>(), numbers: 0 }
+    const numbering = { entries: new Map<number, FeedEntry>(), numbers: 0 }
     const subscriptions = transport === 'ws' ? [] : [...wanted].map((entry) => this.#request(numbering, entry))
     const failed = (failure: Failure): void => this.#failed(connection, failure)
     const frames = (texts: readonly string[]): void => this.#receive(connection, texts)
@@ -390,7 +394,7 @@ export class Feed {
       const isKnown = [...wanted].every(({ server }) => server === attempt.server)
       if (isKnown) for (const entry of wanted) entry.state = 'on'
       // A poll that waits would not tell a subscription that it has caught up.
-      const isCurrent = ({ subscriber, awaitsState }: Entry): boolean =>
+      const isCurrent = ({ subscriber, awaitsState }: FeedEntry): boolean =>
         subscriber.backlog.hasReachedPresent && !awaitsState
       const ms = isKnown && [...wanted].every(isCurrent) ? waitMs : 0
       const body = JSON.stringify({ subscriptions, limit: feedLimits.pollLimit, timeout: ms / 1000 })
@@ -401,17 +405,17 @@ export class Feed {
       }
       return network.fetch(attempt, { path, body }, ms + attemptMs, { answered, progress, failed })
     }
-    const connection: Connection = { ...attempt, ...numbering, transport, exchange: open() }
+    const connection: FeedConnection = { ...attempt, ...numbering, transport, exchange: open() }
     this.#connection = connection
   }
 
-  #polled(connection: Connection, reply: HttpReply): void {
+  #polled(connection: FeedConnection, reply: HttpReply): void {
     const { frames, moved } = (parseJson(reply.text) ?? {}) as { readonly frames?: unknown; readonly moved?: true }
     if (!Array.isArray(frames) || frames.length === 0) {
-      this.#failed(connection, failureOfReply(connection.exchange.path, reply))
+      this.#failed(connection, parseErrorReply(connection.exchange.path, reply))
       return
     }
-    this.#receive(connection, elementsOf(reply.text, 'frames'))
+    this.#receive(connection, extractElements(reply.text, 'frames'))
     if (this.#connection !== connection) return
     // Move the subscriptions that were served to the back of the queue, so that those left out of a full response come
     // first next time.
@@ -424,17 +428,17 @@ export class Feed {
     else this.#disconnect(connection.server)
   }
 
-  #receive(connection: Connection, texts: readonly string[]): void {
-    const fed = new Set<Entry>()
+  #receive(connection: FeedConnection, texts: readonly string[]): void {
+    const fed = new Set<FeedEntry>()
     this.#heardMs = this.network.now.ms
     for (const text of texts) {
       if (this.#connection !== connection) break
-      const frame = frameOf(text)
+      const frame = parseFrame(text)
       const entry = connection.entries.get(frame?.subscription ?? -1)
       if (!frame) this.#failed(connection, { why: 'the response is not from a node', inDoubt: true })
       else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
       else if (entry && this.#entries.get(entry.subscriber) === entry) {
-        if (frame.error) this.#refused(connection, entry, failureOfFrame(frame))
+        if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
         else if (this.#feed(connection, entry, frame, text)) fed.add(entry)
       }
     }
@@ -445,10 +449,11 @@ export class Feed {
    * Adds a frame's event or cursor to a subscription's backlog. Returns false if the frame was dropped because the
    * backlog is overfull.
    */
-  #feed(connection: Connection, entry: Entry, frame: Frame, text: string): boolean {
+  #feed(connection: FeedConnection, entry: FeedEntry, frame: Frame, text: string): boolean {
     const { backlog, withText } = entry.subscriber
     const isPresent = showsPresent(frame, connection.transport, backlog.end)
-    const event = eventOf(frame, withText ? text : undefined) ?? (isPresent && entry.awaitsState ? noState : undefined)
+    const event =
+      createEvent(frame, withText ? text : undefined) ?? (isPresent && entry.awaitsState ? noState : undefined)
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
@@ -471,7 +476,7 @@ export class Feed {
     return true
   }
 
-  #worked(connection: Connection): void {
+  #worked(connection: FeedConnection): void {
     const { now, pool } = this.network
     const { firstMs, maxMs } = feedLimits.upgrade
     const { rounds } = this.#failover
@@ -489,7 +494,7 @@ export class Feed {
     else this.#upgradeMs = Math.min(this.#upgradeMs, now.ms + Math.min(maxMs, firstMs * 2 ** this.#upgrades))
   }
 
-  #connected({ server, transport }: Connection, entry: Entry): void {
+  #connected({ server, transport }: FeedConnection, entry: FeedEntry): void {
     if (entry.state === 'pending') entry.state = 'on'
     if (entry.server !== server) this.#tell(entry, { type: 'connected', server, transport })
     Object.assign(entry, { server, why: '', connectByMs: Number.POSITIVE_INFINITY, failures: 0, hasRenewed: false })
@@ -510,7 +515,7 @@ export class Feed {
   }
 
   /** Handles a node's refusal of one subscription: retries it later, retries it with newer credentials, or ends it. */
-  #refused(connection: Connection, entry: Entry, failure: Failure): void {
+  #refused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
     const { network, tokens } = this
     const { why, code = '', hintMs } = failure
     const { server } = connection
@@ -534,8 +539,8 @@ export class Feed {
   }
 
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
-  #endedByNode(connection: Connection, frame: Frame): void {
-    const failure = failureOfFrame(frame)
+  #endedByNode(connection: FeedConnection, frame: Frame): void {
+    const failure = parseErrorFrame(frame)
     const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)
     else if (isAboutToken) {
@@ -554,12 +559,12 @@ export class Feed {
    * True if the end of the event stream may be routine. A node regularly ends a room member's stream, to learn whether
    * the client is still there.
    */
-  #mayBeRoutineEnd({ transport, isLive, entries }: Connection): boolean {
+  #mayBeRoutineEnd({ transport, isLive, entries }: FeedConnection): boolean {
     const isSteady = isLive === true && this.network.now.ms >= this.#steadyFromMs
     return transport === 'sse' && isSteady && [...entries.values()].some(isMember)
   }
 
-  #failed(connection: Connection, failure: Failure): void {
+  #failed(connection: FeedConnection, failure: Failure): void {
     const isUnexplained =
       !connection.isLive && !failure.isFromNode && failure.status !== 401 && failure.code !== tooFast
     const hasArrived = failure.inDoubt || failure.status !== undefined
@@ -570,7 +575,7 @@ export class Feed {
     } else this.#failOver(connection, failure)
   }
 
-  #failOver(connection: Connection, failure: Failure): void {
+  #failOver(connection: FeedConnection, failure: Failure): void {
     const { network, tokens } = this
     const failover = this.#failover
     const { server, token } = connection
@@ -602,7 +607,7 @@ export class Feed {
    * malformed, the cause is a subscription that no node has accepted yet; to find it, fewer and fewer of those are
    * requested together.
    */
-  #endRefused({ entries }: Connection, refusal: RefusedError): void {
+  #endRefused({ entries }: FeedConnection, refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)
     const suspects = isAboutRequest ? [...entries.values()].filter(({ server }) => server === undefined) : []
     this.#unprovenMax = suspects.length > 1 ? suspects.length >> 1 : Number.POSITIVE_INFINITY
@@ -619,17 +624,17 @@ export class Feed {
     this.#server = server
   }
 
-  #wait(entry: Entry, server: string, why: string, ms: number): void {
+  #wait(entry: FeedEntry, server: string, why: string, ms: number): void {
     Object.assign(entry, { server: undefined, why })
     this.#tell(entry, { type: 'waiting', server, why, ms })
   }
 
-  #end(entry: Entry, error: CarillonError): void {
+  #end(entry: FeedEntry, error: CarillonError): void {
     this.remove(entry.subscriber)
     this.#tell(entry, { type: 'ended', error })
   }
 
-  #tell({ subscriber }: Entry, status: Status): void {
+  #tell({ subscriber }: FeedEntry, status: Status): void {
     this.network.notify(() => subscriber.changed(status))
   }
 }

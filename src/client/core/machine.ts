@@ -1,9 +1,9 @@
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
-import { Feed, type PageState, type Subscriber } from './feed.js'
-import { type Effect, Network, type NetworkInput, type Now } from './network.js'
+import { Feed, type FeedSubscriber, type PageState } from './feed.js'
+import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
 import type { ClientOptions } from './options.js'
-import { Outbox, type Publish } from './outbox.js'
+import { Outbox, type PublishCall } from './outbox.js'
 import { Tokens } from './tokens.js'
 
 /**
@@ -11,16 +11,16 @@ import { Tokens } from './tokens.js'
  * request.
  */
 type UserInput =
-  | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: Subscriber }
+  | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: FeedSubscriber }
   /** A backlog that was full has room again. */
   | { readonly type: 'resume' }
   | { readonly type: 'page'; readonly state: PageState }
-  | { readonly type: 'publish'; readonly publish: Publish }
-  | { readonly type: 'cancel'; readonly publish: Publish; readonly reason: unknown }
+  | { readonly type: 'publish'; readonly publish: PublishCall }
+  | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
   /** Rejects all unfinished publishes. The shell closes the subscriptions before it sends this input. */
   | { readonly type: 'close' }
 
-export type Input =
+export type ClientInput =
   | UserInput
   | NetworkInput
   | { readonly type: 'token'; readonly call: number; readonly token: unknown }
@@ -31,7 +31,7 @@ export type Input =
  * The client as a pure state machine, without clock, timer, socket or promise: `step(input, now)` returns effects. An
  * input only records a fact. Each part then compares its state with the desired one, and acts on the difference.
  */
-export class Machine {
+export class ClientMachine {
   readonly #network: Network
   readonly #tokens: Tokens
   readonly #feed: Feed
@@ -69,7 +69,7 @@ export class Machine {
     return this.#network.pool.urls
   }
 
-  step(input: Input, now: Now): readonly Effect[] {
+  step(input: ClientInput, now: ClientTime): readonly ClientEffect[] {
     const network = this.#network
     network.now = now
     network.effects = []
@@ -81,7 +81,7 @@ export class Machine {
     return network.effects
   }
 
-  #takeFromUser(input: UserInput): readonly Effect[] {
+  #takeFromUser(input: UserInput): readonly ClientEffect[] {
     const network = this.#network
     if (input.type === 'subscribe') this.#feed.add(input.subscriber)
     else if (input.type === 'unsubscribe') this.#feed.remove(input.subscriber)

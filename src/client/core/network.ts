@@ -1,12 +1,12 @@
 // The boundary between the client's pure core and its shell: the effects that the core emits, the inputs that it
 // receives about requests and sockets, and the timeouts of those.
 import type { CarillonError } from './errors.js'
-import { type Failure, failureOfReply, type HttpReply } from './failure.js'
+import { type Failure, type HttpReply, parseErrorReply } from './failure.js'
 import type { ClientOptions } from './options.js'
 import { Pool } from './pool.js'
 
 /** An action that the core asks the shell to perform. `io` is the id of a request or a socket. */
-export type Effect =
+export type ClientEffect =
   | {
       readonly type: 'fetch'
       readonly io: number
@@ -41,7 +41,7 @@ export type NetworkInput = { readonly io: number } & (
   | { readonly type: 'failed'; readonly failure: Failure }
 )
 
-export interface Now {
+export interface ClientTime {
   /** Monotonic time in milliseconds. */
   readonly ms: number
   /** Wall-clock time in milliseconds. It is used only to compute when a token expires. */
@@ -49,7 +49,7 @@ export interface Now {
 }
 
 /** An HTTP request to a node: a POST if it has a body, and a GET otherwise. */
-interface Request {
+interface FetchRequest {
   readonly path: string
   readonly body?: string
 }
@@ -60,7 +60,7 @@ export interface Attempt {
   readonly token: string
 }
 
-export interface Listener {
+export interface ExchangeListener {
   /** Called with the response if its status is 2xx. */
   answered?(reply: HttpReply): void
   opened?(): void
@@ -73,7 +73,7 @@ export interface Listener {
 export interface Exchange {
   readonly io: number
   readonly path: string
-  readonly listener: Listener
+  readonly listener: ExchangeListener
   /** The exchange times out if nothing arrives within `limitMs` after `sinceMs`. */
   sinceMs: number
   limitMs: number
@@ -89,8 +89,8 @@ export const assumedUploadRate = 50
 
 /** What all parts of the core share: the time, the effects of the current step, the nodes, and open exchanges. */
 export class Network {
-  now: Now = { ms: 0, wall: 0 }
-  effects: Effect[] = []
+  now: ClientTime = { ms: 0, wall: 0 }
+  effects: ClientEffect[] = []
   /** The earliest future time that was passed to `isDue`. The shell must step the core again at that time. */
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated speed of the uplink, in characters for each millisecond. */
@@ -128,7 +128,7 @@ export class Network {
     this.effects.push({ type: 'notify', notify })
   }
 
-  fetch({ server, token }: Attempt, request: Request, limitMs: number, listener: Listener): Exchange {
+  fetch({ server, token }: Attempt, request: FetchRequest, limitMs: number, listener: ExchangeListener): Exchange {
     const { path, body } = request
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
@@ -144,13 +144,13 @@ export class Network {
     return exchange
   }
 
-  connect({ server, token }: Attempt, path: string, listener: Listener): Exchange {
+  connect({ server, token }: Attempt, path: string, listener: ExchangeListener): Exchange {
     const exchange = this.#add(path, this.options.attemptMs, listener)
     this.effects.push({ type: 'connect', io: exchange.io, url: server.replace(/^http/, 'ws') + path, token })
     return exchange
   }
 
-  #add(path: string, limitMs: number, listener: Listener, size = 0): Exchange {
+  #add(path: string, limitMs: number, listener: ExchangeListener, size = 0): Exchange {
     const exchange = { io: ++this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs, size }
     this.#open.set(exchange.io, exchange)
     return exchange
@@ -177,7 +177,7 @@ export class Network {
       this.abort(exchange)
       if (input.type === 'failed') listener.failed(input.failure)
       else if (input.reply.status < 300 && listener.answered) listener.answered(input.reply)
-      else listener.failed(failureOfReply(exchange.path, input.reply))
+      else listener.failed(parseErrorReply(exchange.path, input.reply))
     }
   }
 

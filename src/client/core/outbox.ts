@@ -3,7 +3,7 @@
 // Kafka's idempotent producer (KIP-98). `Machine` calls it on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { Failover } from './failover.js'
-import { type Failure, failureOfReply, type HttpReply, messageOf, parseJson } from './failure.js'
+import { type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -46,7 +46,7 @@ export interface Published {
   readonly duplicate?: true
 }
 
-export interface Publish {
+export interface PublishCall {
   readonly channel: string | readonly string[]
   /** The message as JSON text. */
   readonly json: string
@@ -57,8 +57,8 @@ export interface Publish {
   reject(error: unknown): void
 }
 
-interface Item {
-  readonly publish: Publish
+interface QueuedMessage {
+  readonly publish: PublishCall
   /** The application's idempotency key, or the key that `#retireProducer` has made of the message's sequence number. */
   key: string | undefined
   /** The message's sequence number under the current producer id. It is assigned when the message is first sent. */
@@ -77,7 +77,7 @@ interface Item {
 /** Characters of a message in a request beside its `text` and content, if it has a short key. */
 const itemOverhead = 53
 
-const isNumbered = ({ number }: Item): boolean => number !== undefined
+const isNumbered = ({ number }: QueuedMessage): boolean => number !== undefined
 
 /** Returns the defined fields as JSON members, each after a comma. */
 const toMembers = (fields: { readonly [name: string]: unknown }): string => {
@@ -105,11 +105,11 @@ interface PublishResponse {
 }
 
 /** A request that has no response yet. */
-interface Request {
+interface PublishRequest {
   readonly attempt: Attempt
-  readonly batch: readonly Item[]
+  readonly batch: readonly QueuedMessage[]
   /** The messages of this request that have not been resolved or rejected yet. */
-  readonly open: Set<Item>
+  readonly open: Set<QueuedMessage>
   readonly exchange: Exchange
 }
 
@@ -125,9 +125,9 @@ const causedByOne = new Set([400, 403, 409, 413])
  */
 export class Outbox {
   /** The messages that have not been resolved or rejected yet, in the order in which they were published. */
-  readonly #items = new Map<Publish, Item>()
+  readonly #items = new Map<PublishCall, QueuedMessage>()
   /** The requests in flight, oldest first. There are at most two. */
-  #requests: Request[] = []
+  #requests: PublishRequest[] = []
   /** This client's producer id, and its next sequence number. The id is empty until the first message is sent. */
   #producer = { id: '', next: 0 }
   /**
@@ -158,7 +158,7 @@ export class Outbox {
     return this.#items.size === 0
   }
 
-  add(publish: Publish): void {
+  add(publish: PublishCall): void {
     const { network } = this
     const { channel, options } = publish
     const { key, traceparent, ttlMs, ack, minCopies, timeoutMs = network.options.publishMs } = options
@@ -181,7 +181,7 @@ export class Outbox {
    * Rejects one publish, or all of them, with this error. A message that may have been stored gets UnknownOutcomeError
    * instead.
    */
-  cancel(error: unknown, publish?: Publish): void {
+  cancel(error: unknown, publish?: PublishCall): void {
     for (const item of publish ? [this.#items.get(publish)] : this.#items.values()) if (item) this.#reject(item, error)
   }
 
@@ -206,13 +206,13 @@ export class Outbox {
   }
 
   /** True if no further message could join this batch, so that it gains nothing by waiting. */
-  #isFull(batch: readonly Item[], previous: Request): boolean {
+  #isFull(batch: readonly QueuedMessage[], previous: PublishRequest): boolean {
     return (
       batch.length >= this.#batchCount || (batch.length > 0 && previous.open.size + batch.length < this.#items.size)
     )
   }
 
-  #send(attempt: Attempt, batch: readonly Item[], previous?: Request): void {
+  #send(attempt: Attempt, batch: readonly QueuedMessage[], previous?: PublishRequest): void {
     const { network } = this
     const producer = this.#producer
     const path = `${network.path}/publish`
@@ -235,10 +235,10 @@ export class Outbox {
       network.measureUpload(exchange, network.now.ms - sentMs)
       // Check the response's shape, because a proxy may answer 200 with a page of its own.
       if (typeof response?.message_ids?.[batch.length - 1] === 'string') this.#resolve(request, response)
-      else failed(failureOfReply(path, reply))
+      else failed(parseErrorReply(path, reply))
     }
     const exchange = network.fetch(attempt, { path, body }, network.options.attemptMs, { answered, failed })
-    const request: Request = { attempt, batch, open: new Set(batch), exchange }
+    const request: PublishRequest = { attempt, batch, open: new Set(batch), exchange }
     this.#requests.push(request)
   }
 
@@ -251,8 +251,8 @@ export class Outbox {
   }
 
   /** Returns the next batch of messages to send, after the first `skip` messages, which are already in flight. */
-  #nextBatch(skip: number): readonly Item[] {
-    const batch: Item[] = []
+  #nextBatch(skip: number): readonly QueuedMessage[] {
+    const batch: QueuedMessage[] = []
     const sizeMax = Math.min(outboxLimits.batchSize, this.network.uploadRate * outboxLimits.batchMs)
     let size = 0
     let index = 0
@@ -274,14 +274,14 @@ export class Outbox {
     return batch
   }
 
-  #end(request: Request, inDoubt: boolean): void {
+  #end(request: PublishRequest, inDoubt: boolean): void {
     this.#mayOverlap = false
     this.#requests = this.#requests.filter((each) => each !== request)
     this.network.abort(request.exchange)
     if (inDoubt) for (const item of request.batch) item.inDoubt = true
   }
 
-  #failed(request: Request, failure: Failure): void {
+  #failed(request: PublishRequest, failure: Failure): void {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
@@ -300,7 +300,7 @@ export class Outbox {
     }
   }
 
-  #resolve(request: Request, response: PublishResponse): void {
+  #resolve(request: PublishRequest, response: PublishResponse): void {
     const { attempt, batch } = request
     const { message_ids: ids, copies, duplicates } = response
     const repeated = new Set(duplicates)
@@ -325,7 +325,7 @@ export class Outbox {
    * Rejects a message with `reason`, or with a timeout if there is none. A message that may have been stored gets
    * UnknownOutcomeError instead.
    */
-  #reject(item: Item, reason?: unknown): void {
+  #reject(item: QueuedMessage, reason?: unknown): void {
     if (item.number !== undefined) this.#retireProducer()
     const { publish, key } = item
     if (!this.#items.delete(publish)) return
@@ -388,7 +388,7 @@ const isPlain = (value: unknown, depth: number): boolean => {
  * Serializes a message to JSON. Throws RefusedError if the message is not an object, or contains values that JSON
  * cannot carry.
  */
-export const jsonOf = (message: unknown): string => {
+export const encodeMessage = (message: unknown): string => {
   let json: string | undefined
   try {
     json = isPlain(message, 4) ? JSON.stringify(message) : JSON.stringify(message, unchanged)

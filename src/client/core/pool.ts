@@ -1,5 +1,5 @@
 /** A node in the response of `/cluster`. */
-export interface Member {
+export interface ReportedMember {
   readonly url: string
   /** The node's state as its peers see it: `alive`, `suspect`, `down`, `left` or `apart`. */
   readonly state?: string
@@ -20,7 +20,7 @@ export const poolSettings = {
   nodesMax: 256,
 }
 
-interface Node {
+interface PoolNode {
   readonly url: string
   /** True if the application listed this node in `servers`. Such a node is never removed from the pool. */
   readonly given: boolean
@@ -47,7 +47,7 @@ export const normal = (url: string): string | undefined => {
 }
 
 /** Returns only the observers among these nodes, or all nodes if none is an observer. */
-const preferred = (nodes: readonly Node[]): readonly Node[] => {
+const preferred = (nodes: readonly PoolNode[]): readonly PoolNode[] => {
   const observers = nodes.filter(({ observes }) => observes)
   return observers.length > 0 ? observers : nodes
 }
@@ -62,7 +62,7 @@ const preferred = (nodes: readonly Node[]): readonly Node[] => {
  *    same node.
  */
 export class Pool {
-  readonly #nodes = new Map<string, Node>()
+  readonly #nodes = new Map<string, PoolNode>()
   readonly #random: () => number
   #home: string | undefined
 
@@ -129,7 +129,7 @@ export class Pool {
   }
 
   /** Updates the nodes from the response of `/cluster`. Returns URLs that must respond before they are used. */
-  learn(members: readonly Member[]): readonly string[] {
+  learn(members: readonly ReportedMember[]): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
       const url = normal(member.url)
@@ -153,13 +153,13 @@ export class Pool {
 
   /** True if the node at this URL is a cluster member, and the client could move to an observer instead. */
   hasObserverFor(url: string, nowMs: number): boolean {
-    const isUsable = (node: Node): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
+    const isUsable = (node: PoolNode): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
     const nodes = [...this.#nodes.values()].filter(isUsable)
     // A URL without a reported load is a proxy rather than a node, and the client must not bypass it.
     return nodes.some((node) => node.url === url && node.load !== undefined && !preferred(nodes).includes(node))
   }
 
-  #add(url: string, given: boolean): Node | undefined {
+  #add(url: string, given: boolean): PoolNode | undefined {
     if (!given && this.#nodes.size >= poolSettings.nodesMax) return undefined
     const isNew = { load: undefined, available: true, observes: false, failures: 0, avoidUntilMs: 0 }
     const node = { url, given, proven: given, ...isNew }
@@ -175,7 +175,7 @@ export class Pool {
   }
 
   /** Picks two random nodes and prefers the one with less load ("the power of two choices", Mitzenmacher, 2001). */
-  #twoChoices(nodes: readonly Node[]): Node {
+  #twoChoices(nodes: readonly PoolNode[]): PoolNode {
     const first = Math.floor(this.#random() * nodes.length)
     const second = (first + 1 + Math.floor(this.#random() * (nodes.length - 1))) % nodes.length
     const [a, b] = [nodes[first], nodes[second]]

@@ -13,7 +13,7 @@ const refreshMinMs = 500
 const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
 
 /** Decodes the claims of a JSON Web Token without verifying it. Returns an empty object for any other kind of token. */
-const claimsOf = (token: string): { readonly exp?: unknown; readonly iat?: unknown } => {
+const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: unknown } => {
   try {
     return parseJson(atob((token.split('.')[1] ?? '').replace(/-/g, '+').replace(/_/g, '/'))) ?? {}
   } catch {
@@ -25,8 +25,8 @@ const claimsOf = (token: string): { readonly exp?: unknown; readonly iat?: unkno
  * Returns how long a token remains valid, or Infinity if it has no expiry. The device's clock may be wrong, so the
  * result is capped at the token's whole lifetime, which is also used if the token seems to have expired.
  */
-const lifeMsOf = (token: string, wallMs: number): number => {
-  const { exp, iat } = claimsOf(token)
+const computeLifeMs = (token: string, wallMs: number): number => {
+  const { exp, iat } = decodeClaims(token)
   const wholeMs = (Number(exp) - Number(iat)) * 1000
   const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0)
   return Math.min(...times)
@@ -129,7 +129,7 @@ export class Tokens {
       this.failed(call, 'it must return the token as text without spaces')
       return
     }
-    const lifeMs = lifeMsOf(token, wall)
+    const lifeMs = computeLifeMs(token, wall)
     this.#token = token
     this.#givenBy = call
     this.#expiresMs = ms + lifeMs

@@ -2,18 +2,18 @@
 // match.
 import { detachString, type RecordStore } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Poll } from '../protocol.js'
+import type { Poll } from '../step.js'
 import { Channel, Pattern } from './channel.js'
 import { NameIndex } from './name-index.js'
 import { isLeaseDatabase, isPatternName } from './names.js'
 import { PatternIndex } from './patterns.js'
-import { retentionsOf } from './retention.js'
+import { createRetentionLookup } from './retention.js'
 import { costs } from './usage.js'
 
 /** The units of work for linking a channel to a pattern, in addition to the one unit for comparing its name. */
 const linkWork = 4
 
-class Database {
+class DatabaseChannels {
   /** All channels of this database by name, including its patterns. */
   readonly channels = new Map<string, Channel>()
   /**
@@ -31,15 +31,15 @@ class Database {
 
 /** Finds channels by name or by pattern, and the patterns of a channel. */
 export abstract class ChannelMap {
-  readonly #databases = new Map<string, Database>()
+  readonly #databases = new Map<string, DatabaseChannels>()
   /** The database that was looked up last, which is cached because most nodes have only one. */
-  #recent: Database | undefined
+  #recent: DatabaseChannels | undefined
   readonly #records: RecordStore
-  readonly #retentionOf: ReturnType<typeof retentionsOf>
+  readonly #retentionOf: ReturnType<typeof createRetentionLookup>
 
   constructor(records: RecordStore, options: CoreOptions) {
     this.#records = records
-    this.#retentionOf = retentionsOf(options)
+    this.#retentionOf = createRetentionLookup(options)
   }
 
   /** Charges heap memory to this channel and its owner, or releases it if `bytes` is negative. */
@@ -53,7 +53,7 @@ export abstract class ChannelMap {
     return this.#of(database)?.channels.get(name)
   }
 
-  those({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
+  findAll({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
     // Most requests name one channel, and waiting polls keep this array. So give it its exact size, since V8 reserves
     // 17 slots at the first push.
     const [first = ''] = names
@@ -137,13 +137,13 @@ export abstract class ChannelMap {
     this.#recent = undefined
   }
 
-  #of(name: string): Database | undefined {
+  #of(name: string): DatabaseChannels | undefined {
     if (this.#recent?.name !== name) this.#recent = this.#databases.get(name)
     return this.#recent
   }
 
-  #begin(name: string): Database {
-    const database = new Database(name)
+  #begin(name: string): DatabaseChannels {
+    const database = new DatabaseChannels(name)
     this.#databases.set(name, database)
     return database
   }

@@ -1,13 +1,13 @@
 // The data structures of one channel: its ring of messages, its record of evictions, and its waiting subscribers.
 //
 // `Channels` creates and fills these objects, and `Subscribers` reads them. A channel's floors say how far it has
-// evicted the messages of each origin, which is how a subscriber with an old cursor learns of a gap. `audiencesOf`
+// evicted the messages of each origin, which is how a subscriber with an old cursor learns of a gap. `groupAudiences`
 // groups the subscribers of the changed channels, so that one response can be built for each group.
 import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
-import type { GapReason, Subscriber } from '../protocol.js'
+import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
 import type { Retention } from './retention.js'
@@ -98,7 +98,7 @@ export class Channel implements ChannelRef {
   readonly ring: Ring
   floors = noFloors
   /** The waiting subscribers, in no particular order, so that adding or removing one takes constant time. */
-  subscribers: Subscription[] = []
+  subscribers: WaitingSubscription[] = []
   /** For each entry of `subscribers`, the index of this channel in that subscriber's own list of channels. */
   #indexes: number[] = []
   /** True if a message was added or evicted since this channel's subscribers were last woken. */
@@ -155,7 +155,7 @@ export class Channel implements ChannelRef {
    * Adds a waiting subscriber, and returns its index in `subscribers`. `index` is the index of this channel in the
    * subscriber's own list.
    */
-  join(subscriber: Subscription, index: number): number {
+  join(subscriber: WaitingSubscription, index: number): number {
     // Most channels have one subscriber, so create arrays of exactly that size. V8 reserves 17 slots at the first push
     // to an empty array.
     if (this.subscribers.length === 0) {
@@ -191,7 +191,7 @@ export class Channel implements ChannelRef {
    * Merges the floors that are older than `atMs` into their origin's low-water mark, which applies to all channels.
    * That frees memory and may report needless gaps, but never hides one.
    */
-  fold(atMs: number): void {
+  mergeFloors(atMs: number): void {
     for (const [origin, floor] of this.floors) {
       if (floor.atMs > atMs) continue
       origin.evictedUpTo = Math.max(origin.evictedUpTo, floor.seq)
@@ -272,7 +272,7 @@ export class TimeoutNode {
  * has committed, so it needs no position of its own. Only a subscriber whose cursor is ahead of this node keeps that
  * cursor, in `ahead`.
  */
-export class Subscription extends TimeoutNode {
+export class WaitingSubscription extends TimeoutNode {
   /** A gap that this subscriber is owed, and that is reported together with its next message. */
   gap: GapReason | undefined
   /**
@@ -285,7 +285,7 @@ export class Subscription extends TimeoutNode {
    * waits.
    */
   readonly payer: string | undefined
-  /** A temporary mark that `audiencesOf` uses while it groups the subscribers of changed channels. */
+  /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */
   group: AudienceGroup | undefined
   /**
    * This subscription's index in the `subscribers` of its only channel. With several channels, `#places` has one index
@@ -341,7 +341,7 @@ export class Subscription extends TimeoutNode {
 /** Subscribers whose changed channels are exactly `channels`. They can share one response. */
 export interface Audience {
   readonly channels: readonly Channel[]
-  readonly subscriptions: readonly Subscription[]
+  readonly subscriptions: readonly WaitingSubscription[]
 }
 
 /**
@@ -351,11 +351,11 @@ export interface Audience {
 const listedMax = 16
 
 /**
- * A set of subscribers that have the same changed channels. `audiencesOf` splits the groups channel by channel
+ * A set of subscribers that have the same changed channels. `groupAudiences` splits the groups channel by channel
  * (partition refinement).
  */
 class AudienceGroup implements Audience {
-  readonly subscriptions: Subscription[] = []
+  readonly subscriptions: WaitingSubscription[] = []
   size = 0
   /** The group to which the subscribers of this group move if they also follow the channel that is being visited. */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
@@ -393,11 +393,11 @@ class AudienceGroup implements Audience {
  * Groups the subscribers of the changed channels by which of those channels they follow. The cost depends only on the
  * changed channels, not on how many other channels a subscriber has.
  */
-export const audiencesOf = (changed: readonly Channel[]): readonly Audience[] => {
+export const groupAudiences = (changed: readonly Channel[]): readonly Audience[] => {
   const [only] = changed
   if (only && changed.length === 1) return [{ channels: changed, subscriptions: only.subscribers.slice() }]
   const start = new AudienceGroup(new Set(changed), [])
-  const found: Subscription[] = []
+  const found: WaitingSubscription[] = []
   for (const channel of changed)
     for (const subscription of channel.subscribers) {
       if (!subscription.group) found.push(subscription)

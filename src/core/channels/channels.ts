@@ -7,7 +7,7 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
-import type { Poll } from '../protocol.js'
+import type { Poll } from '../step.js'
 import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
@@ -53,7 +53,7 @@ const heapOf = ({ attributes, channelRef }: Entry): number => {
 }
 
 /** Anything that names a channel which must exist: a message to be published, or a room membership. */
-type Named = { readonly channel: string }
+type ChannelUser = { readonly channel: string }
 
 /** Learns of each change of a lease or a list. `isKept`: the channel has a message. */
 export type PresenceListener = (channel: Channel, isKept: boolean) => void
@@ -85,7 +85,7 @@ export class Channels extends ChannelMap {
     readonly counters = { evicted: 0 },
     private readonly onPresence?: PresenceListener,
   ) {
-    super(orderedLog.slabs, options)
+    super(orderedLog.records, options)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
   }
 
@@ -94,7 +94,12 @@ export class Channels extends ChannelMap {
    * count towards the limits immediately, because thousands of requests may be waiting for their commit, and the payer
    * is charged for as long as they exist. If there is no room, returns the refusal and creates nothing.
    */
-  reserve(database: string, items: readonly Named[], payer: string | undefined, nowMs: number): Refusal | undefined {
+  reserve(
+    database: string,
+    items: readonly ChannelUser[],
+    payer: string | undefined,
+    nowMs: number,
+  ): Refusal | undefined {
     this.#nowMs = nowMs
     const names = new Set<string>()
     for (const { channel } of items)
@@ -366,7 +371,7 @@ export class Channels extends ChannelMap {
       for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
     } catch (error) {
       const { origin } = entry
-      origin.slabs.onFailure(error)
+      origin.records.onFailure(error)
       if (entry.kept) this.#charge(entry, -1)
       entry.kept = false
       this.abandon(entry)
@@ -431,7 +436,7 @@ export class Channels extends ChannelMap {
    * Checks the next few channels: removes expired messages, merges old floors into their origins, and removes idle
    * channels.
    */
-  tidy(nowMs: number): void {
+  sweep(nowMs: number): void {
     this.#nowMs = nowMs
     const atMs = nowMs - floorLives * this.options.retentionMs
     this.#removeReleased(sweepCount)
@@ -447,7 +452,7 @@ export class Channels extends ChannelMap {
       if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
       if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       this.#dropExpired(channel, nowMs)
-      channel.fold(atMs)
+      channel.mergeFloors(atMs)
       this.#settle(channel)
     }
   }
@@ -464,7 +469,7 @@ export class Channels extends ChannelMap {
   }
 
   /** Returns the floors of these origins for another node, in ascending order. */
-  floorsOf(origins: ReadonlySet<OriginLog>): Map<OriginLog, Floor[]> {
+  collectFloors(origins: ReadonlySet<OriginLog>): Map<OriginLog, Floor[]> {
     const floors = new Map<OriginLog, Floor[]>([...origins].map((origin) => [origin, []]))
     for (const channel of this.all()) {
       if (channel.floors.size === 0 || channel instanceof Pattern) continue

@@ -78,7 +78,7 @@ export const completeClaims = (seen: number, holdMs?: number): ((claim: Claim | 
         key: claim.key,
         digest: claim.digest,
         settled: claim.settled,
-        seen,
+        keyCheckedUpTo: seen,
         holdMs,
       }
     given = claim
@@ -121,7 +121,7 @@ export class Claims {
     const { database, claim, number } = entry
     if (!claim) return undefined
     const holder = this.#cover(database, claim, number)
-    if (holder && holder.time > (claim.seen ?? 0) && !this.#isOver(holder, nowMs - graceMs))
+    if (holder && holder.time > (claim.keyCheckedUpTo ?? 0) && !this.#isOver(holder, nowMs - graceMs))
       return this.#describe(holder, claim, entry.borrow())
     this.hold(entry)
     return undefined
@@ -302,7 +302,7 @@ export class Claims {
   }
 
   #entry(cell: number): Entry {
-    return this.#context.orderedLog.slabs.entry(cell)
+    return this.#context.orderedLog.records.entry(cell)
   }
 
   #entryOrNone(cell: number | undefined): Entry | undefined {

@@ -1,6 +1,6 @@
 // A sorted index of channel names, in which a pattern finds all names that begin with its prefix.
 
-interface Named {
+interface HasName {
   readonly name: string
 }
 
@@ -19,11 +19,11 @@ const search = <Item>(items: readonly Item[], name: string, nameOf: (item: Item)
   return low
 }
 
-const ownName = ({ name }: Named): string => name
-const lastName = (block: readonly Named[]): string => block[block.length - 1]?.name ?? ''
+const ownName = ({ name }: HasName): string => name
+const lastName = (block: readonly HasName[]): string => block[block.length - 1]?.name ?? ''
 
 /** Items sorted by name. They are kept in short blocks, so that adding an item moves only a few others. */
-export class NameIndex<Item extends Named> {
+export class NameIndex<Item extends HasName> {
   /** The blocks in ascending order. An empty block is removed immediately. */
   readonly #blocks: Item[][] = []
 

@@ -1,4 +1,4 @@
-import type { Membership } from '../protocol.js'
+import type { Membership } from '../step.js'
 
 // Clients cannot put control characters into names, so the node uses them for its own purposes.
 

@@ -20,7 +20,7 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
 }
 
 /** Returns a function that finds the retention of a channel. The first rule that matches counts. */
-export const retentionsOf = (options: CoreOptions): ((database: string, name: string) => Retention) => {
+export const createRetentionLookup = (options: CoreOptions): ((database: string, name: string) => Retention) => {
   const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
   const usual = { count: options.retentionCount, isState: false }
   // A tombstone must outlast the connections of its session, and a proxy may hold those open for two timeouts.

@@ -5,7 +5,7 @@ import { overBudget, overQuota, type Refusal } from '../errors.js'
 import type { Cursor } from '../log/cursor.js'
 import type { ChannelRef } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Subscriber } from '../protocol.js'
+import type { Subscriber } from '../step.js'
 import { ClaimBudget } from './claim-budget.js'
 
 /**
@@ -51,7 +51,7 @@ export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21
 export const subscriptionsPerPayer = 250_000
 
 /** The memory, subscribers and subscriptions that the node holds on behalf of one payer. */
-interface Account {
+interface PayerAccount {
   bytes: number
   subscribers: number
   subscriptions: number
@@ -184,7 +184,7 @@ export class Usage {
   readonly #subscribers: SharedLimit
   /** The part of a database's room for subscribers that one payer may use, from 0 to 1. */
   readonly #payerShare: number
-  readonly #accounts = new Map<string, Account>()
+  readonly #accounts = new Map<string, PayerAccount>()
 
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY

@@ -1,16 +1,17 @@
 // One database on JetStream while this node has it open. `JetStreamLog` passes it each publish and poll, and it decides
 // whether the rings serve the request, the stream serves it, it waits, or it is refused. A subscriber is refused rather
 // than served from a copy that is known to be outdated.
+
+import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
 import { isLeaseDatabase, isPatternName, isPresenceName, publicDatabaseOf } from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
+import type { DatabaseEvent, LogRequest, StreamBatch, StreamMessage } from '../jetstream-messages.js'
 import type { NewMessage } from '../log/record.js'
 import { detachMessage, sizeOfAll } from '../log/record-store.js'
-import type { Outcome, Poll, Publish, StreamStatus, Subscriber } from '../protocol.js'
-import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../publishing.js'
 import { OwnPublisher } from '../results.js'
-import { History, type SharedState } from './history.js'
-import type { Batch, DatabaseEvent, LogRequest, StreamMessage } from './port.js'
+import type { Outcome, Poll, Publish, StreamStatus, Subscriber } from '../step.js'
+import { type SharedState, StreamHistory } from './history.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { outageMs, StreamReader } from './stream-reader.js'
 
@@ -26,13 +27,13 @@ const mayGetLists = ({ channels }: Poll): boolean =>
 const notReady = (reason: string): Refusal => ({ code: 'not_ready', reason })
 
 /** One database: its stream, the messages that this node keeps, and the publishes under way. */
-export class Database {
-  order: StreamLog
-  readonly follow: StreamReader
-  readonly history: History
+export class StreamDatabase {
+  log: StreamLog
+  readonly reader: StreamReader
+  readonly history: StreamHistory
   readonly publishing: Publishing
   /** The database that holds the leases of this one, once presence is used. */
-  leases: Database | undefined
+  leases: StreamDatabase | undefined
   /** When a client last used this database. The node's own leases and lists do not count as use. */
   usedMs: number
   readonly #stores: StoreRequests
@@ -50,34 +51,34 @@ export class Database {
 
   constructor(
     readonly name: string,
-    readonly log: SharedState,
+    readonly shared: SharedState,
     readonly context: LogContext,
     /**
      * Who opened this database: the payer of the request or, for a lease database, the database that the leases belong
      * to.
      */
-    readonly opener: string | Database | undefined,
+    readonly opener: string | StreamDatabase | undefined,
   ) {
     this.usedMs = context.results.nowMs
-    this.order = new StreamLog(context)
-    this.follow = new StreamReader(this)
-    this.history = new History(this)
+    this.log = new StreamLog(context)
+    this.reader = new StreamReader(this)
+    this.history = new StreamHistory(this)
     this.#stores = new StoreRequests(this)
     this.publishing = new Publishing({
       ...context,
       log: this.#stores,
-      channels: () => this.order.store.channels,
-      refusal: () => log.away ?? this.#refusal,
-      isOpen: () => this.follow.isOpen,
+      channels: () => this.log.store.channels,
+      refusal: () => shared.away ?? this.#refusal,
+      isOpen: () => this.reader.isOpen,
       copies: () => this.#copies,
-      unconfirmedBytes: () => log.unconfirmedBytes,
+      unconfirmedBytes: () => shared.unconfirmedBytes,
     })
   }
 
   /** The number of polls and streams that are waiting in this database, including those queued until it is open. */
   get waiting(): number {
     const { queue } = this.publishing
-    return this.order.store.subscribers.waiting + queue.size - queue.publishes
+    return this.log.store.subscribers.waiting + queue.size - queue.publishes
   }
 
   /** Size of the messages that wait to be stored. */
@@ -86,19 +87,19 @@ export class Database {
   }
 
   get nextMs(): number {
-    return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.order.store.subscribers.nextMs)
+    return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.log.store.subscribers.nextMs)
   }
 
   /** The refusal that subscribers get while this database lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
-    const { failure } = this.follow
+    const { failure } = this.reader
     return failure === undefined ? undefined : notReady(`the database is not current on JetStream: ${failure}`)
   }
 
   /** True if this node could publish the lists of presence. */
   get knowsLeases(): boolean {
-    const { isLoaded, state, failure } = this.follow
-    return isLoaded && state !== 'lost' && failure === undefined && this.leases?.follow.isSteady === true
+    const { isLoaded, state, failure } = this.reader
+    return isLoaded && state !== 'lost' && failure === undefined && this.leases?.reader.isSteady === true
   }
 
   /**
@@ -106,8 +107,8 @@ export class Database {
    * client, they cannot move to another node.
    */
   get #refusal(): Refusal | undefined {
-    const { state, reason } = this.follow
-    if (isLeaseDatabase(this.name) && this.follow.isOpen) return undefined
+    const { state, reason } = this.reader
+    if (isLeaseDatabase(this.name) && this.reader.isOpen) return undefined
     return state === 'lost' ? notReady(`JetStream does not take the message: ${reason}`) : this.failure
   }
 
@@ -119,8 +120,8 @@ export class Database {
     const { results, options } = this.context
     const { stalledMs, triedMs } = this.#stores
     const isStalled = triedMs - stalledMs > Math.min(outageMs, options.presenceTimeoutMs / 4)
-    const { failure, state, reason } = this.follow
-    const why = state === 'lost' && !this.follow.isOpen ? reason : failure
+    const { failure, state, reason } = this.reader
+    const why = state === 'lost' && !this.reader.isOpen ? reason : failure
     if (why === undefined && !(isStalled && results.nowMs < triedMs + joinPauseMs)) return undefined
     return notReady(`JetStream does not take the leases of presence: ${why ?? this.#stores.reason}`)
   }
@@ -130,15 +131,15 @@ export class Database {
    * the stream is open, so that `minCopies` refuses nothing prematurely.
    */
   get #copies(): number {
-    const { stream } = this.follow
+    const { stream } = this.reader
     return stream ? Math.floor(stream.replicas / 2) + 1 : Number.POSITIVE_INFINITY
   }
 
   /** Begins to create the stream if there is none. Returns why this payer may not do that. */
   #requireStream(payer: string | undefined): Refusal | undefined {
-    const { follow } = this
+    const { reader: follow } = this
     if (follow.state !== 'absent' || follow.creates) return undefined
-    const refusal = this.log.chargeStream(publicDatabaseOf(this.name), payer)
+    const refusal = this.shared.chargeStream(publicDatabaseOf(this.name), payer)
     if (refusal) return refusal
     follow.creates = true
     follow.check()
@@ -149,14 +150,14 @@ export class Database {
     const isOwn = publish.publisher instanceof OwnPublisher
     const refusal = isOwn && !this.#isWritten ? undefined : this.#requireStream(publish.payer)
     if (!isOwn) this.usedMs = this.context.results.nowMs
-    this.#isWritten ||= this.follow.isOpen
+    this.#isWritten ||= this.reader.isOpen
     if (refusal) this.context.results.refuse(publish, refusal)
     else this.publishing.publish(publish, sinceMs)
   }
 
   poll(poll: Poll): void {
     const { subscriber, memberships } = poll
-    const { follow, order } = this
+    const { reader: follow, log: order } = this
     const { subscribers } = order.store
     const leases = memberships?.length ? this.leases : undefined
     this.usedMs = this.context.results.nowMs
@@ -167,7 +168,7 @@ export class Database {
       refusal ??=
         leases.leaseFailure ?? this.#requireStream(subscriber.payer) ?? leases.#requireStream(subscriber.payer)
     if (refusal) subscribers.reject(poll, refusal)
-    else if (!follow.isLoaded || (leases && !(follow.isOpen && leases.follow.isOpen))) this.#postpone(poll)
+    else if (!follow.isLoaded || (leases && !(follow.isOpen && leases.reader.isOpen))) this.#postpone(poll)
     else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)
     else if (subscribers.openPatterns(poll)) {
       const start = order.before(poll, follow.stream?.first ?? 1)
@@ -186,8 +187,8 @@ export class Database {
 
   /** Lets a poll wait for the stream, unless that has failed. */
   #postpone(poll: Poll): void {
-    const { subscribers } = this.order.store
-    const { state, reason } = this.follow
+    const { subscribers } = this.log.store
+    const { state, reason } = this.reader
     if (state === 'lost') subscribers.reject(poll, notReady(`JetStream cannot provide the stream: ${reason}`))
     else {
       const receivedMs = this.#receivedMs.get(poll) ?? this.context.results.nowMs
@@ -200,30 +201,30 @@ export class Database {
   cancel(subscriber: Subscriber): void {
     this.publishing.queue.remove(subscriber)
     this.history.cancel(subscriber)
-    this.order.store.subscribers.cancel(subscriber)
+    this.log.store.subscribers.cancel(subscriber)
   }
 
   heard(event: DatabaseEvent): void {
-    const { order } = this
+    const { log: order } = this
     const before = order.store.orderedLog.position()
-    const wasOpen = this.follow.isOpen
-    this.follow.heard(event)
+    const wasOpen = this.reader.isOpen
+    this.reader.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
-    if (order === this.order) order.store.subscribers.wake(before)
+    if (order === this.log) order.store.subscribers.wake(before)
     // Resume queued polls only after `wake`, or they would be offered messages that they have just read.
-    if (!wasOpen && this.follow.isOpen) this.changed()
+    if (!wasOpen && this.reader.isOpen) this.changed()
   }
 
   tick(): void {
     const { nowMs } = this.context.results
-    this.follow.tick()
+    this.reader.tick()
     this.#stores.retry(nowMs)
     this.history.tick()
     this.publishing.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
     const refused = this.failure ? 'all' : this.leases?.leaseFailure && 'members'
-    if (refused && refused !== this.#refused) this.order.deferAll()
+    if (refused && refused !== this.#refused) this.log.deferAll()
     this.#refused = refused
     if (this.#correctedMs === 0 || nowMs < this.#correctedMs) return
     this.#correctedMs = 0
@@ -236,8 +237,8 @@ export class Database {
   }
 
   take(message: StreamMessage, ageMs: number): void {
-    const committed = this.order.take(message, ageMs, this.log.now)
-    if (!this.follow.isLoaded && isPresenceName(message.batch?.messages[0]?.channel ?? ''))
+    const committed = this.log.take(message, ageMs, this.shared.now)
+    if (!this.reader.isLoaded && isPresenceName(message.batch?.messages[0]?.channel ?? ''))
       this.#correctedMs = Number.POSITIVE_INFINITY
     if (message.batch) this.#stores.committed(message.batch, committed, this.#copies)
   }
@@ -248,10 +249,10 @@ export class Database {
    */
   reset(): void {
     this.history.endAll(notReady('the stream was deleted'))
-    this.order.store.subscribers.end()
-    this.order.store.channels.close()
+    this.log.store.subscribers.end()
+    this.log.store.channels.close()
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
-    this.order = new StreamLog(this.context)
+    this.log = new StreamLog(this.context)
   }
 
   /**
@@ -259,16 +260,16 @@ export class Database {
    * their room memberships are charged and renewed.
    */
   changed(): void {
-    if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.log.announces(this.name) || this.knowsLeases))
+    if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases))
       this.#correctedMs = this.context.results.nowMs + correctionMs
     for (const { request, sinceMs } of this.publishing.queue.takeAll())
       if (request.type === 'poll') this.context.resume(request)
       else this.publish(request, sinceMs)
-    if (this.opener instanceof Database) this.opener.changed()
+    if (this.opener instanceof StreamDatabase) this.opener.changed()
   }
 
   status(): StreamStatus {
-    const { stream, state, next, isSteady: steady } = this.follow
+    const { stream, state, next, isSteady: steady } = this.reader
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
     const committed = Math.max(0, next - 1)
     const lag = Math.max(0, last - committed)
@@ -283,7 +284,7 @@ const retryMs = 200
 /** A request to store one publish. */
 interface StoreRequest {
   readonly publish: PendingPublish
-  readonly request: Extract<LogRequest, { is: 'store' }>
+  readonly request: Extract<LogRequest, { type: 'store' }>
   readonly bytes: number
   /** True if an attempt has failed in a way that may still have stored the messages, such as a timeout. */
   maybeStored: boolean
@@ -311,7 +312,7 @@ class StoreRequests implements PublishLog {
   triedMs = 0
   reason = ''
 
-  constructor(readonly database: Database) {
+  constructor(readonly database: StreamDatabase) {
     const { results, options } = database.context
     const timedOut = (publish: PendingPublish) => this.#timedOut(publish)
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
@@ -325,12 +326,12 @@ class StoreRequests implements PublishLog {
   }
 
   append(publish: PendingPublish, messages: readonly NewMessage[]): void {
-    const { name, context, follow, log } = this.database
+    const { name, context, reader: follow, shared: log } = this.database
     const fresh = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
     const number = log.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: follow.next - 1, messages: fresh }
-    const request = { is: 'store', database: name, ticket: number, id: token, batch } as const
+    const request = { type: 'store', database: name, ticket: number, id: token, batch } as const
     const bytes = sizeOfAll(messages)
     publish.firstSeq = number
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
@@ -347,7 +348,7 @@ class StoreRequests implements PublishLog {
   }
 
   /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
-  committed({ token }: Batch, messages: readonly CommittedMessage[], copies: number): void {
+  committed({ token }: StreamBatch, messages: readonly CommittedMessage[], copies: number): void {
     const { self } = this.database.context
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
     if (!stored) return
@@ -357,20 +358,20 @@ class StoreRequests implements PublishLog {
   }
 
   heard(event: DatabaseEvent): void {
-    if (event.is !== 'stored' && event.is !== 'unstored') return
+    if (event.type !== 'stored' && event.type !== 'store_failed') return
     const stored = this.#requests.get(event.ticket)
     if (!stored) return
-    if (event.is === 'unstored') this.#failed(stored, event)
+    if (event.type === 'store_failed') this.#failed(stored, event)
     else {
       this.#retries.delete(stored)
       stored.maybeStored = true
       // This node has already read past that sequence number without seeing the batch, so the stream must have been
       // replaced. Check it.
-      if (event.seq < this.database.follow.next) this.database.follow.open()
+      if (event.seq < this.database.reader.next) this.database.reader.open()
     }
   }
 
-  #failed(stored: StoreRequest, { reason, sure, code }: Extract<DatabaseEvent, { is: 'unstored' }>): void {
+  #failed(stored: StoreRequest, { reason, sure, code }: Extract<DatabaseEvent, { type: 'store_failed' }>): void {
     stored.reason = reason
     this.reason = reason
     stored.maybeStored ||= !sure
@@ -382,7 +383,7 @@ class StoreRequests implements PublishLog {
   }
 
   retry(nowMs: number): void {
-    const duplicateMs = this.database.follow.stream?.duplicateMs ?? 0
+    const duplicateMs = this.database.reader.stream?.duplicateMs ?? 0
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)

@@ -1,19 +1,27 @@
 // Serves the subscribers that want older messages than this node's rings have, from pages of the stream.
 //
-// `History` shares the pages fairly among payers. A `Read` collects one answer from them, by the same rules as the
+// `StreamHistory` shares the pages fairly among payers. A `Read` collects one answer from them, by the same rules as the
 // rings: no repeated keys, no expired messages, and only the newest messages of a channel where that is the rule.
-import { onChannels } from '../channels/answer-builder.js'
+
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
-import type { ReadPosition } from '../channels/read-position.js'
-import { retentionsOf } from '../channels/retention.js'
+import { createRetentionLookup } from '../channels/retention.js'
+import { onChannels } from '../delivery/answer-builder.js'
+import type { ReadPosition } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
+import {
+  type DatabaseEvent,
+  type PageRange,
+  type StreamDescription,
+  type StreamMessage,
+  type StreamPage,
+  unseenFrom,
+} from '../jetstream-messages.js'
 import { withReported } from '../log/cursor.js'
 import type { OwnedMessage } from '../log/record.js'
-import type { Answer, GapReason, Now, Poll, Subscriber } from '../protocol.js'
-import { type DatabaseEvent, type Page, type PageRange, type Stream, type StreamMessage, unseenFrom } from './port.js'
+import type { Answer, GapReason, Now, Poll, Subscriber } from '../step.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
 /** The state of the JetStream log that all open databases of a node share. */
@@ -34,9 +42,9 @@ export interface SharedState {
 export interface DatabaseContext {
   readonly name: string
   readonly context: LogContext
-  readonly log: SharedState
-  readonly order: StreamLog
-  readonly follow: { readonly stream: Stream | undefined; readonly serverMs: number }
+  readonly shared: SharedState
+  readonly log: StreamLog
+  readonly reader: { readonly stream: StreamDescription | undefined; readonly serverMs: number }
 }
 
 export const historyLimits = {
@@ -66,7 +74,7 @@ const unreadable = (reason: string): Refusal => ({
 })
 
 /** The reads of one database. Subscribers that ask for the same share one, as thousands do when they fall behind together. */
-export class History {
+export class StreamHistory {
   /**
    * The reads in progress, keyed by what they ask for. A read moves to the end of the map after each page, so that the
    * others get their turn.
@@ -85,7 +93,7 @@ export class History {
     const key = JSON.stringify([poll.from, poll.limit, poll.bytes, poll.isStream, poll.lenientMs, poll.channels])
     const read = this.#reads.get(key) ?? new Read(key, poll, start, this.database)
     read.polls.set(poll.subscriber, poll)
-    read.tip = this.database.order.origin.committed
+    read.tip = this.database.log.origin.committed
     this.#reads.set(key, read)
     this.#bySubscriber.set(poll.subscriber, read)
     this.#fetch([read])
@@ -98,7 +106,7 @@ export class History {
 
   /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
   #fetch(reads: Iterable<Read>): void {
-    const { name, context, log } = this.database
+    const { name, context, shared: log } = this.database
     for (const read of reads) {
       if (this.#pages.size >= historyLimits.pages) return
       const pages = [...this.#pages.values()]
@@ -109,19 +117,19 @@ export class History {
         const { range } = read
         this.#pages.set(fetch, { read, payer, until: range.until })
         log.counters.stream_fetches++
-        context.results.emit({ type: 'log', request: { is: 'fetch', database: name, fetch, ...range } })
+        context.results.emit({ type: 'log', request: { type: 'fetch', database: name, fetch, ...range } })
         break
       }
     }
   }
 
   heard(event: DatabaseEvent): void {
-    if (event.is !== 'fetched' && event.is !== 'unfetched') return
+    if (event.type !== 'fetched' && event.type !== 'fetch_failed') return
     const { read, until = 0 } = this.#pages.get(event.fetch) ?? {}
     this.#pages.delete(event.fetch)
     if (read?.polls.size) {
-      if (event.is === 'unfetched') this.#end(read, unreadable(event.reason))
-      else if (event.page.stream.id !== this.database.order.origin.id || event.page.stream.last < until)
+      if (event.type === 'fetch_failed') this.#end(read, unreadable(event.reason))
+      else if (event.page.stream.id !== this.database.log.origin.id || event.page.stream.last < until)
         this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
       else if (read.take(event.page)) this.#end(read)
       else if (this.#reads.delete(read.key)) this.#reads.set(read.key, read)
@@ -147,7 +155,7 @@ export class History {
 
   #end(read: Read, refusal?: Refusal): void {
     const { results } = this.database.context
-    const { subscribers } = this.database.order.store
+    const { subscribers } = this.database.log.store
     const polls = new Map(read.polls)
     const { isStream } = read.poll
     read.polls.clear()
@@ -194,7 +202,7 @@ class Read {
   /** The channels that still need messages, each with the number that it has got from the completed windows. */
   readonly #names: Map<string, number>
   readonly #globs: readonly Glob[]
-  readonly #retentionOf: ReturnType<typeof retentionsOf>
+  readonly #retentionOf: ReturnType<typeof createRetentionLookup>
   /** The current window covers the places after `#low` up to `#high`, and has been read up to `#place`. */
   #low = 0
   #high = 0
@@ -229,7 +237,7 @@ class Read {
     private readonly start: ReadPosition,
     private readonly database: DatabaseContext,
   ) {
-    const { order, context, follow } = database
+    const { log: order, context, reader: follow } = database
     const { last, reported, recentMs } = start
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
@@ -237,9 +245,9 @@ class Read {
     this.#origin = Math.max(order.reached(start), endOf(0))
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
-    this.#globs = order.store.channels.those(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
+    this.#globs = order.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
     this.#names = new Map(poll.channels.map((name) => [name, 0]))
-    this.#retentionOf = retentionsOf(context.options)
+    this.#retentionOf = createRetentionLookup(context.options)
     this.#gap = start.missed
     this.#isFresh = start.isFresh || start.missed !== undefined
     const high = this.#last?.upTo ?? Number.POSITIVE_INFINITY
@@ -291,15 +299,15 @@ class Read {
   }
 
   /** Processes one page fetched from the stream. Returns true if the read is finished and can be answered. */
-  take(page: Page): boolean {
-    const { order, context } = this.database
+  take(page: StreamPage): boolean {
+    const { log: order, context } = this.database
     const isEmpty = this.#found.size === 0
     this.pageMs = context.results.nowMs
     // The stream may have dropped its oldest messages since this node last checked it.
     const start = isEmpty || this.#last ? order.before(this.poll, page.stream.first) : this.start
     this.#gap ??= start?.missed
     if (!start) this.#inRings = 'all'
-    if (!start || !this.#skipDeleted(endOf(page.start - 1)) || !this.#readPackets(page)) return true
+    if (!start || !this.#skipDeleted(endOf(page.start - 1)) || !this.#readMessages(page)) return true
     if (this.#found.size === 0) this.tip = order.origin.committed
     const isComplete = this.#place >= this.#end && !this.#widen(page.stream)
     const hasNothing = this.#found.size === 0 && (isComplete || !this.#last)
@@ -316,7 +324,7 @@ class Read {
    * first.
    */
   #skipDeleted(place: number): boolean {
-    const { order } = this.database
+    const { log: order } = this.database
     const isExpected = this.#isFresh || this.#last !== undefined
     this.#isFresh = false
     if (place <= this.#place) return true
@@ -330,25 +338,25 @@ class Read {
   }
 
   /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
-  #readPackets({ start, end, packets }: Page): boolean {
+  #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
     const { results, options } = this.database.context
     if (typeof this.#next !== 'number') this.#knownFrom = { own: start, all: start }
-    if (packets.length <= end - start) this.#knownFrom.all = end + 1
-    for (const packet of packets) {
-      this.#next = packet.seq
-      const messages = packet.seq < seqAfter(this.#end) ? (packet.batch?.messages ?? []) : []
+    if (streamMessages.length <= end - start) this.#knownFrom.all = end + 1
+    for (const streamMessage of streamMessages) {
+      this.#next = streamMessage.seq
+      const messages = streamMessage.seq < seqAfter(this.#end) ? (streamMessage.batch?.messages ?? []) : []
       for (const [i, message] of messages.entries()) {
-        const place = placeOf(packet.seq, i, messages.length)
-        const channels = place > this.#place ? this.#select(message, place, packet) : []
-        if (channels.length > 0 && this.#goesBack(message, packet)) return true
-        const isNew = !this.#repeats(message, place, packet)
+        const place = placeOf(streamMessage.seq, i, messages.length)
+        const channels = place > this.#place ? this.#select(message, place, streamMessage) : []
+        if (channels.length > 0 && this.#goesBack(message, streamMessage)) return true
+        const isNew = !this.#repeats(message, place, streamMessage)
         if (isNew && channels.length > 0 && !this.#add({ message, place, channels })) return false
         this.#place = Math.max(this.#place, place)
       }
       // Stop early if matching patterns has made this page too costly. The rest is fetched again, and other clients are
       // served meanwhile.
-      if (results.work > 10 * options.stepWorkMax) end = packet.seq
-      if (packet.seq === end) break
+      if (results.work > 10 * options.stepWorkMax) end = streamMessage.seq
+      if (streamMessage.seq === end) break
     }
     this.#next = Math.max(start, end + 1)
     this.#place = Math.max(this.#place, Math.min(endOf(end), this.#end))
@@ -360,7 +368,7 @@ class Read {
    * the others.
    */
   #select({ channel, ttlMs }: OwnedMessage, place: number, { storedMs }: StreamMessage): readonly string[] {
-    const { order, follow, context } = this.database
+    const { log: order, reader: follow, context } = this.database
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
     if (ttlMs !== undefined && storedMs + ttlMs <= follow.serverMs) return []
@@ -373,13 +381,13 @@ class Read {
    * Returns true if older messages must be read first, to find out whether this one repeats one of them. A producer
    * repeats a message on the same channel, but two publishers may have used one key for different channels.
    */
-  #goesBack({ claim }: OwnedMessage, packet: StreamMessage): boolean {
-    const from = unseenFrom(packet)
+  #goesBack({ claim }: OwnedMessage, message: StreamMessage): boolean {
+    const from = unseenFrom(message)
     const { own, all } = this.#knownFrom
-    if (!claim || from >= Math.min(packet.seq, claim.digest === undefined ? own : all)) return false
+    if (!claim || from >= Math.min(message.seq, claim.digest === undefined ? own : all)) return false
     this.#next = from
     this.#knownFrom = { own: Math.min(own, from), all: from }
-    this.#scansUpTo = packet.seq
+    this.#scansUpTo = message.seq
     return true
   }
 
@@ -387,18 +395,18 @@ class Read {
    * True if a message is a duplicate. As in the live order, that is so if its idempotency key was stored after the last
    * message that its sender had read.
    */
-  #repeats({ claim, number }: OwnedMessage, place: number, packet: StreamMessage): boolean {
+  #repeats({ claim, number }: OwnedMessage, place: number, message: StreamMessage): boolean {
     if (!claim) return false
     const key = `${claim.subject}\0${claim.key}\0${number}`
     const first = this.#claims.get(key) ?? 0
-    if (first < place && first > endOf(unseenFrom(packet) - 1)) return true
+    if (first < place && first > endOf(unseenFrom(message) - 1)) return true
     this.#claims.set(key, place)
     return false
   }
 
   /** Adds a message to the answer. Returns false if the answer has no room for it. */
   #add(found: Found): boolean {
-    const { name: database, order } = this.database
+    const { name: database, log: order } = this.database
     const bytes = bytesOf(found.message)
     const isFull = this.#found.size >= this.poll.limit || this.#bytes + bytes > this.#bytesMax
     const countOf = (name: string): number | undefined =>
@@ -426,7 +434,7 @@ class Read {
   }
 
   /** Called when a window is complete. Returns true if a `from=last` read must continue with an earlier window. */
-  #widen({ first }: Stream): boolean {
+  #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
     const isAtStart = this.#low <= Math.max(this.#origin, endOf(first - 1))
     for (const [name, before] of this.#names) {
@@ -443,7 +451,7 @@ class Read {
 
   /** Builds the answer from the messages found, or returns undefined if the rings should answer the poll instead. */
   makeAnswer(): Answer | undefined {
-    const { order, context } = this.database
+    const { log: order, context } = this.database
     if (this.#inRings) return undefined
     const cursorAt = (place: number, count = 0, upTo = 0): string =>
       place < upTo
@@ -485,7 +493,7 @@ class Read {
    * start, so that the rings report the gap.
    */
   continueInRings(poll: Poll): Poll {
-    const { order, context } = this.database
+    const { log: order, context } = this.database
     const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: order.idAt(this.#place) }
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }

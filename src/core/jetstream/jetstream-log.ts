@@ -1,9 +1,11 @@
 // The log on NATS JetStream. A node opens a database when a client first uses it, and closes it when it has been idle.
 // So the work and the memory of a node depend on the databases of its own clients, and not on those of the cluster.
-import type { MessageStore } from '../channels/message-store.js'
+
 import { isLeaseDatabase, leaseDatabaseOf, publicDatabaseOf } from '../channels/names.js'
+import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import { overBudget, overloaded, type Refusal } from '../errors.js'
+import type { Announcement, DatabaseEvent, LogEvent, LogRequest, OpenDatabase } from '../jetstream-messages.js'
 import type { NodeId } from '../log/node-id.js'
 import { detachString } from '../log/record-store.js'
 import { shownMs } from '../options.js'
@@ -16,10 +18,9 @@ import {
   type Poll,
   type Publish,
   type Subscriber,
-} from '../protocol.js'
-import { Database } from './database.js'
+} from '../step.js'
+import { StreamDatabase } from './database.js'
 import type { SharedState } from './history.js'
-import type { Announcement, DatabaseEvent, LogEvent, LogRequest, OpenDatabase } from './port.js'
 
 export const databaseLimits = {
   /**
@@ -50,13 +51,13 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
   /** The open databases, and those of their leases. */
-  readonly #databases = new Map<string, Database>()
+  readonly #databases = new Map<string, StreamDatabase>()
   /** The databases that the current step has used. A step must not take longer when more databases are open. */
-  #touched: Database[] = []
+  #touched: StreamDatabase[] = []
   /** When the databases that the current step has not touched next need a tick. */
   #nextMs = Number.POSITIVE_INFINITY
   /** The database of each subscriber's latest poll, so that a cancellation can be routed to it. */
-  readonly #asked = new WeakMap<Subscriber, Database>()
+  readonly #asked = new WeakMap<Subscriber, StreamDatabase>()
   /** The databases whose streams each payer has created since `sinceMs`. */
   #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
@@ -73,16 +74,16 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   get stores(): readonly MessageStore[] {
-    return [...this.#databases.values()].map(({ order }) => order.store)
+    return [...this.#databases.values()].map(({ log: order }) => order.store)
   }
 
   get touchedStores(): readonly MessageStore[] {
-    return this.#touched.map(({ order }) => order.store)
+    return this.#touched.map(({ log: order }) => order.store)
   }
 
   storeOf(database: string, open = false, payer?: string): MessageStore | undefined {
     const found = open ? this.#use(database, payer) : this.#databases.get(database)
-    return found instanceof Database ? found.order.store : undefined
+    return found instanceof StreamDatabase ? found.log.store : undefined
   }
 
   /**
@@ -141,13 +142,13 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   publish(publish: Publish): void {
     const database = this.#use(publish.messages[0]?.database ?? '', publish.payer)
-    if (database instanceof Database) database.publish(publish)
+    if (database instanceof StreamDatabase) database.publish(publish)
     else this.context.results.refuse(publish, database)
   }
 
   poll(poll: Poll): void {
     const database = this.#use(poll.database, poll.subscriber.payer)
-    if (database instanceof Database) {
+    if (database instanceof StreamDatabase) {
       this.#asked.set(poll.subscriber, database)
       database.poll(poll)
     } else this.context.results.refuse(poll, database)
@@ -159,27 +160,27 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   refreshCursors(subscribers: readonly Subscriber[]): void {
     for (const database of this.#databases.values())
-      database.order.store.subscribers.refreshCursors(
+      database.log.store.subscribers.refreshCursors(
         subscribers.filter((subscriber) => this.#asked.get(subscriber) === database),
       )
   }
 
   /** Returns the database, which is opened at its first use, or why it cannot be opened. */
-  #use(name: string, payer?: string): Database | Refusal {
+  #use(name: string, payer?: string): StreamDatabase | Refusal {
     const database = this.#databases.get(name) ?? this.#open(name, payer)
-    if (database instanceof Database) this.#touched.push(database)
+    if (database instanceof StreamDatabase) this.#touched.push(database)
     return database
   }
 
-  #open(name: string, payer: string | undefined): Database | Refusal {
+  #open(name: string, payer: string | undefined): StreamDatabase | Refusal {
     const opener = isLeaseDatabase(name) ? this.#use(publicDatabaseOf(name), payer) : payer
-    if (typeof opener === 'object' && !(opener instanceof Database)) return opener
-    const refusal = opener instanceof Database ? undefined : (this.away ?? this.#checkRoom(payer))
+    if (typeof opener === 'object' && !(opener instanceof StreamDatabase)) return opener
+    const refusal = opener instanceof StreamDatabase ? undefined : (this.away ?? this.#checkRoom(payer))
     if (refusal) return refusal
-    const database = new Database(detachString(name), this, this.context, opener)
+    const database = new StreamDatabase(detachString(name), this, this.context, opener)
     this.#databases.set(database.name, database)
-    if (opener instanceof Database) opener.leases = database
-    database.follow.open()
+    if (opener instanceof StreamDatabase) opener.leases = database
+    database.reader.open()
     return database
   }
 
@@ -203,11 +204,11 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   /** The open databases that clients can name. */
-  get #public(): readonly Database[] {
+  get #public(): readonly StreamDatabase[] {
     return [...this.#databases.values()].filter(({ name }) => !isLeaseDatabase(name))
   }
 
-  #sum(of: (database: Database) => number): number {
+  #sum(of: (database: StreamDatabase) => number): number {
     let sum = 0
     for (const database of this.#databases.values()) sum += of(database)
     return sum
@@ -218,21 +219,21 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   #heard(event: LogEvent): void {
-    switch (event.is) {
+    switch (event.type) {
       case 'connected':
         this.#away = undefined
         this.#wasConnected = true
         this.#nodes.announce(this.now.ms)
-        for (const { follow } of this.#touchAll()) follow.open()
+        for (const { reader: follow } of this.#touchAll()) follow.open()
         break
       case 'away':
         this.#away = { reason: event.reason, sinceMs: this.#away?.sinceMs ?? this.now.ms }
-        for (const { follow } of this.#touchAll()) follow.lose(event.reason)
+        for (const { reader: follow } of this.#touchAll()) follow.lose(event.reason)
         break
       case 'heard':
         this.#nodes.heard(event.announcement, this.now.ms)
         for (const { name, hasStream } of event.announcement.databases) {
-          const follow = this.#databases.get(name)?.follow
+          const follow = this.#databases.get(name)?.reader
           if (hasStream && follow?.state === 'absent') follow.check()
         }
         break
@@ -244,15 +245,15 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   #pass(event: DatabaseEvent): void {
     const database = this.#databases.get(event.database)
     if (!database) return
-    const { creates } = database.follow
+    const { creates } = database.reader
     this.#touched.push(database)
     database.heard(event)
     // Announce a newly created stream immediately, because subscribers at other nodes may be waiting for it.
-    if (creates && database.follow.stream) this.#nodes.announceSoon()
+    if (creates && database.reader.stream) this.#nodes.announceSoon()
     this.#evict()
   }
 
-  #touchAll(): readonly Database[] {
+  #touchAll(): readonly StreamDatabase[] {
     this.#touched = [...this.#databases.values()]
     return [...this.#touched]
   }
@@ -278,11 +279,11 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       if (this.now.ms - database.usedMs > databaseLimits.idleMs && database.publishing.size === 0) this.#close(database)
   }
 
-  #close(database: Database): void {
+  #close(database: StreamDatabase): void {
     if (database.leases) this.#close(database.leases)
     database.reset()
     this.#databases.delete(database.name)
-    this.ask({ is: 'close', database: database.name })
+    this.ask({ type: 'close', database: database.name })
   }
 
   drain(): void {
@@ -309,7 +310,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const { self, options } = this.context
     const { name, url } = options
     const ready = this.unready === undefined
-    const databases = this.#public.map(({ name, follow, knowsLeases }) => {
+    const databases = this.#public.map(({ name, reader: follow, knowsLeases }) => {
       return { name, hasStream: follow.stream !== undefined, knowsLeases }
     })
     // If a proxy routes by database, announce the weight 0, so that this node neither moves subscribers nor counts as
@@ -377,7 +378,7 @@ class KnownNodes {
 
   announce(nowMs: number): void {
     this.#announcedMs = nowMs
-    this.log.ask({ is: 'announce', announcement: this.log.announcement })
+    this.log.ask({ type: 'announce', announcement: this.log.announcement })
   }
 
   announceSoon(): void {
@@ -439,7 +440,7 @@ class KnownNodes {
    * True if a proxy seems to route by database: other nodes have subscribers, too, but most of this node's are in
    * databases that none of them has open. A subscriber that this node moved would come straight back.
    */
-  isRouted(databases: readonly Database[]): boolean {
+  isRouted(databases: readonly StreamDatabase[]): boolean {
     const others = [...this.#others.values()].filter(
       (other) => other.announcement.info.subscribers > 0 && this.#isAlive(other, this.log.now.ms),
     )

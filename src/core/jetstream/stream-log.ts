@@ -1,19 +1,19 @@
 // The order of one database on JetStream: the places of its messages, and the newest of them in this node's rings.
 
-import { gapOf } from '../channels/answer-builder.js'
 import type { Channel } from '../channels/channel.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
-import { MessageStore } from '../channels/message-store.js'
 import { isPresenceName, plainName } from '../channels/names.js'
-import { type OriginStatus, ReadPosition, UnknownOrigins } from '../channels/read-position.js'
-import { countMatches, listed } from '../channels/unread.js'
+import { findGap } from '../delivery/answer-builder.js'
+import { MessageStore } from '../delivery/message-store.js'
+import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
+import { countMatches, listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
+import type { StreamMessage } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
-import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
-import type { Now, Poll } from '../protocol.js'
-import type { StreamMessage } from './port.js'
+import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import type { Now, Poll } from '../step.js'
 
 /**
  * The number of places for each stream message. A place is a position in the order: a sequence number and an index
@@ -80,7 +80,7 @@ export class StreamLog {
     })
     // A waiting subscriber whose messages the rings have already evicted polls again, and then reads from the stream.
     const mustPollAgain = (channels: readonly Channel[], before: Position): boolean =>
-      this.#defersAll || gapOf(channels, ReadPosition.at(this.store.orderedLog, before, unknownOrigins)) !== undefined
+      this.#defersAll || findGap(channels, ReadPosition.at(this.store.orderedLog, before, unknownOrigins)) !== undefined
     this.store = new MessageStore({ ...context, unknownOrigins, mustPollAgain, ageMs: () => this.#ageMs })
     this.origin = this.store.orderedLog.add(noStream)
     this.missed(0)
@@ -119,7 +119,7 @@ export class StreamLog {
     const complete = completeClaims(endOf(batch?.seen ?? 0))
     const taken = messages.map((message, i): CommittedMessage => {
       const place = placeOf(seq, i, messages.length)
-      const entry = entryOf(this.origin, place, place, message, now.ms - ageMs)
+      const entry = storeRecord(this.origin, place, place, message, now.ms - ageMs)
       entry.claim = complete(message.claim)
       return { entry, first: this.#commit(entry) }
     })
@@ -145,7 +145,7 @@ export class StreamLog {
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
     this.metNewer = false
-    const start = this.store.subscribers.builder.startOf(poll)
+    const start = this.store.subscribers.builder.resolveStart(poll)
     this.lastRead = start ? Math.floor(this.reached(start) / placesEach) : 0
     if (!start || poll.from === 'now') return undefined
     // A Tryton client displays every message that it gets, so with an id from another log it gets only the recent ones,
@@ -157,7 +157,7 @@ export class StreamLog {
     if (place >= this.keptFrom(poll) || this.#keepsNewest(poll, start, place)) return undefined
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= place
-    if (start.isEarliest && this.store.channels.those(poll).some(isDeleted)) start.missed = 'evicted'
+    if (start.isEarliest && this.store.channels.findAll(poll).some(isDeleted)) start.missed = 'evicted'
     return start
   }
 
@@ -166,7 +166,7 @@ export class StreamLog {
     if (last === 0 && recentMs === undefined) return false
     if (poll.channels.every((name) => isPresenceName(plainName(name)))) return true
     const { results, options } = this.context
-    const named = this.store.channels.those(poll)
+    const named = this.store.channels.findAll(poll)
     if (countMatches(named) > options.lastChannelsMax) return false
     const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > place
     if (recentMs !== undefined) {
@@ -199,7 +199,8 @@ export class StreamLog {
   /** Returns the place from which this node's rings hold all messages of the poll's channels. */
   keptFrom(poll: Poll): number {
     let place = this.origin.evictedUpTo
-    for (const { losses } of this.store.channels.those(poll)) place = Math.max(place, losses.get(this.origin)?.seq ?? 0)
+    for (const { losses } of this.store.channels.findAll(poll))
+      place = Math.max(place, losses.get(this.origin)?.seq ?? 0)
     return place
   }
 }

@@ -2,9 +2,15 @@
 // from NATS and asks it whether subscribers may be served. It passes on every stream message exactly once and in order,
 // or reports the message as deleted.
 import { isLeaseDatabase } from '../channels/names.js'
-import type { StreamStatus } from '../protocol.js'
+import {
+  type DatabaseEvent,
+  type Delivery,
+  deletedUpTo,
+  type LogRequest,
+  type StreamDescription,
+} from '../jetstream-messages.js'
+import type { StreamStatus } from '../step.js'
 import type { DatabaseContext } from './history.js'
-import { type DatabaseEvent, type Delivery, deletedUpTo, type LogRequest, type Stream } from './port.js'
 
 /**
  * A reading is restarted after this long without a word from the server, which sends a message or a heartbeat every
@@ -49,7 +55,7 @@ interface StreamListener extends DatabaseContext {
 export class StreamReader {
   state: StreamStatus['state'] = 'opening'
   /** The stream's state at the last check. Undefined before the first check, and if the database has no stream. */
-  stream: Stream | undefined
+  stream: StreamDescription | undefined
   /** True while this node tries to create the stream. */
   creates = false
   /** The sequence number of the next stream message to read. */
@@ -146,7 +152,7 @@ export class StreamReader {
   open(): void {
     this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
     this.#openingMs = this.#nowMs
-    this.#ask({ is: 'open', database: this.database.name, creates: this.creates })
+    this.#ask({ type: 'open', database: this.database.name, creates: this.creates })
   }
 
   /** Checks the stream now, unless a check is under way. */
@@ -201,11 +207,11 @@ export class StreamReader {
 
   heard(event: DatabaseEvent): void {
     if ('epoch' in event && event.epoch !== this.#epoch) return
-    switch (event.is) {
+    switch (event.type) {
       case 'opened':
         this.#opened(event.stream)
         break
-      case 'unopened':
+      case 'open_failed':
       case 'broken':
         this.#failed(event.reason)
         break
@@ -213,7 +219,7 @@ export class StreamReader {
         this.#begin(event)
         break
       case 'arrived':
-        this.#arrived(event.packets)
+        this.#arrived(event.messages)
         break
       case 'idle':
         this.#heardMs = this.#nowMs
@@ -225,7 +231,7 @@ export class StreamReader {
     }
   }
 
-  #opened(stream: Stream | undefined): void {
+  #opened(stream: StreamDescription | undefined): void {
     if (this.#openingMs === undefined) return
     // Believe that the stream is gone only at the second denial in a row, because a NATS server that has just started
     // may deny an existing stream.
@@ -245,7 +251,7 @@ export class StreamReader {
     }
   }
 
-  #forget({ name }: Stream): void {
+  #forget({ name }: StreamDescription): void {
     this.database.context.results.report('stream_replaced', { database: this.database.name, stream: name })
     this.stream = undefined
     this.isLoaded = false
@@ -263,13 +269,13 @@ export class StreamReader {
     if (this.creates) this.open()
   }
 
-  #follow(stream: Stream): void {
+  #follow(stream: StreamDescription): void {
     const isNew = this.stream === undefined
     this.stream = stream
     this.creates = false
     if (isNew) {
       this.isLoaded = false
-      this.database.order.adopt(stream.id)
+      this.database.log.adopt(stream.id)
     } else if (this.#isReading) {
       // If the same message is unread at two checks in a row, it was deleted before delivery. A new reading reveals
       // which message follows.
@@ -285,22 +291,22 @@ export class StreamReader {
     this.state = 'loading'
     this.#delivery = 0
     this.#heardMs = this.#nowMs
-    this.#epoch = this.database.log.takeNumber()
+    this.#epoch = this.database.shared.takeNumber()
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const { name, context } = this.database
     // Compute the start from the stream's last message, and not from this node's clock, which may be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
-    this.#ask({ is: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
+    this.#ask({ type: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
 
   /** Starts a new reading, because a message was lost on the way. */
   #again(): void {
-    this.database.log.counters.stream_restarts++
+    this.database.shared.counters.stream_restarts++
     this.#read()
   }
 
-  #begin({ stream, from, pending, serverMs }: Extract<DatabaseEvent, { is: 'reading' }>): void {
+  #begin({ stream, from, pending, serverMs }: Extract<DatabaseEvent, { type: 'reading' }>): void {
     this.#pending = pending
     this.#offsetMs = serverMs - this.#nowMs
     if (stream !== this.stream?.id) {
@@ -310,26 +316,26 @@ export class StreamReader {
     this.#heardMs = this.#nowMs
     if (this.next === 0) {
       this.next = from
-      this.database.order.missed(from - 1)
+      this.database.log.missed(from - 1)
     } else this.#pass(from)
     this.#settle()
   }
 
-  #arrived(packets: readonly Delivery[]): void {
+  #arrived(messages: readonly Delivery[]): void {
     this.#heardMs = this.#nowMs
-    for (const packet of packets) {
-      if (packet.delivery <= this.#delivery) continue
-      if (packet.delivery > this.#delivery + 1 || this.next === 0) {
+    for (const message of messages) {
+      if (message.delivery <= this.#delivery) continue
+      if (message.delivery > this.#delivery + 1 || this.next === 0) {
         this.#again()
         return
       }
-      this.#delivery = packet.delivery
-      if (packet.seq < this.next) continue
-      this.#pass(packet.seq)
-      this.next = packet.seq + 1
-      const ageMs = this.#measureAge(packet)
+      this.#delivery = message.delivery
+      if (message.seq < this.next) continue
+      this.#pass(message.seq)
+      this.next = message.seq + 1
+      const ageMs = this.#measureAge(message)
       this.#reach(ageMs)
-      this.database.take(packet, ageMs)
+      this.database.take(message, ageMs)
     }
     this.#settle()
   }
@@ -357,9 +363,9 @@ export class StreamReader {
   /** Skips ahead to `seq`, because the stream has deleted the unread messages before it. */
   #pass(seq: number): void {
     if (seq <= this.next) return
-    this.database.log.counters.stream_holes += seq - this.next
+    this.database.shared.counters.stream_holes += seq - this.next
     this.next = seq
-    this.database.order.missed(seq - 1)
+    this.database.log.missed(seq - 1)
   }
 
   #settle(): void {

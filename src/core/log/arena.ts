@@ -208,7 +208,7 @@ export class Arena {
   borrow(slab: TextColumns, index: number, skip = 0): Piece {
     const region = slab.regions[index] ?? noRegion
     const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
-    if (!bytes) throw new Error('use after free: this record\'s payload was released')
+    if (!bytes) throw new Error("use after free: this record's payload was released")
     return new Piece(bytes, (slab.ats[index] ?? 0) + skip, (slab.lengths[index] ?? 0) - skip)
   }
 

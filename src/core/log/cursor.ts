@@ -101,13 +101,13 @@ export const formatPosition = ({ time, origins, seqs }: Position): string => for
  */
 export const idOf = (entry: Entry): string => {
   const { origin, seq, positionSource } = entry
-  if (origin.namedSeq === seq) return origin.name
+  if (origin.cachedIdSeq === seq) return origin.cachedId
   if (positionSource === undefined) return ''
-  origin.name = isRun(positionSource)
+  origin.cachedId = isRun(positionSource)
     ? format({ origins: positionSource[0] }, positionSource, entry.time, positionSource[0].indexOf(origin.id), seq)
     : formatPosition(positionSource)
-  origin.namedSeq = seq
-  return origin.name
+  origin.cachedIdSeq = seq
+  return origin.cachedId
 }
 
 /** Returns the id of the record that was committed `distance` records before this one, in the same run of its origin. */

@@ -1,5 +1,5 @@
 // The total order of all records, and the logical clock from which it follows (Lamport, 1978).
-import type { Now } from '../protocol.js'
+import type { Now } from '../step.js'
 import type { Entry } from './record-store.js'
 
 /**

@@ -20,7 +20,7 @@ export class OrderedLog {
    * receives a gap.
    */
   horizon = 0
-  readonly slabs = new RecordStore()
+  readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
   /** The shared position of the latest committed records, which the next record reuses if it has the same origin. */
   #run: { readonly origin: OriginLog; readonly positions: PositionRun } | undefined
@@ -38,12 +38,12 @@ export class OrderedLog {
   }
 
   add(id: NodeId): OriginLog {
-    return this.#byId.get(id) ?? this.#put(new OriginLog(id, this.slabs))
+    return this.#byId.get(id) ?? this.#put(new OriginLog(id, this.records))
   }
 
   /** Adds the log of an origin that has returned after it was forgotten up to sequence number `seq`. */
   reopen(id: NodeId, seq: number, nowMs: number): void {
-    const origin = new OriginLog(id, this.slabs)
+    const origin = new OriginLog(id, this.records)
     origin.skip(seq, 0, nowMs)
     origin.committed = seq
     origin.evictedUpTo = seq
@@ -85,8 +85,8 @@ export class OrderedLog {
   }
 
   /** Returns how far this node holds the log of each origin, not counting an incomplete batch at its end. */
-  reach(): LogEnd[] {
-    return this.origins.map((origin) => [origin.id, origin.whole] as const)
+  logEnds(): LogEnd[] {
+    return this.origins.map((origin) => [origin.id, origin.completeUpTo] as const)
   }
 
   /**

@@ -10,13 +10,13 @@ import type { NodeId } from './node-id.js'
 import type {
   BorrowedRecord,
   Claim,
+  Mutable,
   NewMessage,
   OwnedMessage,
   Position,
   Record,
+  RecordMeta,
   ReplicatedRecord,
-  Terms,
-  Unfinished,
 } from './record.js'
 
 /** The most empty slabs that are kept for reuse. */
@@ -46,7 +46,7 @@ export class Slab {
   readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
-  readonly mores = new Uint16Array(slabCells)
+  readonly batchRemainders = new Uint16Array(slabCells)
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
   /** 1 for each record that is kept to remember an idempotency key or a producer. See `Claims`. */
   readonly held = new Uint8Array(slabCells)
@@ -194,8 +194,8 @@ export interface ChannelRef {
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
 
 /** Returns the payload of a record as a string. For a long payload, all callers in the same step get the same copy. */
-const textOf = (entry: Entry): string =>
-  lengthOf(entry) === 0 ? '' : entry.origin.slabs.arena.read(entry.slab, entry.index)
+const readPayload = (entry: Entry): string =>
+  lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
 
 /**
  * A temporary view of a stored record, which is valid until the current step ends. The data lies in one cell of a slab.
@@ -364,12 +364,12 @@ export class Entry {
   }
 
   /** In the first record of a batch, the number of further records in that batch. Otherwise 0. */
-  get more(): number {
-    return this.slab.mores[this.index] ?? 0
+  get batchRemaining(): number {
+    return this.slab.batchRemainders[this.index] ?? 0
   }
 
-  set more(more: number) {
-    this.slab.mores[this.index] = more
+  set batchRemaining(more: number) {
+    this.slab.batchRemainders[this.index] = more
   }
 
   /** Adopts the position and the decision about duplicates from another node that has committed this record. */
@@ -384,12 +384,12 @@ export class Entry {
   /** The part of the message's JSON before the place of its id, which is usually empty. See `MessageBody`. */
   get head(): string {
     const length = this.slab.headLengths[this.index] ?? 0
-    return length === 0 ? '' : textOf(this).slice(0, length)
+    return length === 0 ? '' : readPayload(this).slice(0, length)
   }
 
   get tail(): string {
     const from = this.slab.headLengths[this.index] ?? 0
-    return from === 0 ? textOf(this) : textOf(this).slice(from)
+    return from === 0 ? readPayload(this) : readPayload(this).slice(from)
   }
 
   /** The size of the payload in bytes, or 0 if it was dropped. */
@@ -403,7 +403,7 @@ export class Entry {
   }
 
   strip(): void {
-    this.origin.slabs.arena.release(this.slab, this.index)
+    this.origin.records.arena.release(this.slab, this.index)
     if (this.slab.attributes) this.slab.attributes[this.index] = undefined
   }
 
@@ -417,7 +417,7 @@ export class Entry {
     slab.lengths[index] = 0
     slab.headLengths[index] = 0
     origin.failedSeq = Math.max(origin.failedSeq, this.seq)
-    origin.slabs.onFailure(error)
+    origin.records.onFailure(error)
   }
 
   record(): Record {
@@ -426,19 +426,19 @@ export class Entry {
   }
 
   borrow(): BorrowedRecord {
-    const { database, channel, head, seq, time, claim, attributes, ttlMs, more, slab, index } = this
-    const tail = this.contentBytes === 0 ? '' : this.origin.slabs.arena.borrow(slab, index, head.length)
-    const record: Unfinished<BorrowedRecord> = { database, channel, head, tail, seq, time }
+    const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining: more, slab, index } = this
+    const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
+    const record: Mutable<BorrowedRecord> = { database, channel, head, tail, seq, time }
     if (claim) record.claim = claim
     if (claim && claim.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
-    if (more > 0) record.more = more
+    if (more > 0) record.batchRemaining = more
     return record
   }
 
   copy(nowMs: number): ReplicatedRecord {
-    const copy = this.record() as Unfinished<ReplicatedRecord>
+    const copy = this.record() as Mutable<ReplicatedRecord>
     copy.ageMs = Math.max(0, nowMs - this.bornMs)
     const { position, claim, since, run, number } = this
     if (position !== undefined) copy.position = position
@@ -451,25 +451,35 @@ export class Entry {
  * Stores a record in a free cell. The caller must then `append` it to its origin, which later releases it with `drop`.
  * `channelRef` is the record's channel, if that exists already.
  */
-export const entryOf = (
+export const storeRecord = (
   origin: OriginLog,
   seq: number,
   time: number,
-  message: NewMessage & Terms,
+  message: NewMessage & RecordMeta,
   bornMs: number,
   channelRef: ChannelRef = { database: message.database, name: message.channel },
 ): Entry => {
-  const entry = origin.slabs.take(origin)
+  const entry = origin.records.take(origin)
   const { slab, index } = entry
   slab.seqs[index] = seq
   slab.times[index] = time
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(message)
   slab.channelRefs[index] = channelRef
-  const { head, tail, claim, number = 0, since = number, run = 0, attributes, ttlMs = -1, more = 0 } = message
+  const {
+    head,
+    tail,
+    claim,
+    number = 0,
+    since = number,
+    run = 0,
+    attributes,
+    ttlMs = -1,
+    batchRemaining: more = 0,
+  } = message
   slab.headLengths[index] = head.length
   slab.ttls[index] = ttlMs
-  slab.mores[index] = more
+  slab.batchRemainders[index] = more
   slab.claims[index] = claim
   if (number > 0) slab.numbers ??= new Float64Array(3 * slabCells)
   if (slab.numbers) slab.numbers[3 * index] = number
@@ -480,7 +490,7 @@ export const entryOf = (
     slab.attributes[index] = attributes
   }
   try {
-    if (tail.length > 0) origin.slabs.arena.hold(slab, index, tail, head)
+    if (tail.length > 0) origin.records.arena.hold(slab, index, tail, head)
   } catch (error) {
     entry.fail(error)
   }
@@ -511,8 +521,8 @@ export class OriginLog {
   /** The Lamport time of this origin's latest record. */
   time = 0
   /** A cache for `idOf`: the sequence number of the record whose id was formatted last, and that id. */
-  namedSeq = 0
-  name = ''
+  cachedIdSeq = 0
+  cachedId = ''
   /** When the latest record of this origin arrived. A dead origin is forgotten a few retention times later. */
   touchedMs = 0
   readonly slabsWithSpace: Slab[] = []
@@ -522,18 +532,18 @@ export class OriginLog {
 
   constructor(
     readonly id: NodeId,
-    readonly slabs: RecordStore,
+    readonly records: RecordStore,
   ) {}
 
   at(seq: number): Entry | undefined {
     const cell = this.#cells.get(seq)
-    return cell === undefined ? undefined : this.slabs.entry(cell)
+    return cell === undefined ? undefined : this.records.entry(cell)
   }
 
   /** Returns the first stored record whose sequence number is above `seq` and at most `last`. */
   next(seq: number, last = this.received): Entry | undefined {
     const cell = this.#cells.after(seq)
-    const entry = cell === undefined ? undefined : this.slabs.entry(cell)
+    const entry = cell === undefined ? undefined : this.records.entry(cell)
     return entry && entry.seq <= last ? entry : undefined
   }
 
@@ -572,8 +582,9 @@ export class OriginLog {
    * The end of this log without an incomplete batch. A batch is committed only when it is complete, so nothing beyond
    * this was delivered.
    */
-  get whole(): number {
-    for (const { seq, more } of this.between(this.committed)) if (seq + more > this.received) return seq - 1
+  get completeUpTo(): number {
+    for (const { seq, batchRemaining: more } of this.between(this.committed))
+      if (seq + more > this.received) return seq - 1
     return this.received
   }
 
@@ -590,7 +601,7 @@ export class OriginLog {
     const entry = this.at(seq)
     if (!entry) return
     entry.strip()
-    this.slabs.release(entry.cell)
+    this.records.release(entry.cell)
     this.#cells.delete(seq)
   }
 

@@ -54,7 +54,7 @@ export interface Claim {
   /** The producer has the results of all its sequence numbers below this one, and will never send them again. */
   readonly settled?: number | undefined
   /** The Lamport time up to which the accepting node had committed all records, none of which carried this claim. */
-  readonly seen?: number | undefined
+  readonly keyCheckedUpTo?: number | undefined
   /** For how many milliseconds after its publish this record makes a later one with the same claim a duplicate. */
   readonly holdMs?: number | undefined
 }
@@ -88,7 +88,7 @@ export interface OwnedMessage extends NewMessage {
 }
 
 /** Bookkeeping that nodes add to a message when it becomes a record. */
-export interface Terms {
+export interface RecordMeta {
   /**
    * Set when a record that remembers a producer is copied: all of that producer's messages from this sequence number up
    * to the record's own are stored.
@@ -100,14 +100,14 @@ export interface Terms {
    */
   readonly run?: number
   /** Set in the first record of a batch: how many further records belong to that batch. */
-  readonly more?: number
+  readonly batchRemaining?: number
 }
 
 /**
  * An accepted message with its sequence number in its origin's log and its Lamport time. Its payload may be valid only
  * during the current step.
  */
-export interface BorrowedRecord extends NewMessage, Terms {
+export interface BorrowedRecord extends NewMessage, RecordMeta {
   readonly seq: number
   readonly time: number
 }
@@ -132,7 +132,7 @@ export interface Position {
  * Makes the properties of a type writable, for code that adds optional properties one by one because that is faster
  * than a spread.
  */
-export type Unfinished<T> = { -readonly [Name in keyof T]: T[Name] }
+export type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
 
 /** A record as it is copied to a node that lacks it, with its age. It has a position if the sender has committed it. */
 export interface ReplicatedRecord extends Record {

@@ -3,6 +3,10 @@
 // `MeshLog` calls `ahead` outside of view changes, to copy the bulk of the records while the members keep working.
 // `ViewChange` calls `target` during a view change, to copy the rest. Fetched records wait in `Staging` and enter the
 // log only when the whole target is here (rule R6), so a log never holds a message without the ones before it.
+
+import type { MemberContext } from '../cluster/cluster-log.js'
+import type { PeerState } from '../cluster/failure-detector.js'
+import type { HeldFloors } from '../cluster/state-transfer.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   type FetchRequest,
@@ -12,9 +16,6 @@ import {
   sameView,
   type ViewId,
 } from '../peer-messages.js'
-import type { MemberContext } from './cluster-log.js'
-import type { Member } from './failure-detector.js'
-import type { HeldFloors } from './state-transfer.js'
 
 /** What a view change has decided about the log of one origin, from the point of view of this node. */
 export interface Decision {
@@ -36,7 +37,7 @@ export interface Decision {
   readonly ours: boolean
 }
 
-export const decisionsOf = (sync: Sync, view: ViewId): Decision[] => {
+export const collectDecisions = (sync: Sync, view: ViewId): Decision[] => {
   const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
   return sync.target.map(([id, to], i) => {
     const decider = sync.deciders[i] ?? id
@@ -120,8 +121,8 @@ export class CatchUp {
    * Copies records from nodes of other views in advance, one node at a time, so that the view change has little left to
    * copy.
    */
-  ahead(): void {
-    const { staging, members, options, viewChange, isCaughtUp, now } = this.#mesh
+  prefetch(): void {
+    const { staging, detector: members, options, viewChange, isCaughtUp, now } = this.#mesh
     if (now.ms - this.#askedMs < patienceMs || staging.bytes > options.retentionBytes) return
     const outsiders = members.reachable(now.ms).filter((peer) => !sameView(peer.state.view, viewChange.view.id))
     // A joining node copies only from ready nodes, because another joining node holds only a part of the records.
@@ -135,7 +136,7 @@ export class CatchUp {
     this.#ask(first.peer.id, first.wants)
   }
 
-  #wants(peer: Member): FetchRequest['wants'] {
+  #wants(peer: PeerState): FetchRequest['wants'] {
     return peer.state.have.flatMap(([origin, to]) => {
       const after = this.#reach(origin)
       return origin !== this.#mesh.self && after < to ? [{ origin, after, to }] : []
@@ -147,7 +148,7 @@ export class CatchUp {
    * sent.
    */
   take(from: NodeId, copies: FetchResponse): boolean {
-    const { staging, tombstones, members, self, now } = this.#mesh
+    const { staging, tombstones, detector: members, self, now } = this.#mesh
     if (!this.#expected.has(from)) return false
     const view = members.get(from)?.state.members ?? []
     this.#committedBy = this.#committedBy?.filter((id) => view.includes(id)) ?? view
@@ -276,7 +277,7 @@ export class CatchUp {
 }
 
 /** Returns how far this node holds the log of each origin, including fetched records that are still staged. */
-export const reachOf = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
+export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
   const ids = new Set([...orderedLog.ids, ...staging.ids()])
   return [...ids].map((id) => [id, staging.reach(id, orderedLog.received(id))])
 }

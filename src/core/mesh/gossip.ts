@@ -1,9 +1,10 @@
 // Heartbeats: how members spread their states (`Gossip`), and how they agree on the cluster's clock (`Clocks`).
+
+import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
-import { reachOf } from './catch-up.js'
-import type { MemberContext } from './cluster-log.js'
+import { collectLogEnds } from './catch-up.js'
 
 /** After a change, the next heartbeat is sent early, but at least this long after the previous one. */
 const newsMs = 20
@@ -43,7 +44,7 @@ export class Gossip {
   }
 
   receive(from: NodeId, heartbeat: Heartbeat): void {
-    const { members, options, results, clocks, now, self } = this.#mesh
+    const { detector: members, options, results, clocks, now, self } = this.#mesh
     const { fresh, replaced } = members.learn(heartbeat, now.ms)
     for (const { state, id } of fresh) results.emit({ type: 'dial', peer: id, address: state.address })
     for (const { state, id } of replaced) results.emit({ type: 'forget', peer: id, address: state.address })
@@ -57,7 +58,7 @@ export class Gossip {
 
   /** Sends a heartbeat if one is due, and returns whether it did. */
   tick(): boolean {
-    const { members, now, results } = this.#mesh
+    const { detector: members, now, results } = this.#mesh
     if (now.ms < this.nextMs) return false
     const hears = members.heard(now.ms)
     this.#sentHears = hears.join()
@@ -86,7 +87,7 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
   // would reject them as coming from the future.
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
-  return { ...own, view, members, hears, have: reachOf(mesh), observers: mesh.otherObservers, clocks }
+  return { ...own, view, members, hears, have: collectLogEnds(mesh), observers: mesh.otherObservers, clocks }
 }
 
 /** Returns the median. Of two middle values it takes the greater, because the cluster's clock should never go back. */
@@ -120,7 +121,7 @@ export class Clocks {
 
   /** Takes the wall clock and the cluster's clock that a peer has reported over its direct link. */
   heard({ clocks, ready, id }: MemberState): void {
-    const { lamport, members, now, isCaughtUp } = this.#mesh
+    const { lamport, detector: members, now, isCaughtUp } = this.#mesh
     const peer = members.get(id)
     if (!peer) return
     peer.wallAheadMs = clocks.wallMs - now.wall
@@ -176,7 +177,7 @@ export class Clocks {
 
   /** For each live peer, the milliseconds by which its wall clock is ahead of this node's. */
   get #differences(): readonly number[] {
-    const { members, now } = this.#mesh
+    const { detector: members, now } = this.#mesh
     return members.living(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])
   }
 }

@@ -1,14 +1,14 @@
 // The last step of a view change: every member commits the records of the agreed target in the same order.
 import type { Repeat } from '../channels/claims.js'
+import type { MemberContext } from '../cluster/cluster-log.js'
+import { intern, uncommitted } from '../cluster/state-transfer.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
 import type { LogEnd, Sync } from '../peer-messages.js'
 import type { CatchUp, Decision } from './catch-up.js'
-import type { MemberContext } from './cluster-log.js'
 import type { OwnLog, Replication } from './replication.js'
-import { intern, uncommitted } from './state-transfer.js'
 
 interface InstallContext extends MemberContext {
   readonly own: OwnLog

@@ -4,13 +4,17 @@
 // of the mesh (gossip, failure detector, view change, catch-up and replication), and passes each input to the right
 // one. Together they provide virtual synchrony (Birman and Joseph, 1987): all members of a view commit the same
 // messages in the same order, and a publish is acknowledged only when every member holds it.
+
+import { Publishing } from '../admission.js'
+import { ClusterLog, type MemberContext } from '../cluster/cluster-log.js'
+import { FailureDetector, type PeerState } from '../cluster/failure-detector.js'
+import { isInOrder, Staging, serve } from '../cluster/state-transfer.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { Lamport, ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import {
-  type Batch,
   compareViews,
   type Direct,
   type FetchResponse,
@@ -22,23 +26,20 @@ import {
   type MemberState,
   type ObserverState,
   type Pulse,
+  type RecordBatch,
   type SourceClocks,
   type Sync,
   sameView,
   type ViewId,
   viewText,
 } from '../peer-messages.js'
-import { byName, flattenInfo, type MemberStatus, type Now, ownStatus, type Publish } from '../protocol.js'
-import { Publishing } from '../publishing.js'
 import { ForwardedPublisher } from '../results.js'
+import { byName, flattenInfo, type MemberStatus, type Now, ownStatus, type Publish } from '../step.js'
 import { CatchUp, type Decision } from './catch-up.js'
-import { ClusterLog, type MemberContext } from './cluster-log.js'
-import { FailureDetector, type Member } from './failure-detector.js'
 import { Clocks, Gossip } from './gossip.js'
 import { adoptFetched, install } from './install-view.js'
 import { Readiness, tooFewMembers } from './readiness.js'
 import { OwnLog, Replication } from './replication.js'
-import { isInOrder, Staging, serve } from './state-transfer.js'
 import { ViewChange } from './view-change.js'
 
 /** Interval of the periodic checks of membership and replication: normally, and during a view change. */
@@ -59,7 +60,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   readonly behindMs = 0
   readonly origin: OriginLog
   readonly lamport: Lamport
-  readonly members: FailureDetector
+  readonly detector: FailureDetector
   readonly clocks: Clocks
   readonly readiness: Readiness
   readonly staging = new Staging()
@@ -80,7 +81,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.isCaughtUp = options.founder
     this.origin = this.orderedLog.add(self)
     this.lamport = new Lamport(now)
-    this.members = new FailureDetector(self, options)
+    this.detector = new FailureDetector(self, options)
     this.clocks = new Clocks(this)
     this.readiness = new Readiness(this)
     this.viewChange = new ViewChange(this)
@@ -99,7 +100,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.catchUp = new CatchUp(this)
     this.gossip = new Gossip(this)
     this.store.listener = this.followers
-    if (options.minMembers > 1) this.hinder(tooFewMembers(1, options))
+    if (options.minMembers > 1) this.setUnavailable(tooFewMembers(1, options))
   }
 
   get viewSinceMs(): number {
@@ -120,13 +121,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   get viewMembers(): readonly KnownMember[] {
     return this.viewChange.view.members.flatMap((id) => {
-      const state = id === this.self ? this.options : this.members.get(id)?.state
+      const state = id === this.self ? this.options : this.detector.get(id)?.state
       return state ? [knownMember(id, state)] : []
     })
   }
 
   protected get reportedObservers(): readonly ObserverState[] {
-    return this.members.living(this.now.ms).flatMap(({ state }) => state.observers)
+    return this.detector.living(this.now.ms).flatMap(({ state }) => state.observers)
   }
 
   /**
@@ -134,7 +135,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
    * is no unknown member while all members keep reporting the current view.
    */
   get currentMs(): number {
-    const { viewChange, members, options, now, self } = this
+    const { viewChange, detector: members, options, now, self } = this
     const others = viewChange.view.members.filter((id) => id !== self).map((id) => members.get(id)?.aliveMs ?? 0)
     return viewChange.busy ? Number.NEGATIVE_INFINITY : Math.min(now.ms, ...others) - 2 * options.heartbeatMs
   }
@@ -181,7 +182,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     const lostMs = now.ms - this.now.ms
     if (lostMs > this.options.retentionMs) this.viewChange.pausedTooLong = true
     if (lostMs > pauseMs) {
-      this.members.resetTimers(now.ms)
+      this.detector.resetTimers(now.ms)
       this.replication.replicator.resetTimers(now.ms)
     }
     super.begin(now)
@@ -207,18 +208,18 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         this.followers.flush(ms)
         break
       case 'linked':
-        this.members.link(input.peer, true, ms)
+        this.detector.link(input.peer, true, ms)
         this.replication.replicator.relinked(input.peer, ms)
         this.gossip.touch()
         this.#work()
         break
       case 'unlinked':
-        this.members.link(input.peer, false, ms)
+        this.detector.link(input.peer, false, ms)
         this.gossip.touch()
         this.followers.unlinked(input.peer)
         break
       case 'refused':
-        this.members.refused(input.peer)
+        this.detector.refused(input.peer)
         this.viewChange.check()
         break
       case 'dialled':
@@ -237,7 +238,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
    * this node forwards it only if the peer on this link is its author.
    */
   #dispatch(from: NodeId, message: MemberMessage): void {
-    const { members, now, results, self } = this
+    const { detector: members, now, results, self } = this
     members.heardFrom(from, now.ms)
     if (message.type !== 'relay') {
       if (message.type !== 'heartbeat') members.noteRoute(from, true, now.ms)
@@ -291,7 +292,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     }
   }
 
-  #takeBatch(from: NodeId, batch: Batch): void {
+  #takeBatch(from: NodeId, batch: RecordBatch): void {
     const { viewChange, replication } = this
     // A batch from the view that this node is still waiting to install proves that the view has begun, even if the
     // `install` message was lost.
@@ -301,7 +302,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #takeCopies(from: NodeId, copies: FetchResponse): void {
-    const { catchUp, viewChange, lamport, members, now, results } = this
+    const { catchUp, viewChange, lamport, detector: members, now, results } = this
     const peerClockMs = members.get(from)?.state.clocks.clusterMs
     if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
       results.hangup(from, 'copies out of order')
@@ -311,12 +312,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     if (viewChange.frozen) viewChange.fetched()
     else if (last) {
       if (!this.isCaughtUp && viewChange.view.members.length === 1) adoptFetched(this)
-      catchUp.ahead()
+      catchUp.prefetch()
     }
   }
 
   #takeLeave(from: NodeId, view: ViewId): void {
-    const { members, gossip, viewChange, now } = this
+    const { detector: members, gossip, viewChange, now } = this
     const peer = members.get(from)
     peer?.update({ ...peer.state, leaving: true, ready: false, view, counter: Number.MAX_SAFE_INTEGER }, now.ms)
     gossip.touch()
@@ -341,7 +342,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   #check(nowMs: number): void {
     this.#checkedMs = nowMs
-    const { members, replication, viewChange } = this
+    const { detector: members, replication, viewChange } = this
     const { replicator } = replication
     for (const id of members.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     members.noteOtherViews(viewChange.view.members, nowMs)
@@ -349,7 +350,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.tombstones.findLaterRecords(nowMs)
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
     viewChange.tick()
-    if (!viewChange.frozen) this.catchUp.ahead()
+    if (!viewChange.frozen) this.catchUp.prefetch()
     replication.resend()
     this.staging.clear(nowMs - leaseMs)
     if (this.readiness.check()) this.clocks.start()
@@ -358,7 +359,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
-    const { members, results } = this
+    const { detector: members, results } = this
     for (const { info } of [this, ...members.living(nowMs).map(({ state }) => state)])
       members.remove(info.removed, nowMs)
     for (const peer of members.all()) {
@@ -381,7 +382,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
    * Sends a message to each peer directly if the link works in both directions, and otherwise through one neighbour.
    */
   send(to: readonly NodeId[], message: Direct): void {
-    const { members, self, results } = this
+    const { detector: members, self, results } = this
     const direct: NodeId[] = []
     for (const id of to) {
       const peer = members.get(id)
@@ -398,11 +399,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   get hasLeft(): boolean {
-    return !this.members.living(this.now.ms).some(({ state }) => state.members.includes(this.self))
+    return !this.detector.living(this.now.ms).some(({ state }) => state.members.includes(this.self))
   }
 
   #sayGoodbye(): void {
-    const { viewChange, results, members } = this
+    const { viewChange, results, detector: members } = this
     viewChange.isOut = true
     results.emit({ type: 'send', to: members.links, message: { type: 'leave', promised: viewChange.promised } })
   }
@@ -425,7 +426,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #nameOf(id: NodeId): string {
-    return id === this.self ? this.options.name : (this.members.get(id)?.state.name ?? id)
+    return id === this.self ? this.options.name : (this.detector.get(id)?.state.name ?? id)
   }
 
   /**
@@ -467,7 +468,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   /** Returns the status of this node and of every peer that it knows, sorted by name. */
   #memberStatuses(nowMs: number): MemberStatus[] {
-    const { self, members, viewChange, replication, serves: ready, info } = this
+    const { self, detector: members, viewChange, replication, serves: ready, info } = this
     const alive = [self, ...members.living(nowMs).map((peer) => peer.id)]
     const unheardBy = (id: NodeId, hears: ReadonlySet<NodeId>): NodeId[] =>
       alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : []
@@ -496,8 +497,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return all.sort(byName)
   }
 
-  #stateOf(peer: Member, nowMs: number): MemberStatus['state'] {
-    if (this.members.isAlive(peer, nowMs)) return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'apart'
+  #stateOf(peer: PeerState, nowMs: number): MemberStatus['state'] {
+    if (this.detector.isAlive(peer, nowMs))
+      return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'apart'
     return peer.state.leaving ? 'left' : peer.refused ? 'down' : 'suspect'
   }
 

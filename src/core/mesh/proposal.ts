@@ -3,6 +3,8 @@
 // `ViewChange` asks `TargetView` for the wanted members, and creates a `Proposal` when they differ from the current
 // view. The proposal collects the state of every member and computes the target: the union of all their logs. So no
 // record that any surviving member holds is lost in a view change.
+
+import type { FailureDetector, PeerState } from '../cluster/failure-detector.js'
 import type { NodeId } from '../log/node-id.js'
 import type { CoreOptions } from '../options.js'
 import {
@@ -17,7 +19,6 @@ import {
   type View,
   type ViewId,
 } from '../peer-messages.js'
-import type { FailureDetector, Member } from './failure-detector.js'
 
 /**
  * A joining node enters the view when it lacks no records, or has stopped getting closer. All members wait while the
@@ -49,7 +50,7 @@ export class TargetView {
    */
   now(view: View, have: () => Map<NodeId, number>, nowMs: number, isReady: boolean): NodeId[] {
     const reachable = this.members.reachable(nowMs).filter((peer) => peer.mayJoin(nowMs))
-    const chosen: Member[] = []
+    const chosen: PeerState[] = []
     let mine: Map<NodeId, number> | undefined
     for (const peer of reachable.sort((a, b) => (a.id < b.id ? -1 : 1))) {
       if (view.members.includes(peer.id)) this.#closest.delete(peer.id)
@@ -63,11 +64,11 @@ export class TargetView {
     if (isReady || !reachable.some(({ state }) => state.ready)) return ids
     // A joining node proposes a view only if that includes a ready node and all members of that node's view. Otherwise
     // it would split the cluster.
-    const canJoin = ({ state }: Member): boolean => state.ready && state.members.every((id) => ids.includes(id))
+    const canJoin = ({ state }: PeerState): boolean => state.ready && state.members.every((id) => ids.includes(id))
     return chosen.some(canJoin) ? ids : [this.members.self]
   }
 
-  #caughtUp(peer: Member, mine: Map<NodeId, number>, nowMs: number): boolean {
+  #caughtUp(peer: PeerState, mine: Map<NodeId, number>, nowMs: number): boolean {
     const theirs = new Map(peer.state.have)
     const behind = missing([...mine], (id) => theirs.get(id) ?? 0) + missing(peer.state.have, (id) => mine.get(id) ?? 0)
     if (behind === 0) {

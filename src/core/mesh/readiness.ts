@@ -1,10 +1,11 @@
 // Decides when a member may serve clients, and which node founds a new cluster.
+
+import type { MemberContext } from '../cluster/cluster-log.js'
 import type { Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import { type NamedNode, sameView } from '../peer-messages.js'
-import type { Dialled } from '../protocol.js'
+import type { Dialled } from '../step.js'
 import type { CatchUp } from './catch-up.js'
-import type { MemberContext } from './cluster-log.js'
 
 /**
  * A new node waits this many suspect timeouts for a ready node that has fallen silent, before it founds a cluster of
@@ -49,7 +50,7 @@ export class Readiness {
    * not sent its state yet, may belong to a running cluster, and there must not be two.
    */
   get #isAlone(): boolean {
-    const { members } = this.#mesh
+    const { detector: members } = this.#mesh
     const { refusals, isUndecided } = this.dialled
     return refusals.length === 0 && !isUndecided && members.links.every((id) => members.get(id))
   }
@@ -67,11 +68,11 @@ export class Readiness {
     const isRefused = isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
     const lack = members < options.minMembers ? this.#explainLack(members) : undefined
     if (!lack) this.awaited = []
-    this.#mesh.hinder(isRefused ? notCaughtUp : lack)
+    this.#mesh.setUnavailable(isRefused ? notCaughtUp : lack)
   }
 
   #explainLack(count: number): Refusal {
-    const { viewChange, members, options, now, self } = this.#mesh
+    const { viewChange, detector: members, options, now, self } = this.#mesh
     const reachable = [self, ...members.reachable(now.ms).map(({ id }) => id)]
     this.awaited = reachable.length < options.minMembers ? [] : viewChange.quorumWith(reachable).awaited
     return this.awaited.length > 0 ? awaiting(this.awaited) : tooFewMembers(count, options)
@@ -80,7 +81,7 @@ export class Readiness {
   /** Updates the readiness of this node. Returns true if it has just founded a cluster, as its first ready node. */
   check(): boolean {
     this.checkService()
-    const { members, options, viewChange, now, self } = this.#mesh
+    const { detector: members, options, viewChange, now, self } = this.#mesh
     if (this.#mesh.isCaughtUp || viewChange.frozen) return false
     const { view } = viewChange
     const alive = members.living(now.ms)

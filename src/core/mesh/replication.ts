@@ -4,16 +4,17 @@
 // publishers. `Replication` takes the records of the other members, and commits all records in the order of (time,
 // origin). A record is committed only when every member holds it, so an acknowledged message survives as long as one
 // member does (rules R2, R3 and R5). `MeshLog` owns both.
+
+import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
+import type { MemberContext } from '../cluster/cluster-log.js'
 import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { NewMessage } from '../log/record.js'
-import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
-import type { Batch, LogEnd } from '../peer-messages.js'
-import type { Outcome, Publish } from '../protocol.js'
-import { type PendingPublish, PendingPublishes, type PublishLog } from '../publishing.js'
-import type { MemberContext } from './cluster-log.js'
+import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import type { LogEnd, RecordBatch } from '../peer-messages.js'
+import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
 
 /**
@@ -131,7 +132,7 @@ export class OwnLog implements PublishLog {
       this.#stamp(message).claim = complete(message.claim)
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
-    if (first) first.more = count - 1
+    if (first) first.batchRemaining = count - 1
     // With `--min-members`, even `ack: 'local'` waits for the members, because a node that turns out to be cut off
     // drops what it accepted alone.
     if (ack === 'local' && this.#mesh.options.minMembers === 1) this.#confirmAtOnce(publish)
@@ -142,7 +143,7 @@ export class OwnLog implements PublishLog {
     const { origin, lamport, store, results } = this.#mesh
     const { nowMs } = results
     const channel = store.channels.find(message.database, message.channel)
-    const entry = entryOf(origin, origin.received + 1, lamport.stamp(nowMs), message, nowMs, channel)
+    const entry = storeRecord(origin, origin.received + 1, lamport.stamp(nowMs), message, nowMs, channel)
     origin.append(entry)
     this.uncommittedBytes += entry.size
     return entry
@@ -199,7 +200,7 @@ export class Replication {
   #matrixClock: MatrixClock
   /** The logs of the view's members. Within a view, no other log has uncommitted records. */
   #origins: readonly OriginLog[]
-  readonly #send = (to: readonly NodeId[], batch: Batch): void => this.#mesh.send(to, batch)
+  readonly #send = (to: readonly NodeId[], batch: RecordBatch): void => this.#mesh.send(to, batch)
 
   constructor(mesh: ReplicationContext) {
     const { origin, viewChange, options, now } = mesh
@@ -224,7 +225,7 @@ export class Replication {
    * Appends the records of a member's batch and counts its report. If any part of the batch is invalid, the link is
    * closed instead.
    */
-  receive(from: NodeId, batch: Batch): void {
+  receive(from: NodeId, batch: RecordBatch): void {
     const { orderedLog, lamport, own, store, results, now } = this.#mesh
     const origin = orderedLog.get(from)
     if (!origin || !this.#matrixClock.has(from)) return
@@ -236,7 +237,7 @@ export class Replication {
     for (const record of batch.records) {
       if (record.seq !== origin.received + 1) continue
       const channel = store.channels.find(record.database, record.channel)
-      const entry = entryOf(origin, record.seq, record.time, record, now.ms, channel)
+      const entry = storeRecord(origin, record.seq, record.time, record, now.ms, channel)
       origin.append(entry)
       own.uncommittedBytes += entry.size
       lamport.witness(record.time)
@@ -254,7 +255,7 @@ export class Replication {
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
   }
 
-  #fault(origin: OriginLog, { first, row, records }: Batch, nowMs: number): string | undefined {
+  #fault(origin: OriginLog, { first, row, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.#mesh.origin
     if (row.length !== this.#origins.length) return 'a row of another length than the view'
     if ((row[this.#matrixClock.indexOf(own.id)] ?? 0) > own.received) return 'a row that holds more than was ever sent'
@@ -299,7 +300,7 @@ export class Replication {
    * True if every member holds this record. The first record of a batch waits until they hold the whole batch, which
    * keeps it atomic.
    */
-  #mayCommit({ origin, seq: first, more }: Entry): boolean {
+  #mayCommit({ origin, seq: first, batchRemaining: more }: Entry): boolean {
     const seq = first + more
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
   }

@@ -7,10 +7,10 @@ import type { NodeId } from '../log/node-id.js'
 import type { BorrowedRecord } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Batch, View } from '../peer-messages.js'
+import type { RecordBatch, View } from '../peer-messages.js'
 
 /** How far one member has been sent, and has confirmed, the records of this node. */
-interface Progress {
+interface ReplicationProgress {
   readonly peer: NodeId
   /** The sequence number of the last record that was sent to this member. */
   sent: number
@@ -36,7 +36,7 @@ const recordsMax = 2000
  * with the load. Unconfirmed records are retransmitted one frame at a time.
  */
 export class Replicator {
-  readonly #members: Progress[]
+  readonly #members: ReplicationProgress[]
   /**
    * True if this node has received records since it last sent its row, so that other members may be waiting for that
    * confirmation.
@@ -109,7 +109,7 @@ export class Replicator {
   }
 
   /** Passes the new records and the row to `send`, in frames. Members that need the same records share a frame. */
-  flush(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: Batch) => void): void {
+  flush(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
     if (nowMs < this.nextMs) return
     this.#owesRow = false
     this.#flushedMs = nowMs
@@ -128,8 +128,8 @@ export class Replicator {
     }
   }
 
-  #groups(): Map<number, Progress[]> {
-    const groups = new Map<number, Progress[]>()
+  #groups(): Map<number, ReplicationProgress[]> {
+    const groups = new Map<number, ReplicationProgress[]>()
     for (const member of this.#members) {
       const group = groups.get(member.sent)
       if (group) group.push(member)
@@ -198,7 +198,7 @@ export class Replicator {
   }
 
   /** Sends each member the first frame of its unconfirmed records again, with exponential back-off. */
-  retransmit(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: Batch) => void): void {
+  retransmit(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
     for (const member of this.#members) {
       if (member.confirmed >= member.sent) {
         member.stillMs = nowMs
@@ -232,7 +232,7 @@ export class Replicator {
     return member ? this.origin.received - member.confirmed : 0
   }
 
-  #member(peer: NodeId): Progress | undefined {
+  #member(peer: NodeId): ReplicationProgress | undefined {
     return this.#members.find((member) => member.peer === peer)
   }
 }

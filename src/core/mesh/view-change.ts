@@ -4,6 +4,9 @@
 // sends `propose`; each member freezes and answers with its `state`; the proposer announces in `sync` what all must
 // hold; each member fetches what it lacks and answers `synced`; then the proposer sends `install`. `MeshLog` passes
 // these messages in and calls `tick`. When a view is installed, all of its members hold the same records.
+
+import type { MemberContext } from '../cluster/cluster-log.js'
+import { assessQuorum, type Quorum } from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
@@ -15,10 +18,8 @@ import {
   type View,
   type ViewId,
 } from '../peer-messages.js'
-import { type CatchUp, type Decision, decisionsOf, reachOf } from './catch-up.js'
-import type { MemberContext } from './cluster-log.js'
+import { type CatchUp, collectDecisions, collectLogEnds, type Decision } from './catch-up.js'
 import { Proposal, TargetView } from './proposal.js'
-import { assessQuorum, type Quorum } from './quorum.js'
 
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const settleMs = 100
@@ -42,7 +43,7 @@ const excludeLeastMs = 1000
 const excludeMostMs = 30_000
 
 /** What a node remembers of the last view whose target it has held, whether or not that view was then installed. */
-type Accepted = Pick<State, 'accepted' | 'closed' | 'roster'>
+type AcceptedView = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
   readonly catchUp: CatchUp
@@ -70,7 +71,7 @@ export class ViewChange {
    * their number at most.
    */
   tooFew: number | undefined
-  #accepted: Accepted
+  #accepted: AcceptedView
   readonly #mesh: ViewChangeContext
   readonly #targetView: TargetView
   #promisedMs = 0
@@ -87,7 +88,7 @@ export class ViewChange {
 
   constructor(mesh: ViewChangeContext) {
     this.#mesh = mesh
-    this.#targetView = new TargetView(mesh.members)
+    this.#targetView = new TargetView(mesh.detector)
     this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
     this.promised = this.view.id
     this.#accepted = { accepted: this.view.id, closed: [], roster: { founder: mesh.self, nodes: [], hasLoss: false } }
@@ -120,7 +121,7 @@ export class ViewChange {
 
   #watch(): void {
     const mesh = this.#mesh
-    const want = this.#targetView.now(this.view, () => new Map(reachOf(mesh)), this.#nowMs, mesh.isCaughtUp)
+    const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mesh.isCaughtUp)
     const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
     // A node that was cut off or paused may lack messages, even if all members seem to be back. Only a new view makes
@@ -145,7 +146,7 @@ export class ViewChange {
    * because other members may still need them.
    */
   #mayForget(): boolean {
-    const { options, tombstones, members } = this.#mesh
+    const { options, tombstones, detector: members } = this.#mesh
     const ids = this.view.members
     // A removed node leaves the roster only through a view change. Until then, the quorum would be counted with the old
     // size of the cluster.
@@ -162,7 +163,7 @@ export class ViewChange {
     const mesh = this.#mesh
     const mine = this.promised.proposer === mesh.self
     if (mine && this.#nowMs < this.#retryMs) return
-    const want = this.#targetView.now(this.view, () => new Map(reachOf(mesh)), this.#nowMs, mesh.isCaughtUp)
+    const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mesh.isCaughtUp)
     const patience = mine ? 0 : 2 * mesh.options.proposeMs + want.indexOf(mesh.self) * rankMs
     if (this.#nowMs - this.#promisedMs < patience) this.fetched()
     else this.#propose(want)
@@ -190,7 +191,7 @@ export class ViewChange {
    * those, the states come from gossip, which may be one heartbeat old.
    */
   quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
-    const { self, options, members } = this.#mesh
+    const { self, options, detector: members } = this.#mesh
     const { view, roster } = this
     const others = ids.flatMap((id) => {
       const known = members.get(id)?.state
@@ -227,7 +228,7 @@ export class ViewChange {
 
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer || !members.includes(this.#mesh.self) || !members.includes(from)) return
-    if (this.#mesh.members.get(from)?.superseded) return
+    if (this.#mesh.detector.get(from)?.superseded) return
     // A node that has said goodbye must reject every later proposal, because `quorumWith` relies on that promise.
     if (this.isOut || (!this.frozen && this.#rejects(from, members))) {
       this.#mesh.send([from], { type: 'nack', id, ballot: 0 })
@@ -245,16 +246,16 @@ export class ViewChange {
    * than the proposer, or ready while the proposer is only joining.
    */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
-    const peer = this.#mesh.members.get(from)
+    const peer = this.#mesh.detector.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
     return this.view.members.some((id) => {
-      const member = this.#mesh.members.get(id)
+      const member = this.#mesh.detector.get(id)
       return (
         (id < from || (isJoining && member?.state.ready)) &&
         !members.includes(id) &&
         member?.mayJoin(this.#nowMs) &&
-        this.#mesh.members.direct(member, this.#nowMs)
+        this.#mesh.detector.direct(member, this.#nowMs)
       )
     })
   }
@@ -263,7 +264,7 @@ export class ViewChange {
     const proposal = this.#proposal
     if (!proposal || !sameView(proposal.id, id) || !proposal.members.includes(from)) return
     this.#ballot = Math.max(this.#ballot, ballot)
-    if (ballot < id.ballot) this.#mesh.members.get(from)?.rejected(this.#nowMs, excludeLeastMs, excludeMostMs)
+    if (ballot < id.ballot) this.#mesh.detector.get(from)?.rejected(this.#nowMs, excludeLeastMs, excludeMostMs)
     this.#abandon(100)
   }
 
@@ -292,7 +293,7 @@ export class ViewChange {
     if (!sync.members.includes(this.#mesh.self) || !sync.members.includes(from)) return
     if (!this.#sync) {
       this.#sync = sync
-      this.#decisions = decisionsOf(sync, this.view.id)
+      this.#decisions = collectDecisions(sync, this.view.id)
     }
     this.#progress()
   }
@@ -343,12 +344,12 @@ export class ViewChange {
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++
-    for (const id of sync.members) this.#mesh.members.get(id)?.settled()
+    for (const id of sync.members) this.#mesh.detector.get(id)?.settled()
     this.#mesh.install(sync, this.#decisions)
   }
 
   #drive(proposal: Proposal): void {
-    const { options, members } = this.#mesh
+    const { options, detector: members } = this.#mesh
     const isLivingMember = (id: NodeId): boolean =>
       this.view.members.includes(id) && members.isAlive(members.get(id), this.#nowMs)
     const overdue = proposal.overdue(this.#nowMs, options, isLivingMember)
@@ -380,8 +381,8 @@ export class ViewChange {
     // indefinitely.
     if (this.frozen || this.tooFew !== undefined) return
     for (const id of ids) {
-      const peer = this.#mesh.members.get(id)
-      if (!peer?.mayJoin(this.#nowMs) || !this.#mesh.members.isAlive(peer, this.#nowMs)) continue
+      const peer = this.#mesh.detector.get(id)
+      if (!peer?.mayJoin(this.#nowMs) || !this.#mesh.detector.isAlive(peer, this.#nowMs)) continue
       if (!sameView(peer.state.view, this.view.id)) continue
       peer.exclude(this.#nowMs, excludeLeastMs, excludeMostMs)
       this.#mesh.results.report('member_stalled', { node: id })
@@ -395,13 +396,13 @@ export class ViewChange {
       type: 'state',
       id,
       view: this.view.id,
-      have: orderedLog.reach(),
+      have: orderedLog.logEnds(),
       committed: orderedLog.committed.slice(),
       // A joining node reports only the time of its records, because its clock is not synchronized with the cluster
       // yet.
       time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
       ready: isCaughtUp,
-      expired: tombstones.expired(this.#mesh.members, this.view.members, members, now.ms),
+      expired: tombstones.expired(this.#mesh.detector, this.view.members, members, now.ms),
       horizon: orderedLog.horizon,
       forgotten: tombstones.forgotten,
       ...this.#accepted,

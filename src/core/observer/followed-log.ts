@@ -1,11 +1,12 @@
 // Applies what the source sends to the message store of an observer.
+
+import type { ClusterLog } from '../cluster/cluster-log.js'
+import { withoutClaim } from '../cluster/followers.js'
+import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../cluster/state-transfer.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Record } from '../log/record.js'
-import { type Entry, entryOf, type OriginLog } from '../log/record-store.js'
-import type { ClusterLog } from '../mesh/cluster-log.js'
-import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../mesh/state-transfer.js'
+import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
 import type { Committed, FetchResponse, Following, LogEnd } from '../peer-messages.js'
-import { withoutClaim } from './followers.js'
 
 /**
  * The records of an observer. It holds only committed records, and its position never goes back unless it drops all of
@@ -131,7 +132,7 @@ export class FollowedLog {
         seqs[slot] = record.seq
         if (record.seq <= origin.received) continue
         const channel = store.channels.find(record.database, record.channel)
-        const entry = entryOf(origin, record.seq, record.time, record, nowMs, channel)
+        const entry = storeRecord(origin, record.seq, record.time, record, nowMs, channel)
         origin.append(entry)
         orderedLog.advance(entry)
         entry.positionSource = isSame

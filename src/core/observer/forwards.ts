@@ -1,15 +1,16 @@
 // Forwards the publishes of an observer's clients to its source, and passes the outcomes back.
+
+import type { ClusterLog } from '../cluster/cluster-log.js'
 import { overloaded } from '../errors.js'
 import { parseCursor } from '../log/cursor.js'
 import type { NodeId } from '../log/node-id.js'
 import { detachMessage, sizeOf, sizeOfAll } from '../log/record-store.js'
-import type { ClusterLog } from '../mesh/cluster-log.js'
 import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-messages.js'
-import type { Outcome, Publish, Publisher } from '../protocol.js'
 import { ForwardedPublisher } from '../results.js'
+import type { Outcome, Publish, Publisher } from '../step.js'
 
 /** Splits a large publish into parts that each fit into one frame. */
-const partsOf = (forward: Forward, frameBytes: number): Forward[] => {
+const splitForward = (forward: Forward, frameBytes: number): Forward[] => {
   const parts: Forward[] = []
   let messages: Forward['messages'][number][] = []
   let bytes = 0
@@ -116,7 +117,7 @@ export class Forwards {
     const { options, results, source } = this.#observer
     const forward = { ...pending.forward, ageMs: Math.max(0, results.nowMs - pending.sinceMs) }
     pending.sentTo = source.id
-    for (const part of partsOf(forward, options.frameBytes)) this.#observer.send(part)
+    for (const part of splitForward(forward, options.frameBytes)) this.#observer.send(part)
   }
 
   /** Sends the publishes that no node has taken yet to the newly chosen source. */

@@ -4,12 +4,13 @@
 // forwards publishes to it. `Engine` calls this class as it would call `MeshLog`. Members never wait for an observer.
 // An observer shows only committed messages, with the same ids as the members, and refuses clients when it lags by more
 // than `--observer-lag`.
+
+import { ClusterLog } from '../cluster/cluster-log.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Entry } from '../log/record-store.js'
-import { ClusterLog } from '../mesh/cluster-log.js'
 import {
   type Committed,
   type Following,
@@ -17,14 +18,14 @@ import {
   isOfObserver,
   type KnownMember,
   knownMember,
-  type Message,
   type ObserverMessage,
   type ObserverState,
+  type PeerMessage,
   type Pong,
   type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
-import { byName, type DialRefusal, flattenInfo, type Now, ownStatus, type Publish } from '../protocol.js'
+import { byName, type DialRefusal, flattenInfo, type Now, ownStatus, type Publish } from '../step.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 
@@ -53,7 +54,7 @@ interface Candidate {
  * closes, when the source becomes unready, or when no member's pulse arrives through it within the suspect timeout. The
  * last rule lets observers that follow each other in a circle notice that they are cut off.
  */
-class Source {
+class FollowedSource {
   readonly #context: LogContext
   readonly candidates = new Map<NodeId, Candidate>()
   /** The highest pulse counter that has arrived from each member. */
@@ -149,7 +150,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   /** The addresses that answer this node's connections but refuse it, with their reasons. */
   refusals: readonly DialRefusal[] = []
   readonly log: FollowedLog
-  readonly source: Source
+  readonly source: FollowedSource
   readonly forwards: Forwards
   /** All observers of the cluster, as the source last listed them. */
   #directory: readonly ObserverState[] = []
@@ -172,7 +173,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.#clocks = { clusterMs: wall, viewSinceMs: wall, latestMs: wall }
     this.#clocksMs = ms
     this.log = new FollowedLog(this)
-    this.source = new Source(context)
+    this.source = new FollowedSource(context)
     this.forwards = new Forwards(this)
   }
 
@@ -251,7 +252,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   #checkLag(): void {
-    this.hinder(this.isCaughtUp && this.behindMs > this.options.observerLagMs ? behind : undefined)
+    this.setUnavailable(this.isCaughtUp && this.behindMs > this.options.observerLagMs ? behind : undefined)
   }
 
   /**
@@ -308,7 +309,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /** Handles a message from the node that this observer follows. */
-  #hear(message: Message): void {
+  #hear(message: PeerMessage): void {
     const { isComplete, number } = this.source
     switch (message.type) {
       case 'copies':
@@ -400,7 +401,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
    * they receive the same gap as they would at the source.
    */
   #startOver(): void {
-    this.hinder({ code: 'not_ready', reason: 'this observer follows other members now, and copies their messages' })
+    this.setUnavailable({
+      code: 'not_ready',
+      reason: 'this observer follows other members now, and copies their messages',
+    })
     this.isCaughtUp = false
     this.#completeMs = Number.NEGATIVE_INFINITY
     this.log.restart()

@@ -2,7 +2,7 @@ import type { Channel } from '../channels/channel.js'
 import { leaseDatabaseOf, leaseName, siblingName } from '../channels/names.js'
 import { detachString } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Membership, Poll, Subscriber } from '../protocol.js'
+import type { Membership, Poll, Subscriber } from '../step.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 
 /** A lease is renewed when less than this part of its time is left. */
@@ -78,7 +78,7 @@ export class Leases {
   hold({ subscriber, database, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
-    const seats = memberships.map((membership) => this.#seatOf(leaseDatabaseOf(database), membership))
+    const seats = memberships.map((membership) => this.#openSeat(leaseDatabaseOf(database), membership))
     this.#bySubscriber.set(subscriber, seats)
     for (const seat of seats) {
       seat.subscribers.add(subscriber)
@@ -86,7 +86,7 @@ export class Leases {
     }
   }
 
-  #seatOf(database: string, membership: Membership): Seat {
+  #openSeat(database: string, membership: Membership): Seat {
     const { entry } = membership
     const key = detachString(`${database}\0${leaseName(membership)}`)
     const seat = this.#seats.get(key) ?? {

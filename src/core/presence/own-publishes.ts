@@ -1,14 +1,14 @@
 // Batches the messages that the core publishes itself for presence: leases and lists of members.
 import type { NewMessage } from '../log/record.js'
 import { sizeOf } from '../log/record-store.js'
-import type { Publish } from '../protocol.js'
 import { OwnPublisher } from '../results.js'
+import type { Publish } from '../step.js'
 
 /** The limits of one batch. JetStream stores a batch as one NATS message, whose size is limited. */
 const messagesMax = 500
 const bytesMax = 2 ** 18
 
-interface Batch {
+interface OwnBatch {
   readonly messages: NewMessage[]
   /** The leases or rooms whose messages are in this batch, and that wait for its outcome. */
   readonly writers: Writer[]
@@ -25,8 +25,8 @@ export interface Writer {
  * their next check and write again.
  */
 export class OwnPublishes {
-  readonly #open = new Map<string, Batch>()
-  #batches: Batch[] = []
+  readonly #open = new Map<string, OwnBatch>()
+  #batches: OwnBatch[] = []
 
   add(writer: Writer, message: NewMessage): void {
     const bytes = sizeOf(message)

@@ -18,7 +18,7 @@ export const listBytesMax = 750_000
 const never = Number.NEGATIVE_INFINITY
 
 /** One presence channel, with the channels of its leases, tombstones and states. */
-interface Room extends Writer {
+interface RoomState extends Writer {
   readonly database: string
   readonly name: string
   list: Channel | undefined
@@ -32,7 +32,7 @@ interface Room extends Writer {
 }
 
 /** A message of a presence channel. */
-interface List {
+interface RoomList {
   readonly count: number
   readonly members?: readonly { readonly id: string }[]
 }
@@ -64,9 +64,9 @@ const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value))
  * whenever the leases differ from the last one. A whole list repairs every earlier mistake, so nothing is handed over.
  */
 export class Rooms {
-  readonly #rooms = new Map<string, Room>()
+  readonly #rooms = new Map<string, RoomState>()
   /** The rooms that the current round has yet to look at. */
-  #round: Iterator<Room> | undefined
+  #round: Iterator<RoomState> | undefined
   #term: string | undefined
   /** When `announce` was last called, and when it was last called with a term. */
   #awakeMs: number | undefined
@@ -158,10 +158,10 @@ export class Rooms {
     return Math.min(this.options.presenceTimeoutMs, this.options.retentionMs / 2)
   }
 
-  #check(room: Room, nowMs: number, out: OwnPublishes): void {
+  #check(room: RoomState, nowMs: number, out: OwnPublishes): void {
     const { presenceTimeoutMs, presenceMembersMax } = this.options
     const last = room.list?.ring.at(0)
-    const before = last ? parse<List>(`{${last.tail}`) : { count: 0 }
+    const before = last ? parse<RoomList>(`{${last.tail}`) : { count: 0 }
     const { leases, ends, states } = this.#takeCensus(room, nowMs)
     // A lease is dropped one timeout after its end at the earliest.
     const forgottenMs = nowMs - presenceTimeoutMs - settleMs
@@ -195,7 +195,7 @@ export class Rooms {
   }
 
   /** True if a member without a running lease still counts. The room is then checked again when that is over. */
-  #spares(room: Room, endMs: number, nowMs: number): boolean {
+  #spares(room: RoomState, endMs: number, nowMs: number): boolean {
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
     if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
     return outage !== undefined || endMs > nowMs
@@ -205,7 +205,7 @@ export class Rooms {
    * Reads the records of a room, and notes when the first lease ends. Returns three maps by the ids of members: one
    * running lease, the end of the last lease or handover, and the latest state.
    */
-  #takeCensus(room: Room, nowMs: number) {
+  #takeCensus(room: RoomState, nowMs: number) {
     const [leases, ends, states] = [new Map<string, Entry>(), new Map<string, number>(), new Map<string, State>()]
     room.dueMs = Number.POSITIVE_INFINITY
     for (const channel of room.records.keys()) {
@@ -234,7 +234,7 @@ export class Rooms {
    * Copies the state of a present member before it expires, and erases that of a member that has left. Copies have a
    * channel of their own and name their version, so a copy never overwrites an update that it has crossed.
    */
-  #keepState(room: Room, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
+  #keepState(room: RoomState, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
     const { database, channel, bornMs, ttlMs = 0 } = record
     if (text === '') return

@@ -6,17 +6,17 @@ import type { HttpOptions } from '../limits.js'
 /** Top-level domains that nobody can register publicly. Kubernetes and Docker use `.local` and `.internal`. */
 const privateNames = /\.(?:localhost|local|internal)$/
 
-const nameOf = (host: string): string => host.replace(/:\d*$/, '').toLowerCase()
+const parseHostName = (host: string): string => host.replace(/:\d*$/, '').toLowerCase()
 
 /**
  * True for a `Host` that an attacker cannot own: an IP address, a name without a dot, or a name in a private domain.
  */
 const isSafeHost = (host: string): boolean => {
-  const name = nameOf(host)
+  const name = parseHostName(host)
   return isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 || !name.includes('.') || privateNames.test(name)
 }
 
-const hostOf = (url: string): string => (URL.canParse(url) ? nameOf(new URL(url).host) : '')
+const hostOf = (url: string): string => (URL.canParse(url) ? parseHostName(new URL(url).host) : '')
 
 /**
  * Decides under which host names a node answers requests without a token. In DNS rebinding, a foreign site points its
@@ -42,7 +42,7 @@ export class AllowedHosts {
     return (
       isSafeHost(host) ||
       allowedHosts.includes('*') ||
-      allowedHosts.includes(nameOf(host).replace(/\.$/, '')) ||
+      allowedHosts.includes(parseHostName(host).replace(/\.$/, '')) ||
       this.isNodeAt(host)
     )
   }
@@ -54,7 +54,7 @@ export class AllowedHosts {
   isAllowed(host = ''): boolean {
     const { corsOrigins } = this.options
     if (this.hasAccessControl) return true
-    return this.isSafe(host) || corsOrigins.some((origin) => origin === '*' || hostOf(origin) === nameOf(host))
+    return this.isSafe(host) || corsOrigins.some((origin) => origin === '*' || hostOf(origin) === parseHostName(host))
   }
 
   /** Throws BusError `wrong_host` if a request to publish or subscribe has a `Host` that is not allowed. */
@@ -64,7 +64,7 @@ export class AllowedHosts {
 }
 
 export const wrongHost = (host = ''): BusError => {
-  const name = nameOf(host).replace(/[^\w.-]/g, '?')
+  const name = parseHostName(host).replace(/[^\w.-]/g, '?')
   const advice = `start it with --allow-host ${name} if this name is yours`
   return new BusError('wrong_host', `this node does not answer for the host ${name}: ${advice}`)
 }

@@ -53,7 +53,7 @@ export class TrustedProxies {
  * Returns the key under which an address is counted in limits. For IPv6 that is its first 64 bits, because one customer
  * owns that whole prefix and can switch among its addresses.
  */
-export const customerOf = (address: string): string => {
+export const addressKey = (address: string): string => {
   if (!address.includes(':') || !isIPv6(address)) return address
   const [head = '', tail] = address.split('::')
   const groups = head === '' ? [] : head.split(':')

@@ -3,8 +3,8 @@
 // `HttpRequest` asks `Cors` for the headers of every response and preflight, and the WebSocket route asks it whether a
 // page may connect. Only the origins of `--cors-origin` and the nodes' own pages are allowed, and never with cookies.
 import type { IncomingHttpHeaders } from 'node:http'
-import type { InnerBus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
+import type { NodeHandle } from '../bus.js'
 
 const anyPort = /:\*$/
 
@@ -44,7 +44,7 @@ export const isOrigin = (value: string): boolean => {
  * Normalizes a host and port for comparison (RFC 9110, section 4.2.3): lower case, no final dot, and no default port.
  * Both 80 and 443 count as default, because a proxy may terminate TLS. Returns undefined for an invalid host.
  */
-const placeOf = (host: string): string | undefined => {
+const parseHost = (host: string): string | undefined => {
   if (!URL.canParse(`http://${host}`)) return undefined
   const { hostname, port } = new URL(`http://${host}`)
   return `${hostname.replace(/\.$/, '')}:${port === '443' ? '' : port}`
@@ -67,9 +67,9 @@ const forwardedHosts = (headers: IncomingHttpHeaders): readonly string[] => {
  */
 export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBehindProxy: boolean): boolean => {
   if (!/^https?:\/\//i.test(origin)) return false
-  const place = placeOf(origin.replace(/^https?:\/\//i, ''))
+  const place = parseHost(origin.replace(/^https?:\/\//i, ''))
   const hosts = [headers.host ?? '', ...(isBehindProxy ? forwardedHosts(headers) : [])]
-  return place !== undefined && hosts.some((host) => host !== '' && placeOf(host) === place)
+  return place !== undefined && hosts.some((host) => host !== '' && parseHost(host) === place)
 }
 
 /**
@@ -111,7 +111,7 @@ const freshMs = 1000
  * Returns the origins of pages that a node with this URL serves. A page on this machine may be opened by its address or
  * as `localhost`.
  */
-const originsOf = (url: string): readonly string[] => {
+const parseOrigins = (url: string): readonly string[] => {
   if (!URL.canParse(url)) return []
   const { origin, protocol, hostname, port } = new URL(url)
   // A URL with a default port belongs to a proxy, whose site may hold unrelated pages. The node's pages there are
@@ -133,7 +133,7 @@ export class Cors {
 
   constructor(
     origins: readonly string[],
-    private readonly bus: Pick<InnerBus, 'status' | 'report'>,
+    private readonly bus: Pick<NodeHandle, 'status' | 'report'>,
     /**
      * Whether the pages of other nodes may use this port. It is false for the admin port, which no other origin may
      * use.
@@ -143,7 +143,7 @@ export class Cors {
     this.#origins = new Origins(origins)
   }
 
-  renew(origins: readonly string[]): void {
+  applyConfig(origins: readonly string[]): void {
     this.#origins = new Origins(origins)
     this.#reported.clear()
   }
@@ -220,7 +220,7 @@ export class Cors {
   #readNodeOrigins(): ReadonlySet<string> {
     try {
       const { members, observers = [] } = this.bus.status()
-      return new Set([...members, ...observers].flatMap(({ url }) => originsOf(url)))
+      return new Set([...members, ...observers].flatMap(({ url }) => parseOrigins(url)))
     } catch (error) {
       // A node that is still starting has no status yet, and so knows no other nodes.
       if (error instanceof BusError) return new Set()

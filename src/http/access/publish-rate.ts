@@ -7,7 +7,7 @@ import type { Identity } from './authenticator.js'
 import type { TrustedProxies } from './client-address.js'
 
 /** The token bucket of one client: how many messages it could publish at the time `atMs`. */
-interface Bucket {
+interface TokenBucket {
   available: number
   atMs: number
 }
@@ -22,7 +22,7 @@ const tolerance = 1e-6
  * the bucket is full, and the client then has to wait off the excess.
  */
 export class PublishRate {
-  readonly #buckets: LRUCache<string, Bucket>
+  readonly #buckets: LRUCache<string, TokenBucket>
 
   constructor(
     private readonly options: RateOptions,
@@ -44,7 +44,7 @@ export class PublishRate {
    */
   charge(messages: number, { identity, client }: { readonly identity: Identity; readonly client: string }): void {
     if (identity.isServer) return
-    const bucket = this.#bucketOf(client)
+    const bucket = this.#openBucket(client)
     const missing = Math.min(messages, this.options.publishBurst) - bucket.available
     if (missing > tolerance) throw this.#rateError(missing)
     bucket.available -= messages
@@ -66,12 +66,12 @@ export class PublishRate {
     }
   }
 
-  #available({ available, atMs }: Bucket, nowMs: number): number {
+  #available({ available, atMs }: TokenBucket, nowMs: number): number {
     const { publishRate, publishBurst } = this.options
     return Math.min(publishBurst, available + ((nowMs - atMs) / 1000) * publishRate)
   }
 
-  #bucketOf(name: string): Bucket {
+  #openBucket(name: string): TokenBucket {
     const nowMs = this.now()
     const known = this.#buckets.get(name)
     if (known) {

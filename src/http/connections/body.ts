@@ -2,7 +2,7 @@
 import { Quota } from '../../core/channels/usage.js'
 import { BusError, shareHint } from '../../core/errors.js'
 import type { Identity } from '../access/authenticator.js'
-import { customerOf } from '../access/client-address.js'
+import { addressKey } from '../access/client-address.js'
 import type { HttpOptions } from '../limits.js'
 
 interface Sender {
@@ -27,8 +27,8 @@ export class Inbound {
    * BusError if they do not fit. A client without a token subject is counted by its address, because it could name any
    * database.
    */
-  accountOf({ database, identity: { subject }, clientAddress }: Sender): (bytes: number) => void {
-    const tenant = subject === undefined ? `\0${customerOf(clientAddress)}` : database
+  openAccount({ database, identity: { subject }, clientAddress }: Sender): (bytes: number) => void {
+    const tenant = subject === undefined ? `\0${addressKey(clientAddress)}` : database
     let held = 0
     return (bytes) => {
       if (bytes > held && !this.#hasRoom(tenant, subject, bytes - held))
@@ -57,7 +57,7 @@ export class RequestBody {
   #bytes = nothing
   #size = 0
 
-  /** `hold` charges the buffer's size to the sender, and comes from `Inbound.accountOf`. */
+  /** `hold` charges the buffer's size to the sender, and comes from `Inbound.openAccount`. */
   constructor(
     private readonly maxBytes: number,
     private readonly hold: (bytes: number) => void,

@@ -6,15 +6,15 @@
 import type { Socket } from 'node:net'
 import { SharedLimit } from '../../core/channels/usage.js'
 import type { Limit } from '../../core/errors.js'
-import { type Body, plain } from '../../runtime/rope.js'
+import { type Output, plain } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import type { WorkQueue } from '../../runtime/work-queue.js'
-import { customerOf, type TrustedProxies } from '../access/client-address.js'
+import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import type { Counters } from '../counters.js'
 import type { HttpOptions } from '../limits.js'
 
 /** The handler of a connection's input: an HTTP session at first, and perhaps an event stream or a WebSocket later. */
-export interface Protocol {
+export interface ConnectionHandler {
   /** True while the handler takes no input. It must call `Connection.proceed` when it does again. */
   readonly isBusy: boolean
   /** True if nothing is in progress, so that a stopping node may close the connection immediately. */
@@ -58,7 +58,7 @@ const passOnMs = 500
  *    their turn.
  */
 export class Connection {
-  protocol: Protocol
+  protocol: ConnectionHandler
   /** True once the last bytes are written or the socket has closed. Further input is discarded. */
   ended = false
   /**
@@ -84,7 +84,7 @@ export class Connection {
     readonly socket: Socket,
     readonly address: string,
     private readonly all: Connections,
-    createProtocol: (connection: Connection) => Protocol,
+    createProtocol: (connection: Connection) => ConnectionHandler,
   ) {
     this.protocol = createProtocol(this)
   }
@@ -124,7 +124,7 @@ export class Connection {
   proceed(): void {
     if (this.#isScheduled || !(this.#held || this.#isInputEnded)) return
     this.#isScheduled = true
-    this.all.workQueue.later(() => {
+    this.all.workQueue.defer(() => {
       this.#isScheduled = false
       this.#readHeld()
     }, this.client)
@@ -198,7 +198,7 @@ export class Connection {
   holdHeap(bytes: number): boolean {
     if (bytes === this.#heapBytes) return true
     const { requestMemory } = this.all
-    const customer = customerOf(this.address)
+    const customer = addressKey(this.address)
     const more = bytes - this.#heapBytes
     if (more > 0 && !requestMemory.hasRoom(customer, more)) return false
     requestMemory.add(customer, more)
@@ -224,7 +224,7 @@ export class Connection {
    * Sends the last bytes and closes the connection gracefully, even if the client is still sending. See
    * `Connections.linger`.
    */
-  end(last: Body = ''): void {
+  end(last: Output = ''): void {
     if (this.ended) return
     this.abandon()
     this.all.linger(this.socket, last)
@@ -234,7 +234,7 @@ export class Connection {
    * Ends a response that stays incomplete, such as an event stream. The close is delayed, because a proxy drops what it
    * has not passed on when a response breaks off.
    */
-  breakOff(last: Body): void {
+  breakOff(last: Output): void {
     if (this.ended) return
     this.abandon()
     const { socket } = this
@@ -352,7 +352,7 @@ export class Connections {
    */
   admit(address: string): Limit | undefined {
     if (this.#accepted.used >= this.options.connectionsMax) return 'connections'
-    const customer = customerOf(address)
+    const customer = addressKey(address)
     const isAtLimit = this.#accepted.usedBy(customer) >= this.options.connectionsPerAddressMax
     // A trusted proxy is exempt from the limit per address, because all of its clients share that address.
     if (isAtLimit && !this.proxies.has(address)) return 'connections_per_address'
@@ -361,11 +361,11 @@ export class Connections {
   }
 
   release(address: string): void {
-    this.#accepted.add(customerOf(address), -1)
+    this.#accepted.add(addressKey(address), -1)
   }
 
   /** Starts reading from a socket that `admit` has counted. The count is released when the socket closes. */
-  open(socket: Socket, address: string, createProtocol: (connection: Connection) => Protocol): Connection {
+  open(socket: Socket, address: string, createProtocol: (connection: Connection) => ConnectionHandler): Connection {
     const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
     this.#all.set(socket, connection)
@@ -378,7 +378,7 @@ export class Connections {
    * Sends the last bytes, and then discards the socket's input for a while (a lingering close). Closing a socket with
    * unread input would reset it, and the client would lose those bytes.
    */
-  linger(socket: Socket, last: Body): void {
+  linger(socket: Socket, last: Output): void {
     const timer = setTimeout(() => socket.destroy(), this.options.lingerMs).unref()
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
@@ -394,7 +394,7 @@ export class Connections {
    * moment.
    */
   check(nowMs: number): void {
-    for (const connection of this) if (connection.isLate(nowMs)) this.workQueue.later(() => connection.expire())
+    for (const connection of this) if (connection.isLate(nowMs)) this.workQueue.defer(() => connection.expire())
   }
 
   /** Closes idle connections now, and every other one after its response. Resolves when no connection is left. */

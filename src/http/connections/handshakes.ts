@@ -2,11 +2,11 @@
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
 import { Queue } from '../../runtime/queue.js'
-import { clientPort, endsOf, type Tls } from '../../runtime/tls.js'
-import { customerOf } from '../access/client-address.js'
+import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
+import { addressKey } from '../access/client-address.js'
 
 /** An accepted connection that has not finished its TLS handshake. Exactly one of its two methods is called. */
-export interface Handshake {
+export interface TlsHandshake {
   readonly socket: Socket
   readonly address: string
   secured(socket: Socket): void
@@ -14,7 +14,7 @@ export interface Handshake {
   abandoned(): void
 }
 
-interface Waiting {
+interface WaitingHandshake {
   readonly customer: string
   readonly starts: Queue<() => void>
 }
@@ -29,9 +29,9 @@ const ignore = (): void => {}
 export class Handshakes {
   /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
-  readonly #open = new Map<string, Handshake>()
-  readonly #byCustomer = new Map<string, Waiting>()
-  readonly #turns = new Queue<Waiting>()
+  readonly #open = new Map<string, TlsHandshake>()
+  readonly #byCustomer = new Map<string, WaitingHandshake>()
+  readonly #turns = new Queue<WaitingHandshake>()
 
   /** A client has `timeoutMs` to begin its handshake, and the same time again to finish it. */
   constructor(
@@ -47,9 +47,9 @@ export class Handshakes {
     })
   }
 
-  add(handshake: Handshake): void {
+  add(handshake: TlsHandshake): void {
     const { socket, address } = handshake
-    const name = endsOf(socket)
+    const name = describeEndpoints(socket)
     const timer = setTimeout(() => {
       this.failed(address)
       socket.destroy()
@@ -68,7 +68,7 @@ export class Handshakes {
     socket.once('readable', () => {
       // `readable` without data means that the client has closed the connection without sending anything.
       if (socket.readableLength === 0) return void socket.destroy()
-      this.#enqueue(customerOf(address), () => {
+      this.#enqueue(addressKey(address), () => {
         clearTimeout(timer)
         if (!socket.destroyed) this.#server.emit('connection', socket)
       })
@@ -76,7 +76,7 @@ export class Handshakes {
   }
 
   /** Replaces the certificate for new connections after a reload. */
-  renew(tls: Tls): void {
+  applyConfig(tls: Tls): void {
     this.#server.setSecureContext(clientPort(tls))
   }
 
@@ -86,7 +86,7 @@ export class Handshakes {
   }
 
   #secured(socket: Socket): void {
-    const name = endsOf(socket)
+    const name = describeEndpoints(socket)
     const handshake = this.#open.get(name)
     this.#open.delete(name)
     socket.allowHalfOpen = true

@@ -1,13 +1,13 @@
 import type { Socket } from 'node:net'
 import { Writable } from 'node:stream'
 import type { Connect, Fetch, Io, Open, Tell } from '../../client/io.js'
-import { Connection, type Protocol } from '../../http/connections/connection.js'
+import { Connection, type ConnectionHandler } from '../../http/connections/connection.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import { HttpRequest, type RequestContext } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
 import { Stream, type StreamTransport } from '../../http/stream.js'
 import { JsonReader } from '../../json/reader.js'
-import type { Body } from '../../runtime/rope.js'
+import type { Output } from '../../runtime/rope.js'
 import { Frames, readWanted, Subscriptions } from './subscriptions.js'
 
 // The client library reaches a node in its own process through the handlers of the client port, without HTTP or sockets.
@@ -32,7 +32,7 @@ const frames = new Frames({
   wrap: (body) => body,
 })
 
-const noInput: Protocol = {
+const noInput: ConnectionHandler = {
   isBusy: false,
   isIdle: true,
   read: (_bytes, _at, size) => size,
@@ -81,7 +81,7 @@ class InProcessRequest extends HttpRequest {
     this.receive(this.#body, 0, this.#body.length)
   }
 
-  override respond(status: number, _headers: readonly string[], body: Body): void {
+  override respond(status: number, _headers: readonly string[], body: Output): void {
     if (this.answered) return
     this.abandon()
     const reply = { status, text: Buffer.from(body.toString(), 'latin1').toString() }
@@ -106,7 +106,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
   const request = new InProcessRequest(context, connection, effect, tell)
   request.database = context.router.find(new URL(url).pathname)?.database ?? ''
   const transport: StreamTransport = {
-    format: frames.formatOf(undefined),
+    format: frames.createFormat(undefined),
     counts: { open: 0, delivered: 0 },
     started() {},
     caughtUp() {},
@@ -121,7 +121,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
       if (type === 'subscribe') subscriptions.add(readWanted(reader))
       else subscriptions.remove(subscription)
     } catch (error) {
-      stream.write(frames.one('error', subscription, request.refusalOf(error).body))
+      stream.write(frames.one('error', subscription, request.toRefusal(error).body))
     }
   }
   setImmediate(tell, { type: 'opened', io })

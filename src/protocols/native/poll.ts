@@ -1,23 +1,32 @@
 // Long polls: the body of `POST /{database}/bus/poll`, and the query parameters that event streams and WebSockets
 // share.
-import type { Answer, From } from '../../core/protocol.js'
+import type { Answer, From } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
 import { decoded } from '../../http/router.js'
-import { fromText } from '../../http/stream.js'
-import { checkChannel, Fields, refuse, secondsOf, wholeOf } from '../../json/fields.js'
+import { parseFrom } from '../../http/stream.js'
+import { checkChannel, Fields, readInteger, readSeconds, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
-import { type Body, RopeBuilder } from '../../runtime/rope.js'
-import { authorize, channelsOf, endText, headText, type Interest, interestReaders, waitWithin } from '../subscribing.js'
-import { fromOf, PollOfMany, subscriptionsOf } from './subscriptions.js'
+import { type Output, RopeBuilder } from '../../runtime/rope.js'
+import {
+  authorize,
+  endText,
+  headText,
+  type Interest,
+  interestReaders,
+  readChannels,
+  waitWithin,
+} from '../subscribing.js'
+import { PollOfMany, readFrom, readSubscriptions } from './subscriptions.js'
 
 export const pollFields = new Fields({
-  channels: channelsOf,
-  cursor: fromOf,
-  subscriptions: subscriptionsOf,
-  limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) => wholeOf(reader, 'limit', { min: 1, max: pollLimitMax }),
-  timeout: (reader: JsonReader) => secondsOf(reader, 'timeout'),
+  channels: readChannels,
+  cursor: readFrom,
+  subscriptions: readSubscriptions,
+  limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) =>
+    readInteger(reader, 'limit', { min: 1, max: pollLimitMax }),
+  timeout: (reader: JsonReader) => readSeconds(reader, 'timeout'),
   ...interestReaders,
 })
 
@@ -28,7 +37,7 @@ const preferredWait = (prefer: string | string[] | undefined): number | undefine
   return digits === undefined ? undefined : Number(digits)
 }
 
-const pageBody = ({ messages, cursor, gap, more }: Answer): Body => {
+const pageBody = ({ messages, cursor, gap, more }: Answer): Output => {
   const body = new RopeBuilder()
   body.add('{"messages":[')
   let separator = '{'
@@ -71,7 +80,7 @@ export interface StreamQuery extends Interest {
 }
 
 /** Decodes one value of a query string, in which a space may be written as `+`. */
-const textOf = (part: string): string => decoded(part.replaceAll('+', '%20'))
+const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', '%20'))
 
 /**
  * Clients that cannot set the header `Last-Event-ID` put the id into the query. `lastEventId` is the name that most of
@@ -92,15 +101,15 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
     const [name = '', ...rest] = pair.split('=')
     const value = rest.join('=')
     if (name === 'channel') {
-      channels.add(checkChannel(textOf(value), options))
+      channels.add(checkChannel(decodeQueryValue(value), options))
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    } else if (name === 'pattern') patterns.push(textOf(value))
+    } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
     else if (name === 'from' || name === 'member' || name === 'session' || name === 'info') {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
-      once[name] = textOf(value)
+      once[name] = decodeQueryValue(value)
     } else if (value !== '' && isLastEventId(name)) {
       // If the id is given several times, the last one counts, because clients append theirs to the original URL.
-      lastEventId = textOf(value)
+      lastEventId = decodeQueryValue(value)
     }
   }
   const from = lastEventId || once.from
@@ -108,6 +117,6 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
     ...once,
     channels: [...channels],
     ...(patterns.length > 0 && { patterns }),
-    from: from === undefined ? undefined : fromText(from),
+    from: from === undefined ? undefined : parseFrom(from),
   }
 }

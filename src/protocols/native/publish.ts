@@ -2,24 +2,24 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
 import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
-import { type BusRequest, countOf, type PublishFormat } from '../../http/bus-request.js'
-import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
-import { bodyOf } from '../../json/latin1.js'
+import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
+import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import {
+  type ClaimSource,
   createClaim,
   type Defaults,
   headerKey,
-  type Item,
   itemReaders,
-  minCopiesOf,
+  type PublishItem,
   publishedOne,
-  type Source,
+  readMinCopies,
   sourceOf,
   toNewMessage,
 } from '../publishing.js'
 import { checkMember, interestReaders, objectTextOf } from '../subscribing.js'
-import { traceparentOf } from '../traceparent.js'
+import { parseTraceparent } from '../traceparent.js'
 
 /** Instead of a message, a member may publish its `state` to a presence channel, or `leave` it. */
 const nativeReaders = {
@@ -36,10 +36,10 @@ const nativeReaders = {
 
 export const nativeItemFields = new Fields(nativeReaders)
 
-type NativeItem = Item & Omit<ReturnType<typeof nativeItemFields.read>, keyof Item>
+type NativeItem = PublishItem & Omit<ReturnType<typeof nativeItemFields.read>, keyof PublishItem>
 
 /** Creates a message for the core. A state or a leave goes to the hidden database of leases. */
-const toMessage = (item: NativeItem, source: Source, defaults: Defaults): NewMessage => {
+const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): NewMessage => {
   const { channel: room = '', member, session, state, leave, key } = item
   if ((state ?? leave) === undefined) return toNewMessage(item, source, defaults)
   const { options, subject } = source
@@ -50,7 +50,7 @@ const toMessage = (item: NativeItem, source: Source, defaults: Defaults): NewMes
   if (leave && session === undefined) refuse('leave needs the session with which the member has subscribed')
   checkMember(member, session, options)
   // The announcer parses and writes lists, so a state must be in the form that `JSON.stringify` gives it.
-  const tail = state === undefined ? 'left' : bodyOf(JSON.stringify(JSON.parse(state)))
+  const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
   if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
   const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : 'update')
   const ttl = (2 * options.presenceTimeoutMs) / 1000
@@ -58,7 +58,7 @@ const toMessage = (item: NativeItem, source: Source, defaults: Defaults): NewMes
   return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)
 }
 
-const readItems = (reader: JsonReader, source: Source): readonly NativeItem[] => {
+const readItems = (reader: JsonReader, source: ClaimSource): readonly NativeItem[] => {
   const { messagesPerRequest } = source.options
   if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
   const items: NativeItem[] = []
@@ -75,12 +75,12 @@ const readItems = (reader: JsonReader, source: Source): readonly NativeItem[] =>
 const numbers = { min: 0, max: 1e14 }
 
 const readProducer = (reader: JsonReader): string => {
-  const id = textOf(reader, 'producer')
+  const id = readString(reader, 'producer')
   return /^[\w-]{16,64}$/.test(id) ? id : refuse('producer must be a random id of 16 to 64 letters, digits, - or _')
 }
 
-const ackOf = (reader: JsonReader): 'all' | 'local' => {
-  const ack = textOf(reader, 'ack')
+const readAck = (reader: JsonReader): 'all' | 'local' => {
+  const ack = readString(reader, 'ack')
   return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
 }
 
@@ -88,10 +88,10 @@ export const publishFields = new Fields({
   ...nativeReaders,
   messages: readItems,
   producer: readProducer,
-  sequence: (reader: JsonReader) => wholeOf(reader, 'sequence', numbers),
-  settled: (reader: JsonReader) => wholeOf(reader, 'settled', numbers),
-  ack: ackOf,
-  min_copies: minCopiesOf,
+  sequence: (reader: JsonReader) => readInteger(reader, 'sequence', numbers),
+  settled: (reader: JsonReader) => readInteger(reader, 'settled', numbers),
+  ack: readAck,
+  min_copies: readMinCopies,
 })
 
 const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
@@ -115,7 +115,7 @@ export const publish = (
   if ((producer === undefined) !== (sequence === undefined)) refuse('producer and sequence belong together')
   if ((settled ?? 0) > (sequence ?? 0)) refuse('settled must not be greater than sequence')
   const defaults: Defaults = {
-    traceparent: item.traceparent ?? traceparentOf(headers.traceparent),
+    traceparent: item.traceparent ?? parseTraceparent(headers.traceparent),
     producer: producer
       ? { claim: createClaim(source, producer, undefined, settled), number: sequence ?? 0 }
       : undefined,
@@ -140,7 +140,7 @@ export const publish = (
     if (messages.some(({ database }) => database !== messages[0]?.database))
       refuse('send states and leaves in a request of their own, without other messages')
     const { messagesPerRequest } = source.options
-    if (countOf(messages) > messagesPerRequest)
+    if (countNames(messages) > messagesPerRequest)
       refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
     request.publish({ messages, ack, minCopies, format: publishedMany })
     return

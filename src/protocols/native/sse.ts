@@ -1,16 +1,16 @@
 // Server-sent events (HTML Standard, section 9.2) at `/{database}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
-import type { Answer } from '../../core/protocol.js'
+import type { Answer } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
 import { type ResponseFormat, ResponseStream, streamHead } from '../../http/response-stream.js'
-import { fromText, type Streams } from '../../http/stream.js'
+import { parseFrom, type Streams } from '../../http/stream.js'
 import { Fields, refuse } from '../../json/fields.js'
-import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
+import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText } from '../subscribing.js'
 import { readQuery } from './poll.js'
-import { Frames, promisesToResume, Subscriptions, subscriptionsOf } from './subscriptions.js'
+import { Frames, promisesToResume, readSubscriptions, Subscriptions } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g
 
@@ -18,16 +18,16 @@ const newline = /\r\n|\r|\n/g
  * Prefixes each further line of a message with `data: `, as event streams require. Published JSON may contain line
  * breaks.
  */
-const dataOf = (text: string): string => text.replace(newline, '\ndata: ')
+const encodeData = (text: string): string => text.replace(newline, '\ndata: ')
 
 /**
  * Returns the end of an event, with the id as its last field. Some clients remember an id as soon as they read its
  * line, and would skip the event if the connection broke before its data.
  */
-const endOf = (id: string | undefined): string => (id === undefined ? '\n\n' : `\nid: ${id}\n\n`)
+const encodeEventEnd = (id: string | undefined): string => (id === undefined ? '\n\n' : `\nid: ${id}\n\n`)
 
 const event = (type: string, id: string | undefined, data: object): string =>
-  `event: ${type}\ndata: ${JSON.stringify(data)}${endOf(id)}`
+  `event: ${type}\ndata: ${JSON.stringify(data)}${encodeEventEnd(id)}`
 
 /**
  * Returns the `retry:` line that sets the client's reconnection delay. The delay is random, so that the clients of a
@@ -39,13 +39,13 @@ const retryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(ret
  * Formats an answer as events. A gap that precedes messages has no id, so that a client that disconnects right after it
  * receives the gap again.
  */
-const eventsOf = ({ messages, cursor, gap }: Answer): Body => {
+const encodeEvents = ({ messages, cursor, gap }: Answer): Output => {
   const builder = new RopeBuilder()
   if (gap) builder.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
   for (const message of messages) {
-    builder.add(`data: {${dataOf(headText(message))}`)
-    builder.add(dataOf(message.tail))
-    builder.add(`${endText(message)}${endOf(message.id)}`)
+    builder.add(`data: {${encodeData(headText(message))}`)
+    builder.add(encodeData(message.tail))
+    builder.add(`${endText(message)}${encodeEventEnd(message.id)}`)
   }
   return builder.end()
 }
@@ -54,7 +54,8 @@ const eventsOf = ({ messages, cursor, gap }: Answer): Body => {
  * Formats a heartbeat. If the cursor has moved, it is an event, because some clients ignore an id without data.
  * Otherwise it is a comment line, without the blank line that several clients would take for an empty message.
  */
-const heartbeatOf = (cursor: string, moved: boolean): Body => (moved ? event('heartbeat', cursor, { cursor }) : ':\n')
+const encodeHeartbeat = (cursor: string, moved: boolean): Output =>
+  moved ? event('heartbeat', cursor, { cursor }) : ':\n'
 
 /** The response headers of an event stream. They tell proxies not to buffer or compress it. */
 const eventHeaders = headerList({
@@ -68,15 +69,15 @@ interface EventFormat extends ResponseFormat {
   readonly frames: Frames
 }
 
-const events = new LastResult(eventsOf)
+const events = new LastResult(encodeEvents)
 
 /** Creates an event format from the headers that announce its framing, and a function that frames a group of events. */
-const formatWith = (framing: readonly string[], wrap: (events: Body) => Body): EventFormat => {
+const formatWith = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
   const wrapped = new LastResult((answer: Answer) => wrap(events.of(answer)))
   const frames = new Frames({
     add(builder, before, middle, after) {
-      builder.add(`data: ${dataOf(before)}`)
-      builder.add(dataOf(middle))
+      builder.add(`data: ${encodeData(before)}`)
+      builder.add(encodeData(middle))
       builder.add(`${after}\n\n`)
     },
     wrap,
@@ -86,7 +87,7 @@ const formatWith = (framing: readonly string[], wrap: (events: Body) => Body): E
     started: (cursor, options) => wrap(retryLine(options) + event('position', cursor, { cursor })),
     answer: (answer) => wrapped.of(answer),
     caughtUp: (cursor) => wrap(event('caught_up', cursor, { cursor })),
-    heartbeat: (cursor, moved) => wrap(heartbeatOf(cursor, moved)),
+    heartbeat: (cursor, moved) => wrap(encodeHeartbeat(cursor, moved)),
     end: ({ body }, options) => wrap(`${retryLine(options)}event: end\ndata: ${body || '{}'}\n\n`),
     frames,
   }
@@ -127,7 +128,7 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   return framed(streamHead(request, format), format.end(refusal, request.context.options))
 }
 
-export const eventsFields = new Fields({ subscriptions: subscriptionsOf })
+export const eventsFields = new Fields({ subscriptions: readSubscriptions })
 
 /**
  * Returns the route of event streams. A GET follows the channels in its query, as `EventSource` needs; a POST lists
@@ -143,7 +144,7 @@ export const eventsRoute = (streams: Streams): Route => {
       const wanted = readQuery(request.query, streams.options)
       const authorized = authorize(request, wanted)
       const lastId = request.headers['last-event-id']
-      const from = typeof lastId === 'string' && lastId !== '' ? fromText(lastId) : wanted.from
+      const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : wanted.from
       const response = new ResponseStream(request, streams, format, counts)
       response.resumes = isEventSource(request) || promisesToResume(request)
       response.stream.follow(authorized, from)
@@ -155,7 +156,7 @@ export const eventsRoute = (streams: Streams): Route => {
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
       // read.
-      for (const wanted of all) request.context.workQueue.later(() => subscriptions.add(wanted), request.client)
+      for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.client)
     }
   }
   const methods = ['GET', 'HEAD', 'POST']

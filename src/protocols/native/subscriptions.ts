@@ -1,34 +1,34 @@
 import { BusError } from '../../core/errors.js'
-import type { Answer, From } from '../../core/protocol.js'
+import type { Answer, From } from '../../core/step.js'
 import { type Authorized, checkAccess } from '../../http/bus-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { LongPoll } from '../../http/long-poll.js'
 import type { HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
-import { cursorOf, type Format, fromText, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
-import { checkChannel, Fields, isNull, refuse, textOf, wholeOf } from '../../json/fields.js'
-import { bodyOf } from '../../json/latin1.js'
+import { type Format, formatFrom, parseFrom, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
+import { checkChannel, Fields, isNull, readInteger, readString, refuse } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
-import { type Body, framed, RopeBuilder } from '../../runtime/rope.js'
-import { authorize, endText, headText, type Interest, interestReaders, listOf } from '../subscribing.js'
+import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
+import { authorize, endText, headText, type Interest, interestReaders, readList } from '../subscribing.js'
 
 // Numbered subscriptions: one connection carries many, each with its own channels and cursor. This is what the client
 // library uses. The WebSocket, the event stream and the long poll all call this file, so their frames are the same JSON
 // objects. A refusal concerns only its own subscription, and the others continue.
 
-export const fromOf = (reader: JsonReader): From => {
+export const readFrom = (reader: JsonReader): From => {
   if (isNull(reader)) return 'now'
   if (reader.kind !== 'string') throw new BusError('bad_cursor', 'cursor must be a string')
-  return fromText(reader.string())
+  return parseFrom(reader.string())
 }
 
 /** With `resumes=1` in its query, a client promises to reconnect however its stream ends, so the node may move it. */
 export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
 
 /** Reads the number that the client has given a subscription. */
-export const subscriptionIdOf = (reader: JsonReader): number =>
-  wholeOf(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
+export const readSubscriptionId = (reader: JsonReader): number =>
+  readInteger(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
 
 export interface Wanted extends Interest {
   readonly subscription: number
@@ -40,9 +40,9 @@ export interface Wanted extends Interest {
 }
 
 export const wantedFields = new Fields({
-  subscription: subscriptionIdOf,
-  channels: (reader: JsonReader) => listOf(reader, 'channels', () => textOf(reader, 'a channel')),
-  from: fromOf,
+  subscription: readSubscriptionId,
+  channels: (reader: JsonReader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
+  from: readFrom,
   ...interestReaders,
 })
 
@@ -51,7 +51,7 @@ const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Pa
     ? refuse('each of subscriptions needs its number, subscription')
     : { subscription, channels, from, ...interest }
 
-const numberField = new Fields({ subscription: subscriptionIdOf })
+const numberField = new Fields({ subscription: readSubscriptionId })
 
 /** Reads one subscription. Throws BusError only if the text is not JSON or lacks the subscription's number. */
 export const readWanted = (reader: JsonReader): Wanted =>
@@ -67,8 +67,8 @@ const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: cha
   )
 
 /** Reads the list `subscriptions` in the body of a poll or an event stream. */
-export const subscriptionsOf = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
-  const all = listOf(reader, 'subscriptions', () => readWanted(reader))
+export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
+  const all = readList(reader, 'subscriptions', () => readWanted(reader))
   // Refuse the whole request only far above the limit. Slightly above it, only the excess subscriptions get an error.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must hold at least one')
@@ -111,7 +111,7 @@ export interface Framing {
   /** Appends one frame, whose JSON is the concatenation of `before`, `middle` and `after`. */
   add(builder: RopeBuilder, before: string, middle: string, after: string): void
   /** Wraps a group of frames for sending, for example in an HTTP chunk. */
-  wrap(frames: Body): Body
+  wrap(frames: Output): Output
 }
 
 /** Returns the opening of a frame's JSON. Frames for the channels in a WebSocket's URL carry no subscription number. */
@@ -122,7 +122,7 @@ const frameStart = (type: string, subscription: number | undefined): string =>
 const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
   framing.add(builder, start, '', object.slice(1))
 
-const textOfJson = (members: object): string => bodyOf(JSON.stringify(members))
+const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
 
 /**
  * Appends the frames of an answer. A gap that precedes messages carries the old cursor `at`, so that a client that
@@ -138,7 +138,7 @@ const addAnswer = (
   const { gap, messages, cursor } = answer
   if (gap) {
     const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
-    addFrame(framing, builder, frameStart('gap', subscription), textOfJson(members))
+    addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
   }
   const start = frameStart('message', subscription)
   for (const message of messages) framing.add(builder, start + headText(message), message.tail, endText(message))
@@ -155,25 +155,25 @@ const cachedMax = 64
  */
 export class Frames {
   #answer: Answer | undefined
-  readonly #cached = new Map<number | undefined, Body>()
+  readonly #cached = new Map<number | undefined, Output>()
 
   constructor(private readonly framing: Framing) {}
 
   /** Returns one frame. `object` is JSON, whose members follow the type and the subscription. */
-  one(type: string, subscription: number | undefined, object: string): Body {
+  one(type: string, subscription: number | undefined, object: string): Output {
     const builder = new RopeBuilder()
     addFrame(this.framing, builder, frameStart(type, subscription), object)
     return this.framing.wrap(builder.end())
   }
 
-  formatOf(subscription: number | undefined): Format {
+  createFormat(subscription: number | undefined): Format {
     return {
-      answer: (answer, at) => this.#ofAnswer(subscription, answer, at),
-      heartbeat: (cursor) => this.one('heartbeat', subscription, textOfJson({ cursor })),
+      answer: (answer, at) => this.#encodeAnswer(subscription, answer, at),
+      heartbeat: (cursor) => this.one('heartbeat', subscription, encodeJson({ cursor })),
     }
   }
 
-  #ofAnswer(subscription: number | undefined, answer: Answer, at: string): Body {
+  #encodeAnswer(subscription: number | undefined, answer: Answer, at: string): Output {
     if (this.#answer !== answer) this.#cached.clear()
     this.#answer = answer
     const cached = this.#cached.get(subscription)
@@ -213,12 +213,12 @@ export class Subscriptions {
     this.remove(subscription)
     try {
       const authorized = this.#allowance.take(wanted)
-      const stream = new Stream(streams, parent.request, this.#transportOf(subscription), parent)
+      const stream = new Stream(streams, parent.request, this.#createTransport(subscription), parent)
       this.#all.set(subscription, stream)
       streams.add(stream)
       stream.follow(authorized, wanted.from)
     } catch (error) {
-      const refusal = parent.request.refusalOf(error)
+      const refusal = parent.request.toRefusal(error)
       if (refusal.code === 'forbidden' && onForbidden) onForbidden()
       else this.#refuse(subscription, refusal)
     }
@@ -239,24 +239,24 @@ export class Subscriptions {
   async authorize(): Promise<void> {
     const { request } = this.parent
     for (const [subscription, stream] of this.#all) {
-      await new Promise<void>((resolve) => request.context.workQueue.later(resolve, request.client))
+      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.client))
       if (stream.isClosed) continue
       try {
         checkAccess(request.identity, stream)
       } catch (error) {
         request.reportAccess('connected', stream.channels, error)
-        this.#refuse(subscription, request.refusalOf(error))
+        this.#refuse(subscription, request.toRefusal(error))
       }
     }
   }
 
-  #transportOf(subscription: number): StreamTransport {
+  #createTransport(subscription: number): StreamTransport {
     const { parent, frames } = this
     return {
-      format: frames.formatOf(subscription),
+      format: frames.createFormat(subscription),
       counts: parent.owner.counts,
-      started: (cursor) => parent.write(frames.one('subscribed', subscription, textOfJson({ cursor }))),
-      caughtUp: (cursor) => parent.write(frames.one('caught_up', subscription, textOfJson({ cursor }))),
+      started: (cursor) => parent.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
+      caughtUp: (cursor) => parent.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
       end: (why) => (why === 'slow' ? parent.owner.end(why) : this.#refuse(subscription, why)),
     }
   }
@@ -291,8 +291,8 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
       addFrame(this, this.#body, frameStart('error', subscription), result.body)
     } else {
       const { cursor, more } = result
-      addAnswer(this, this.#body, subscription, result, cursorOf(from))
-      addFrame(this, this.#body, frameStart('heartbeat', subscription), textOfJson({ cursor, more }))
+      addAnswer(this, this.#body, subscription, result, formatFrom(from))
+      addFrame(this, this.#body, frameStart('heartbeat', subscription), encodeJson({ cursor, more }))
     }
     return this.#size >= responseBytes
   }
@@ -308,7 +308,7 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
     this.#size += before.length + middle.length + after.length
   }
 
-  wrap(frames: Body): Body {
+  wrap(frames: Output): Output {
     return framed('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
   }
 }

@@ -4,16 +4,16 @@
 import { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { BusError } from '../../core/errors.js'
-import type { Protocol } from '../../http/connections/connection.js'
-import { excessOf, type HttpRequest } from '../../http/request.js'
-import { bodyOf } from '../../json/latin1.js'
+import type { ConnectionHandler } from '../../http/connections/connection.js'
+import { chargedHeadBytes, type HttpRequest } from '../../http/request.js'
+import { toByteString } from '../../json/latin1.js'
 import { Frames } from './subscriptions.js'
 
 const shortMax = 125
 const mediumMax = 0xffff
 
 /** Returns the head of a text frame of this length. Servers send no mask (RFC 6455, section 5.2). */
-const headOf = (bytes: number): string => {
+const encodeFrameHead = (bytes: number): string => {
   if (bytes <= shortMax) return String.fromCharCode(0x81, bytes)
   if (bytes <= mediumMax) return String.fromCharCode(0x81, 126, bytes >> 8, bytes & 0xff)
   const head = Buffer.alloc(10)
@@ -23,15 +23,15 @@ const headOf = (bytes: number): string => {
 }
 
 /** Wraps latin1 text, with one character for each byte, in a WebSocket text frame. */
-export const frameOf = (text: string): string => headOf(text.length) + text
+export const encodeFrame = (text: string): string => encodeFrameHead(text.length) + text
 
 /** Returns a frame with this object as JSON. */
-export const jsonFrame = (members: object): string => frameOf(bodyOf(JSON.stringify(members)))
+export const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
 
 /** Encodes answers as WebSocket text frames. */
 export const frames = new Frames({
   add(builder, before, middle, after) {
-    builder.add(headOf(before.length + middle.length + after.length) + before)
+    builder.add(encodeFrameHead(before.length + middle.length + after.length) + before)
     builder.add(middle)
     builder.add(after)
   },
@@ -53,7 +53,7 @@ const freeBuffers = 4
  * Returns how many bytes of a frame follow its length field (RFC 6455, section 5.2), or undefined if that field is
  * incomplete.
  */
-const restOf = (head: readonly number[]): number | undefined => {
+const parseRemainingLength = (head: readonly number[]): number | undefined => {
   const [, second] = head
   if (second === undefined) return undefined
   const short = second & 0x7f
@@ -116,7 +116,7 @@ export class WebSocketLink extends Duplex {
  * Splits a WebSocket's input into frames, and passes each complete message on when the work queue gives its client a
  * turn.
  */
-export class FrameReader implements Protocol {
+export class FrameReader implements ConnectionHandler {
   readonly isBusy = false
   readonly isIdle = false
   /** The deadline by which the incomplete message must have arrived in full. */
@@ -147,7 +147,7 @@ export class FrameReader implements Protocol {
     let end = at
     while (this.#missing === undefined && end < size) {
       this.#head.push(bytes[end++] ?? 0)
-      this.#missing = restOf(this.#head)
+      this.#missing = parseRemainingLength(this.#head)
     }
     const taken = Math.min(this.#missing ?? 0, size - end)
     end += taken
@@ -180,7 +180,7 @@ export class FrameReader implements Protocol {
     if (request.tryNow(() => this.listener.received(data, isBinary))) return
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
-    context.workQueue.later(() => {
+    context.workQueue.defer(() => {
       // `#waitingBytes` is 0 if the client has exceeded a limit meanwhile, and the message is then dropped.
       if (this.#waitingBytes > 0) this.listener.received(data, isBinary)
       this.#waitingBytes = 0
@@ -195,10 +195,10 @@ export class FrameReader implements Protocol {
     const bytes = this.#keptBytes + this.#waitingBytes
     if (request.connection.ended || (bytes === 0 && !this.#hold)) return
     try {
-      this.#hold ??= request.context.inbound.accountOf(request)
+      this.#hold ??= request.context.inbound.openAccount(request)
       this.#hold(bytes)
       const heapBytes = Math.max(0, this.#keptParts - freeBuffers) * bufferBytes
-      if (!request.connection.holdHeap(excessOf(request.head) + heapBytes))
+      if (!request.connection.holdHeap(chargedHeadBytes(request.head) + heapBytes))
         throw new BusError('overloaded', 'too many parts of messages are being received', { limit: 'request_memory' })
     } catch (error) {
       this.#stop(error)

@@ -7,18 +7,18 @@ import { isPatternName, plainName } from '../../core/channels/names.js'
 import { BusError, type Code } from '../../core/errors.js'
 import { isSameOrigin } from '../../http/access/cors.js'
 import { BusRequest } from '../../http/bus-request.js'
-import { type ErrorResponse, errorResponseFor, errorResponseOf } from '../../http/errors.js'
+import { createErrorResponse, type ErrorResponse, toErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
-import { type End, Stream, type Streams, type StreamTransport, type TransportCounts } from '../../http/stream.js'
-import { Fields, refuse, textOf, wholeOf, wrongType } from '../../json/fields.js'
-import { bodyOf } from '../../json/latin1.js'
+import { Stream, type StreamEnd, type Streams, type StreamTransport, type TransportCounts } from '../../http/stream.js'
+import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
 import { authorize } from '../subscribing.js'
 import { readQuery, type StreamQuery } from './poll.js'
 import { publish } from './publish.js'
-import { promisesToResume, readWanted, Subscriptions, subscriptionIdOf, type Wanted } from './subscriptions.js'
-import { type FrameListener, FrameReader, frameOf, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
+import { promisesToResume, readSubscriptionId, readWanted, Subscriptions, type Wanted } from './subscriptions.js'
+import { encodeFrame, type FrameListener, FrameReader, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
 
@@ -58,26 +58,26 @@ const idMax = 256
 /** The id that a client gives a request. The node's response carries the same id. */
 type RequestId = string | number
 
-const idOf = (reader: JsonReader): RequestId => {
+const readRequestId = (reader: JsonReader): RequestId => {
   if (reader.kind === 'string') {
     const id = reader.string()
     return id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
   }
   if (reader.kind !== 'number') wrongType(reader, 'id must be a string or a whole number')
-  return wholeOf(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
+  return readInteger(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
 }
 
 const types = ['subscribe', 'unsubscribe', 'publish', 'authenticate'] as const
 
-const typeOf = (reader: JsonReader): (typeof types)[number] => {
-  const text = textOf(reader, 'type')
+const readRequestType = (reader: JsonReader): (typeof types)[number] => {
+  const text = readString(reader, 'type')
   return types.find((type) => type === text) ?? refuse(`type must be one of ${types.join(', ')}`)
 }
 
 /** The fields that every request frame may have. Further fields depend on the request's type. */
-export const requestFields = new Fields({ id: idOf, type: typeOf, subscription: subscriptionIdOf })
+export const requestFields = new Fields({ id: readRequestId, type: readRequestType, subscription: readSubscriptionId })
 
-export const tokenFields = new Fields({ token: (reader: JsonReader) => textOf(reader, 'token') })
+export const tokenFields = new Fields({ token: (reader: JsonReader) => readString(reader, 'token') })
 
 /** Splits the engine's list of names into the `channels` and `patterns` fields of a frame. */
 const membersFor = (names: readonly string[]): object => {
@@ -88,15 +88,16 @@ const membersFor = (names: readonly string[]): object => {
 }
 
 /** Returns a WebSocket frame with the JSON object `body`, with the fields in `head` inserted at its start. */
-const withHead = (head: string, body: string): string => frameOf(`{${head},${body.slice(1)}`)
+const withHead = (head: string, body: string): string => encodeFrame(`{${head},${body.slice(1)}`)
 
-const idText = (id: RequestId | undefined): string => (id === undefined ? '' : `,"id":${bodyOf(JSON.stringify(id))}`)
+const idText = (id: RequestId | undefined): string =>
+  id === undefined ? '' : `,"id":${toByteString(JSON.stringify(id))}`
 
 /**
  * Returns an error's message, cut to the 123 bytes that a close reason may have (RFC 6455, section 5.5). The preceding
  * error frame has the full text.
  */
-const closeReasonOf = (body: ErrorResponse['body']): string =>
+const formatCloseReason = (body: ErrorResponse['body']): string =>
   (JSON.parse(String(body) || '{}').error?.message ?? '').replace(/[^ -~]/g, '?').slice(0, 100)
 
 /** One publish on a WebSocket. */
@@ -133,10 +134,10 @@ class WebSocketPublish extends BusRequest {
   }
 }
 
-const sessionChanged = errorResponseOf('unauthorized', 'the rights of the session have changed')
+const sessionChanged = createErrorResponse('unauthorized', 'the rights of the session have changed')
 
 /** The frame format for the channels named in a WebSocket's URL, which have no subscription number. */
-const ownFormat = frames.formatOf(undefined)
+const ownFormat = frames.createFormat(undefined)
 
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
 class WebSocketSession implements StreamTransport, FrameListener {
@@ -186,7 +187,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       if (query.channels?.length || query.patterns || query.member !== undefined)
         this.#stream.follow(authorize(this.request, query), query.from)
     } catch (error) {
-      this.end(errorResponseFor(error))
+      this.end(toErrorResponse(error))
     }
   }
 
@@ -198,7 +199,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
     this.#stream.write(jsonFrame({ type: 'caught_up', cursor }))
   }
 
-  end(why: End): void {
+  end(why: StreamEnd): void {
     if (why === 'slow') {
       this.#stream.close()
       this.ws.close(closeCodes.slow, 'too slow: continue with the last cursor')
@@ -206,7 +207,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   overrun(error: unknown): void {
-    this.#endWith(this.request.refusalOf(error))
+    this.#endWith(this.request.toRefusal(error))
   }
 
   /** Closes the WebSocket if nothing has arrived since the last ping, and sends the next one. */
@@ -248,7 +249,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
     } catch (error) {
       // Close the socket on a malformed request, because such a client would only send more of them.
-      this.#endWith(this.request.refusalOf(error), fields.id, closeCodes.malformed)
+      this.#endWith(this.request.toRefusal(error), fields.id, closeCodes.malformed)
       return
     }
     const { type, id = 0, subscription = 0 } = fields
@@ -259,8 +260,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
       else if (type === 'publish') this.#publish(id, data)
       else void this.#authenticate(id, data)
     } catch (error) {
-      if (fields.id === undefined) this.#endWith(this.request.refusalOf(error))
-      else this.#refuse(this.request.refusalOf(error), id)
+      if (fields.id === undefined) this.#endWith(this.request.toRefusal(error))
+      else this.#refuse(this.request.toRefusal(error), id)
     }
   }
 
@@ -282,7 +283,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       await this.#subscriptions?.authorize()
     } catch (error) {
       // If the session now belongs to another user, send an error that makes the client reconnect rather than give up.
-      const refusal = request.refusalOf(error)
+      const refusal = request.toRefusal(error)
       if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal)
     } finally {
       request.connection.resume()
@@ -307,7 +308,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       this.#stream.write(jsonFrame({ type: 'authenticated', id }))
       await this.#subscriptions?.authorize()
     } catch (error) {
-      this.#refuse(request.refusalOf(error), id)
+      this.#refuse(request.toRefusal(error), id)
     } finally {
       request.connection.resume()
     }
@@ -344,7 +345,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
 
   #close(code: number, { body }: ErrorResponse): void {
     this.#stream.close()
-    this.ws.close(code, closeReasonOf(body))
+    this.ws.close(code, formatCloseReason(body))
   }
 
   drained(): void {

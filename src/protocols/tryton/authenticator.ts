@@ -3,15 +3,15 @@ import { createHash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
 import { BusError } from '../../core/errors.js'
-import type { Report } from '../../core/protocol.js'
+import type { Report } from '../../core/step.js'
 import type { Authenticator, AuthRequest, Identity } from '../../http/access/authenticator.js'
 import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { FairQueue } from './fair-queue.js'
 import { busPath } from './routes.js'
-import { SessionCheck, type Verdict } from './session-check.js'
-import { type Credentials, type Question, readCredentials, Trytond } from './trytond-client.js'
+import { SessionCheck, type SessionVerdict } from './session-check.js'
+import { type Credentials, readCredentials, type SessionQuestion, Trytond } from './trytond-client.js'
 
 /** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
 export const trytondOf = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
@@ -31,7 +31,7 @@ const reportedProxiesMax = 16
 const checksMax = 16_384
 
 /** Returns a short cache key that contains no secret. */
-const keyOf = ({ database, credentials, address }: Question): string => {
+const keyOf = ({ database, credentials, address }: SessionQuestion): string => {
   const { login, user, key, carrier } = credentials
   return createHash('sha256')
     .update(JSON.stringify([database, login, user, key, carrier, address]))
@@ -42,7 +42,7 @@ const keyOf = ({ database, credentials, address }: Question): string => {
  * Returns the identity of a Tryton user. Like trytond, it silently drops other users' channels, and always adds the
  * user's own channel.
  */
-const identityOf = (database: string, user: number): Identity => {
+const createIdentity = (database: string, user: number): Identity => {
   const own = `user:${user}`
   const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
   return { reads, payer: `${database}\0${user}` }
@@ -89,11 +89,11 @@ export class TrytondAuthenticator implements Authenticator {
   readonly #trytond: Trytond
   readonly #sessions: SessionCheck
   readonly #queue: FairQueue
-  readonly #verdicts = new LRUCache<string, Verdict>({ max: entriesMax })
+  readonly #verdicts = new LRUCache<string, SessionVerdict>({ max: entriesMax })
   /**
    * The session checks in progress, by cache key, so that concurrent requests with the same session share one check.
    */
-  readonly #running = new Map<string, Promise<Verdict>>()
+  readonly #running = new Map<string, Promise<SessionVerdict>>()
   #checks = 0
   readonly #outage: Outage
   /** The addresses that have sent `X-Forwarded-For` without being trusted proxies. Each is logged only once. */
@@ -142,7 +142,7 @@ export class TrytondAuthenticator implements Authenticator {
    * Queues a session check, grouped by database and client, so that a slow group cannot use up all connections to
    * trytond. Failures are not cached.
    */
-  #check(key: string, question: Question): Promise<Verdict> {
+  #check(key: string, question: SessionQuestion): Promise<SessionVerdict> {
     const groups = [`database ${question.database}`, `address ${question.address}`]
     const signal = AbortSignal.timeout(this.options.authTimeout * 1000)
     const check = this.#queue.run(groups, signal, async () => {
@@ -157,11 +157,11 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   async #awaitVerdict(
-    check: Promise<Verdict>,
-    { database, credentials }: Question,
+    check: Promise<SessionVerdict>,
+    { database, credentials }: SessionQuestion,
     caller: AuthRequest,
   ): Promise<Identity> {
-    let verdict: Verdict
+    let verdict: SessionVerdict
     try {
       verdict = await check
     } catch (error) {
@@ -187,9 +187,9 @@ export class TrytondAuthenticator implements Authenticator {
     this.report({ event: 'proxy_not_trusted', detail: { address, advice } })
   }
 
-  #identityFor(verdict: Verdict, { user }: Credentials, caller: AuthRequest): Identity {
+  #identityFor(verdict: SessionVerdict, { user }: Credentials, caller: AuthRequest): Identity {
     if (verdict === 'invalid') throw this.#unauthorized(caller)
-    return identityOf(caller.database, user)
+    return createIdentity(caller.database, user)
   }
 
   #unauthorized({ path, headers }: AuthRequest): BusError {

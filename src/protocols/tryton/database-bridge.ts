@@ -1,8 +1,8 @@
-import type { InnerBus } from '../../core/bus.js'
 import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { detachMessage } from '../../core/log/record-store.js'
-import type { FeedStatus, Report } from '../../core/protocol.js'
+import type { FeedStatus, Report } from '../../core/step.js'
+import type { NodeHandle } from '../../http/bus.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { JsonReader } from '../../json/reader.js'
 import { itemFields, toNewMessage } from '../publishing.js'
@@ -18,7 +18,7 @@ export const databaseBridgeDefaults = {
 export type DatabaseBridgeOptions = typeof databaseBridgeDefaults
 
 export interface DatabaseBridgeDependencies {
-  readonly bus: Pick<InnerBus, 'step' | 'draining'>
+  readonly bus: Pick<NodeHandle, 'step' | 'draining'>
   readonly report: (report: Report) => void
   readonly http: HttpOptions
   readonly random: () => number
@@ -26,7 +26,7 @@ export interface DatabaseBridgeDependencies {
 }
 
 /** Returns the database name from the URL. Clients use the same name in their path. */
-const databaseOf = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
+const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
 
 /** Parses a notification's JSON payload, which has the form of a publish with one channel and one message. */
 export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
@@ -59,7 +59,7 @@ export class DatabaseBridge {
     const { bus, report, options } = dependencies
     this.#url = url
     this.#dependencies = dependencies
-    this.database = databaseOf(url)
+    this.database = parseDatabase(url)
     this.#queue = new PublishQueue({ bus, report, now: () => performance.now(), options: options.queue })
   }
 

@@ -6,14 +6,14 @@ import { Trytond } from './trytond-client.js'
  * One result of the doctor. `missing` and `wrong` need a correction; `check` asks the operator to verify something that
  * is not visible from outside.
  */
-export interface Finding {
+export interface DoctorFinding {
   readonly state: 'ok' | 'missing' | 'wrong' | 'check'
   readonly text: string
 }
 
-export const ok = (text: string): Finding => ({ state: 'ok', text })
-const missing = (text: string): Finding => ({ state: 'missing', text })
-export const check = (text: string): Finding => ({ state: 'check', text })
+export const ok = (text: string): DoctorFinding => ({ state: 'ok', text })
+const missing = (text: string): DoctorFinding => ({ state: 'missing', text })
+export const check = (text: string): DoctorFinding => ({ state: 'check', text })
 
 /** Thrown when nothing answers at the URL of the Tryton site. */
 export class NoAnswerError extends Error {
@@ -28,7 +28,7 @@ export interface TrytonFlags {
   readonly timeout: number
 }
 
-interface Answer {
+interface ProbeAnswer {
   readonly status: number
   readonly location: string | null
   /** Undefined if the body is not JSON. */
@@ -40,7 +40,7 @@ type Ask = (
   path: string,
   body?: string,
   headers?: Readonly<Record<string, string>>,
-) => Promise<Answer>
+) => Promise<ProbeAnswer>
 
 /** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
 const askAt =
@@ -54,7 +54,7 @@ const askAt =
       return {
         status,
         location: response.headers.get('location'),
-        json: parseJson(await response.text()) as Answer['json'],
+        json: parseJson(await response.text()) as ProbeAnswer['json'],
       }
     } catch (error) {
       const { cause, message } = error as Error
@@ -62,7 +62,7 @@ const askAt =
     }
   }
 
-interface Server {
+interface ProbedServer {
   readonly version: string
   /** The path prefix of JSON-RPC calls: empty before Tryton 8, and `/rpc` from then on. */
   readonly calls: '' | '/rpc'
@@ -70,7 +70,7 @@ interface Server {
 
 const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', params: [] })
 
-const findServer = async (ask: Ask): Promise<Server | undefined> => {
+const findServer = async (ask: Ask): Promise<ProbedServer | undefined> => {
   for (const calls of ['', '/rpc'] as const) {
     const version = (await ask('POST', `${calls}/`, versionCall)).json?.result
     if (typeof version === 'string') return { version, calls }
@@ -82,7 +82,7 @@ const findServer = async (ask: Ask): Promise<Server | undefined> => {
  * True for Tryton 7.8 and later, whose login response names the bus URL, and whose sessions are bound to the client's
  * address.
  */
-const namesBus = ({ version }: Server): boolean => {
+const namesBus = ({ version }: ProbedServer): boolean => {
   const [major = 0, minor = 0] = version.split('.').map(Number)
   return major > 7 || (major === 7 && minor >= 8)
 }
@@ -91,7 +91,7 @@ const namesBus = ({ version }: Server): boolean => {
  * Checks that the proxy routes the bus path to a node. A node refuses a GET there with a JSON error, while trytond
  * returns HTML.
  */
-const checkBus = async (ask: Ask, path: string): Promise<Finding> => {
+const checkBus = async (ask: Ask, path: string): Promise<DoctorFinding> => {
   const { status, json } = await ask('GET', path)
   const code = json?.error?.code
   if (code === 'method_not_allowed') return ok(`The proxy sends ${path} to a node.`)
@@ -109,7 +109,7 @@ const checkBus = async (ask: Ask, path: string): Promise<Finding> => {
  * Checks that the node requires a session. The test sends invalid JSON, which a node reports only after it has accepted
  * the client.
  */
-const checkAccess = async (ask: Ask, path: string): Promise<Finding> => {
+const checkAccess = async (ask: Ask, path: string): Promise<DoctorFinding> => {
   const { status } = await ask('POST', path, '{')
   if (status === 401) return ok('The nodes ask for a session.')
   if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
@@ -126,7 +126,7 @@ const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
  * Checks how trytond reads the proxy's headers. It redirects a path without a trailing slash to what it believes is its
  * public address.
  */
-const checkProxies = async (ask: Ask, url: string, path: string): Promise<readonly Finding[]> => {
+const checkProxies = async (ask: Ask, url: string, path: string): Promise<readonly DoctorFinding[]> => {
   const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
   const { location } = await ask('POST', path, '{}')
   if (marked === null || location === null)
@@ -154,9 +154,9 @@ const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
  */
 const checkDatabase = async (
   ask: Ask,
-  { calls }: Server,
+  { calls }: ProbedServer,
   { tryton, database, timeout }: TrytonFlags,
-): Promise<Finding> => {
+): Promise<DoctorFinding> => {
   const unusable = missing(`trytond can't use the database ${database}. Check its name, and whether PostgreSQL runs.`)
   const trytond = new Trytond(tryton)
   try {
@@ -172,7 +172,7 @@ const checkDatabase = async (
   }
 }
 
-const explainNoTrytond = async (ask: Ask, url: string): Promise<Finding> => {
+const explainNoTrytond = async (ask: Ask, url: string): Promise<DoctorFinding> => {
   const { status, location } = await ask('POST', '/', versionCall)
   if (location !== null)
     return missing(`${url} redirects to ${location}. Clients, and this command, must use that address.`)
@@ -182,7 +182,7 @@ const explainNoTrytond = async (ask: Ask, url: string): Promise<Finding> => {
 }
 
 /** Checks a Tryton site from outside, without a session. */
-export const examine = async (flags: TrytonFlags): Promise<readonly Finding[]> => {
+export const examine = async (flags: TrytonFlags): Promise<readonly DoctorFinding[]> => {
   const ask = askAt(flags.tryton, flags.timeout * 1000)
   const server = await findServer(ask)
   if (!server) return [await explainNoTrytond(ask, flags.tryton)]

@@ -37,7 +37,7 @@ class Places {
   }
 }
 
-interface Waiting {
+interface QueuedTask {
   readonly groups: readonly string[]
   readonly start: () => void
 }
@@ -50,7 +50,7 @@ interface Waiting {
 export class FairQueue {
   readonly #running: Places
   readonly #all: Places
-  readonly #waiting = new Set<Waiting>()
+  readonly #waiting = new Set<QueuedTask>()
 
   /**
    * Creates a queue that runs at most `runningMax` tasks at a time, and holds at most `tasksMax` running and waiting

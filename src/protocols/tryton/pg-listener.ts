@@ -19,7 +19,7 @@ export const loadPg = async (
 }
 
 /** Receives the events of one database connection. */
-export interface Listener {
+export interface NotificationListener {
   received(payload: string): void
   /** Called once when the connection is lost, never after `close`. */
   lost(why: string): void
@@ -49,13 +49,13 @@ const channel = 'bus'
  */
 export class PgListener {
   readonly #socket = new Socket()
-  readonly #listener: Listener
+  readonly #listener: NotificationListener
   readonly #options: typeof pgListenerDefaults
   #aliveMs = performance.now()
   #timer: NodeJS.Timeout | undefined
   #isClosed = false
 
-  constructor(listener: Listener, options: typeof pgListenerDefaults) {
+  constructor(listener: NotificationListener, options: typeof pgListenerDefaults) {
     this.#listener = listener
     this.#options = options
   }

@@ -1,6 +1,6 @@
-import type { InnerBus, ResultHandler } from '../../core/bus.js'
 import type { OwnedMessage } from '../../core/log/record.js'
-import type { Effect, Outcome, Report } from '../../core/protocol.js'
+import type { Effect, Outcome, Report } from '../../core/step.js'
+import type { NodeHandle, ResultHandler } from '../../http/bus.js'
 
 export const publishQueueDefaults = {
   /** Maximum messages in one publish. */
@@ -21,16 +21,16 @@ export type PublishQueueOptions = typeof publishQueueDefaults
 
 /** What the queue needs from its node: the bus to publish to, the log and a clock. */
 export interface PublishQueueDependencies {
-  readonly bus: Pick<InnerBus, 'step' | 'draining'>
+  readonly bus: Pick<NodeHandle, 'step' | 'draining'>
   readonly report: (report: Report) => void
   readonly now: () => number
   readonly options: PublishQueueOptions
 }
 
-type Failure = Extract<Outcome, { ok: false }>
+type PublishFailure = Extract<Outcome, { ok: false }>
 
 /** True for errors that the same message would cause again. */
-const isFinal = ({ code }: Failure): boolean => code === 'key_conflict' || code === 'too_large'
+const isFinal = ({ code }: PublishFailure): boolean => code === 'key_conflict' || code === 'too_large'
 
 /**
  * Publishes messages in order.

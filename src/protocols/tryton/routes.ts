@@ -1,23 +1,32 @@
 // The routes that make a node a drop-in replacement for the bus of trytond, Tryton's server.
-import type { Answer } from '../../core/protocol.js'
+import type { Answer } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
-import { checkChannel, Fields, isNull, refuse, textOf, textOrNone, wholeOf, wrongType } from '../../json/fields.js'
+import {
+  checkChannel,
+  Fields,
+  isNull,
+  readInteger,
+  readString,
+  readStringOrNone,
+  refuse,
+  wrongType,
+} from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
-import { type Body, RopeBuilder } from '../../runtime/rope.js'
-import { headerKey, minCopiesOf, publishedOne, sourceOf, toNewMessage } from '../publishing.js'
-import { channelsOf, headText, waitWithin } from '../subscribing.js'
-import { traceparentOf } from '../traceparent.js'
+import { type Output, RopeBuilder } from '../../runtime/rope.js'
+import { headerKey, publishedOne, readMinCopies, sourceOf, toNewMessage } from '../publishing.js'
+import { headText, readChannels, waitWithin } from '../subscribing.js'
+import { parseTraceparent } from '../traceparent.js'
 
 export const trytonFields = new Fields({
   // Like trytond, accept a single channel name in place of a list.
   channels: (reader: JsonReader, options: HttpOptions) =>
-    reader.kind === 'string' ? [checkChannel(reader.string(), options)] : channelsOf(reader, options),
-  last_message: textOrNone,
+    reader.kind === 'string' ? [checkChannel(reader.string(), options)] : readChannels(reader, options),
+  last_message: readStringOrNone,
 })
 
-const trytonBody = ({ messages, gap }: Answer): Body => {
+const trytonBody = ({ messages, gap }: Answer): Output => {
   const [message] = messages
   if (!message) return '{"channel":null,"message":null}'
   const body = new RopeBuilder()
@@ -42,29 +51,29 @@ export const pollForTryton: Route['handle'] = (request, body) => {
 }
 
 /** Returns the string as it was sent, including quotes and escapes, as latin1. */
-const spanOf = (reader: JsonReader, name: string): string => {
+const readSpan = (reader: JsonReader, name: string): string => {
   const from = reader.at
-  textOf(reader, name)
+  readString(reader, name)
   return reader.own(from, reader.at)
 }
 
 /**
  * Reads the id of a user or client as a string. It may be given as a number, because Tryton's user ids are integers.
  */
-const idOf = (reader: JsonReader, name: string): string => {
+const readId = (reader: JsonReader, name: string): string => {
   if (reader.kind === 'string') return reader.string()
   if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or a whole number`)
-  return String(wholeOf(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER }))
+  return String(readInteger(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER }))
 }
 
 /** The fields of a notification request. `null` counts as missing, because Python clients send it for absent values. */
 export const notifyFields = new Fields({
-  title: (reader: JsonReader) => spanOf(reader, 'title'),
-  body: (reader: JsonReader) => (isNull(reader) ? 'null' : spanOf(reader, 'body')),
-  priority: (reader: JsonReader) => (isNull(reader) ? 1 : wholeOf(reader, 'priority', { min: 0, max: 3 })),
-  user: (reader: JsonReader) => (isNull(reader) ? undefined : idOf(reader, 'user')),
-  client: (reader: JsonReader) => (isNull(reader) ? undefined : idOf(reader, 'client')),
-  min_copies: (reader: JsonReader) => (isNull(reader) ? 1 : minCopiesOf(reader)),
+  title: (reader: JsonReader) => readSpan(reader, 'title'),
+  body: (reader: JsonReader) => (isNull(reader) ? 'null' : readSpan(reader, 'body')),
+  priority: (reader: JsonReader) => (isNull(reader) ? 1 : readInteger(reader, 'priority', { min: 0, max: 3 })),
+  user: (reader: JsonReader) => (isNull(reader) ? undefined : readId(reader, 'user')),
+  client: (reader: JsonReader) => (isNull(reader) ? undefined : readId(reader, 'client')),
+  min_copies: (reader: JsonReader) => (isNull(reader) ? 1 : readMinCopies(reader)),
 })
 
 /** Handles `POST /{database}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
@@ -78,7 +87,7 @@ export const notify: Route['handle'] = (request, body) => {
   const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
   const message = { head: '', tail, ownId: undefined }
   const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source, {
-    traceparent: traceparentOf(request.headers.traceparent),
+    traceparent: parseTraceparent(request.headers.traceparent),
   })
   request.publish({ messages: [newMessage], ack: 'all', minCopies, format: publishedOne })
 }

@@ -1,6 +1,6 @@
-import type { Answer, CallPath, Question, Trytond } from './trytond-client.js'
+import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
 
-export type Verdict = 'valid' | 'invalid'
+export type SessionVerdict = 'valid' | 'invalid'
 
 /**
  * Matches the page with which trytond refuses a method. Pages of nginx, Apache and HAProxy have a `<body>` before the
@@ -13,7 +13,7 @@ const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
  * method with 403, or also 400 from version 8. An empty body counts, because a proxy may strip it, but a proxy's own
  * error page does not.
  */
-const provesSession = ({ status, body }: Answer): boolean =>
+const provesSession = ({ status, body }: TrytondAnswer): boolean =>
   (status === 403 || status === 400) && (body === '' || body === '{}' || refusalPage.test(body))
 
 const entities = new Map([
@@ -36,7 +36,7 @@ const errorIn = (body: string): string => {
 const nameBytes = 63
 
 /** True if PostgreSQL reports that the database is missing, accepts no connections, or has no tables of Tryton. */
-const lacksDatabase = ({ body }: Answer, database: string): boolean => {
+const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
   const error = errorIn(body)
   const [, named = ''] = /database "(.*?)" (?:does not exist|is not currently accepting)/i.exec(error) ?? []
   const isCut = Buffer.byteLength(named) > nameBytes - 4 && database.startsWith(named)
@@ -46,7 +46,7 @@ const lacksDatabase = ({ body }: Answer, database: string): boolean => {
 /**
  * True if trytond's list of databases does not include this database. An empty list proves nothing, and returns false.
  */
-const listsOthers = ({ status, body }: Answer, database: string): boolean => {
+const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean => {
   if (status !== 200) return false
   try {
     const { result } = JSON.parse(body)
@@ -56,7 +56,7 @@ const listsOthers = ({ status, body }: Answer, database: string): boolean => {
   }
 }
 
-const isWrongPath = ({ status }: Answer): boolean => status === 404 || status === 405
+const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405
 
 /**
  * Asks trytond whether a session is valid. trytond has no call for that, so the check calls a method that does not
@@ -75,7 +75,7 @@ export class SessionCheck {
 
   constructor(private readonly trytond: Trytond) {}
 
-  async check(question: Question, signal: AbortSignal): Promise<Verdict> {
+  async check(question: SessionQuestion, signal: AbortSignal): Promise<SessionVerdict> {
     const { database, host } = question
     // Version 8 tries for 30 s to open a missing database, so do not ask about a session in one.
     if (!this.#databases.has(database)) {
@@ -96,7 +96,7 @@ export class SessionCheck {
     throw new Error(`trytond answered ${answer.status}, which says nothing about a session`)
   }
 
-  async #ask(call: (path: CallPath) => Promise<Answer>): Promise<Answer> {
+  async #ask(call: (path: CallPath) => Promise<TrytondAnswer>): Promise<TrytondAnswer> {
     const first = await call(this.#path)
     if (!isWrongPath(first)) return first
     const other = this.#path === '' ? 'rpc/' : ''

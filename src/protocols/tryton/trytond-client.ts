@@ -95,12 +95,12 @@ export const writeCredentials = ({ login, user, key, carrier }: Credentials): { 
 }
 
 /** A response of trytond, or of a proxy in front of it. */
-export interface Answer {
+export interface TrytondAnswer {
   readonly status: number
   readonly body: string
 }
 
-export interface Question {
+export interface SessionQuestion {
   readonly database: string
   readonly credentials: Credentials
   /** The client's IP address. From Tryton 7.8, a session is valid only from the address that created it. */
@@ -137,7 +137,7 @@ const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
 /** The number of bytes that are read of a response from trytond. The rest is ignored. */
 const answerMax = 64 * 1024
 
-interface HttpRequest {
+interface TrytondRequest {
   readonly path: string
   readonly headers: { readonly [name: string]: string }
   /** Body of a POST request. Without it, the request is a GET. */
@@ -160,19 +160,23 @@ export class Trytond {
   }
 
   /** Sends the probing call to trytond with a client's session and address. */
-  ask({ database, credentials, address }: Question, path: CallPath, signal: AbortSignal): Promise<Answer> {
+  ask(
+    { database, credentials, address }: SessionQuestion,
+    path: CallPath,
+    signal: AbortSignal,
+  ): Promise<TrytondAnswer> {
     const forwarded =
       isIP(address) > 0 ? { 'X-Forwarded-For': new Array(forwardedEntries).fill(address).join(', ') } : {}
     return this.#call(database, path, { ...writeCredentials(credentials), ...forwarded }, signal)
   }
 
   /** Sends the probing call with an invented session, to learn how this trytond answers an invalid one. */
-  askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<Answer> {
+  askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
     return this.#call(database, path, { Authorization: inventedSession }, signal)
   }
 
   /** Requests the databases that a login page at this host offers. Needs no session. */
-  askDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<Answer> {
+  askDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
     return this.#post(path, listBody, host === undefined ? {} : { Host: host }, signal)
   }
 
@@ -190,16 +194,21 @@ export class Trytond {
     this.#agent.destroy()
   }
 
-  #call(database: string, path: CallPath, more: HttpRequest['headers'], signal: AbortSignal): Promise<Answer> {
+  #call(
+    database: string,
+    path: CallPath,
+    more: TrytondRequest['headers'],
+    signal: AbortSignal,
+  ): Promise<TrytondAnswer> {
     return this.#post(`${encodeURIComponent(database)}/${path}`, checkBody, more, signal)
   }
 
-  #post(path: string, body: string, more: HttpRequest['headers'], signal: AbortSignal): Promise<Answer> {
+  #post(path: string, body: string, more: TrytondRequest['headers'], signal: AbortSignal): Promise<TrytondAnswer> {
     const headers = { ...more, 'Content-Type': 'application/json', 'Content-Length': String(Buffer.byteLength(body)) }
     return this.#send({ path, headers, body }, signal)
   }
 
-  async #send(request: HttpRequest, signal: AbortSignal): Promise<Answer> {
+  async #send(request: TrytondRequest, signal: AbortSignal): Promise<TrytondAnswer> {
     try {
       return await this.#try(request, signal)
     } catch (error) {
@@ -211,7 +220,7 @@ export class Trytond {
     }
   }
 
-  #try({ path, headers, body }: HttpRequest, signal: AbortSignal): Promise<Answer> {
+  #try({ path, headers, body }: TrytondRequest, signal: AbortSignal): Promise<TrytondAnswer> {
     return new Promise((resolve, reject) => {
       const method = body === undefined ? 'GET' : 'POST'
       const request = this.#base.startsWith('https:') ? requestHttps : requestHttp

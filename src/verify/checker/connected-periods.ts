@@ -1,4 +1,4 @@
-import type { Fault, HistoryRecord, Start, View } from './history.js'
+import type { Fault, HistoryRecord, Start, ViewEvent } from './history.js'
 
 export interface Span {
   readonly from: number
@@ -14,8 +14,8 @@ const always: Span = { from: Number.NEGATIVE_INFINITY, to: Number.POSITIVE_INFIN
 const meets = (span: Span, from: number, to: number): boolean => span.from <= to && span.to >= from
 
 /** Returns the periods in which all observed nodes were in one view. */
-const connectedSpans = (nodes: readonly string[], views: readonly View[]): readonly Span[] => {
-  const said = new Map<string, View>()
+const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] => {
+  const said = new Map<string, ViewEvent>()
   const spans: Span[] = []
   let since: number | undefined
   const isWhole = (): boolean => {
@@ -121,7 +121,7 @@ export class ConnectedPeriods {
   }
 
   /** Returns the periods in which some node had a view without another node that was still running. */
-  #apart(nodes: readonly string[], views: readonly View[]): readonly Span[] {
+  #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const deaths = this.#deaths.map(({ begin, to }) => ({
       node: begin.node,
       from: begin.at,

@@ -1,9 +1,9 @@
 // The checker's rules about single deliveries: no message is invented, altered, duplicated or given two ids.
 import type { Deliver } from './history.js'
 import type { HistoryIndex } from './history-index.js'
-import { type Finding, type Kind, secondsOf, type Violation } from './violation.js'
+import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
 
-const found = (kind: Kind, { at, message, subscriber }: Deliver, what: string): Violation => ({
+const found = (kind: ViolationKind, { at, message, subscriber }: Deliver, what: string): Violation => ({
   kind,
   at,
   what: `${subscriber} received ${message}, ${what}`,
@@ -13,7 +13,7 @@ const found = (kind: Kind, { at, message, subscriber }: Deliver, what: string): 
 
 /** Applies a rule to deliveries. `wrongIn` returns what is wrong with one, if anything. */
 const check = (
-  kind: Kind,
+  kind: ViolationKind,
   deliveries: readonly Deliver[],
   wrongIn: (delivery: Deliver) => string | undefined,
 ): Finding => ({
@@ -67,7 +67,7 @@ export const doubles = (index: HistoryIndex): Finding => {
           found(
             'doubled',
             last,
-            `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${secondsOf(deliveries[0]?.at ?? 0)}`,
+            `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(deliveries[0]?.at ?? 0)}`,
           ),
         )
     }

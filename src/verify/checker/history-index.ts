@@ -6,29 +6,29 @@ import { ConnectedPeriods } from './connected-periods.js'
 import type {
   Deliver,
   Done,
-  End,
+  EndEvent,
   Failed,
-  Gap,
+  GapEvent,
   HistoryRecord,
   MemberChange,
   MemberList,
-  Position,
-  Publish,
+  PositionEvent,
+  PublishEvent,
   Read,
-  Result,
+  ResultEvent,
   Start,
-  Subscribe,
+  SubscribeEvent,
 } from './history.js'
 
-export interface Attempt {
-  readonly sent: Publish
+export interface PublishAttempt {
+  readonly sent: PublishEvent
   /** The attempt's result, or undefined if the history ends before one was recorded. */
-  result: Result | undefined
+  result: ResultEvent | undefined
 }
 
 /** A message and all attempts to publish it. */
-export class Message {
-  readonly attempts: Attempt[] = []
+export class CheckedMessage {
+  readonly attempts: PublishAttempt[] = []
 
   constructor(
     readonly name: string,
@@ -49,8 +49,10 @@ export class Message {
     return Math.max(...this.attempts.map(({ sent, result }) => result?.at ?? sent.at))
   }
 
-  get acknowledged(): readonly (Attempt & { readonly result: Result })[] {
-    return this.attempts.filter((each): each is Attempt & { result: Result } => each.result?.outcome === 'acknowledged')
+  get acknowledged(): readonly (PublishAttempt & { readonly result: ResultEvent })[] {
+    return this.attempts.filter(
+      (each): each is PublishAttempt & { result: ResultEvent } => each.result?.outcome === 'acknowledged',
+    )
   }
 
   /** Time of the first acknowledgement. */
@@ -64,7 +66,7 @@ export class Message {
   }
 
   /** The attempts that were not certainly refused, and so may have stored the message. */
-  get chances(): readonly Attempt[] {
+  get chances(): readonly PublishAttempt[] {
     return this.attempts.filter(({ result }) => result?.outcome !== 'refused')
   }
 }
@@ -74,7 +76,7 @@ export class SubscriberHistory {
   readonly name: string
   readonly channels: ReadonlySet<string>
   readonly hasPattern: boolean
-  readonly events: (Deliver | Gap)[] = []
+  readonly events: (Deliver | GapEvent)[] = []
   /** This subscriber's deliveries of each message, by message name. More than one delivery is a duplicate. */
   readonly of = new Map<string, Deliver[]>()
   /** The subscriber must receive messages published from this time on. */
@@ -85,9 +87,9 @@ export class SubscriberHistory {
   /** When the subscriber first received a cursor. */
   firstAt = Number.POSITIVE_INFINITY
   /** The responses in which a node told this subscriber that it had no further messages. */
-  readonly ends: Position[] = []
+  readonly ends: PositionEvent[] = []
 
-  constructor({ subscriber, channels, pattern, from }: Subscribe, own: boolean) {
+  constructor({ subscriber, channels, pattern, from }: SubscribeEvent, own: boolean) {
     this.name = subscriber
     this.channels = new Set(channels)
     this.hasPattern = pattern !== undefined
@@ -100,11 +102,11 @@ export class SubscriberHistory {
     return this.events.filter((event) => event.type === 'deliver')
   }
 
-  get gaps(): readonly Gap[] {
+  get gaps(): readonly GapEvent[] {
     return this.events.filter((event) => event.type === 'gap')
   }
 
-  add(line: Read | Position | Deliver | Gap | Failed | Done): void {
+  add(line: Read | PositionEvent | Deliver | GapEvent | Failed | Done): void {
     if (line.type === 'read') this.hops++
     if (line.type === 'done') this.complete = line.complete
     if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return
@@ -126,7 +128,7 @@ export class SubscriberHistory {
 export const sequenceOf = (chain: SubscriberHistory): readonly Deliver[] =>
   [...chain.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
 
-interface Place {
+interface DeliveryPlace {
   readonly first: Deliver
   readonly next: Set<string>
   before: number
@@ -149,7 +151,7 @@ class OrderGraph {
    * undefined leaves a message out.
    */
   constructor(chains: readonly SubscriberHistory[], placeOf: (delivery: Deliver) => string | undefined) {
-    const places = new Map<string, Place>()
+    const places = new Map<string, DeliveryPlace>()
     for (const chain of chains) this.#add(places, sequenceOf(chain), placeOf)
     let ready = [...places].filter(([, { before }]) => before === 0).map(([name]) => name)
     while (places.size > 0) {
@@ -169,11 +171,11 @@ class OrderGraph {
   }
 
   #add(
-    places: Map<string, Place>,
+    places: Map<string, DeliveryPlace>,
     sequence: readonly Deliver[],
     placeOf: (delivery: Deliver) => string | undefined,
   ): void {
-    let last: Place | undefined
+    let last: DeliveryPlace | undefined
     for (const first of sequence) {
       const name = this.#places.get(first.message) ?? placeOf(first)
       if (name === undefined) continue
@@ -192,7 +194,7 @@ class OrderGraph {
    * Removes a vertex from the graph, and returns the vertices that have no predecessor any more (a step of Kahn's
    * topological sort).
    */
-  #take(places: Map<string, Place>, name: string): readonly string[] {
+  #take(places: Map<string, DeliveryPlace>, name: string): readonly string[] {
     const place = places.get(name)
     if (!place) return []
     this.#ranks.set(name, this.#ranks.size)
@@ -211,8 +213,8 @@ const originsMax = 1000
 /** A history, indexed by message and subscriber. If two publishers claim the same name, the first one counts. */
 export class HistoryIndex {
   readonly start: Start
-  readonly end: End | undefined
-  readonly messages = new Map<string, Message>()
+  readonly end: EndEvent | undefined
+  readonly messages = new Map<string, CheckedMessage>()
   readonly subscribers = new Map<string, SubscriberHistory>()
   readonly presenceLines: readonly (MemberChange | MemberList)[]
   readonly periods: ConnectedPeriods
@@ -227,7 +229,7 @@ export class HistoryIndex {
     this.periods = new ConnectedPeriods(lines, start)
     const counts = new Map<string, number>()
     for (const line of lines) this.#add(line, counts)
-    this.order = this.#orderOf([...this.subscribers.values()])
+    this.order = this.#buildOrder([...this.subscribers.values()])
   }
 
   /** All deliveries to all subscribers. */
@@ -239,7 +241,7 @@ export class HistoryIndex {
    * Builds the order graph. Messages with equal Lamport times around a split share one vertex, because nodes may
    * legitimately order them differently after the split has healed.
    */
-  #orderOf(subscribers: readonly SubscriberHistory[]): OrderGraph {
+  #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
     const splitTimes = new Set<number | undefined>()
     for (const { message: name, id } of subscribers.flatMap(sequenceOf)) {
@@ -269,7 +271,7 @@ export class HistoryIndex {
    * True if both sides of a split may have accepted the message, which then has two ids and arrives twice.
    * That needs two attempts with a possible success, and a split in between.
    */
-  mayHaveTwoIds(message: Message): boolean {
+  mayHaveTwoIds(message: CheckedMessage): boolean {
     return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
   }
 
@@ -283,12 +285,21 @@ export class HistoryIndex {
     else if ('subscriber' in line) this.subscribers.get(line.subscriber)?.add(line)
   }
 
-  #message({ message: name, publisher, channel, also, sum }: Publish, counts: Map<string, number>): Message {
+  #message(
+    { message: name, publisher, channel, also, sum }: PublishEvent,
+    counts: Map<string, number>,
+  ): CheckedMessage {
     const known = this.messages.get(name)
     if (known) return known
     const index = counts.get(publisher) ?? 0
     counts.set(publisher, index + 1)
-    const message = new Message(name, index, publisher, also === undefined ? [channel] : [channel, also].sort(), sum)
+    const message = new CheckedMessage(
+      name,
+      index,
+      publisher,
+      also === undefined ? [channel] : [channel, also].sort(),
+      sum,
+    )
     this.messages.set(name, message)
     return message
   }

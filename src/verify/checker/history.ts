@@ -5,20 +5,20 @@
  */
 export type HistoryRecord =
   | Start
-  | Publish
-  | Result
-  | Subscribe
+  | PublishEvent
+  | ResultEvent
+  | SubscribeEvent
   | Read
-  | Position
+  | PositionEvent
   | Deliver
-  | Gap
+  | GapEvent
   | Failed
   | Fault
-  | View
+  | ViewEvent
   | MemberChange
   | MemberList
   | Done
-  | End
+  | EndEvent
 
 interface Timed {
   readonly at: number
@@ -43,7 +43,7 @@ export interface Start extends Timed {
 }
 
 /** One attempt to publish a message. All attempts of a message have the same key and content. */
-export interface Publish extends Timed {
+export interface PublishEvent extends Timed {
   readonly type: 'publish'
   readonly message: string
   readonly try: number
@@ -61,7 +61,7 @@ export interface Publish extends Timed {
 }
 
 /** Result of an attempt. `refused` means that it certainly changed nothing. */
-export interface Result extends Timed {
+export interface ResultEvent extends Timed {
   readonly type: 'result'
   readonly message: string
   readonly try: number
@@ -72,7 +72,7 @@ export interface Result extends Timed {
   readonly why?: string
 }
 
-export interface Subscribe extends Timed {
+export interface SubscribeEvent extends Timed {
   readonly type: 'subscribe'
   readonly subscriber: string
   /** All channels that the subscriber must receive, whether it names them or matches them by its pattern. */
@@ -81,20 +81,20 @@ export interface Subscribe extends Timed {
   readonly from: 'now' | 'earliest'
 }
 
-interface At extends Timed {
+interface PlacedEvent extends Timed {
   readonly subscriber: string
   readonly node: string
   readonly transport: string
 }
 
 /** Records that a subscriber starts reading at a node, from its last cursor. */
-export interface Read extends At {
+export interface Read extends PlacedEvent {
   readonly type: 'read'
   readonly cursor: string
 }
 
 /** Records that a subscriber's cursor moved without a message, or that a poll was answered with no messages. */
-export interface Position extends At {
+export interface PositionEvent extends PlacedEvent {
   readonly type: 'position'
   readonly cursor: string
   /** True if the node has said that it has no further message. */
@@ -102,7 +102,7 @@ export interface Position extends At {
 }
 
 /** Records that a subscriber received a message. The message's id becomes the subscriber's cursor. */
-export interface Deliver extends At {
+export interface Deliver extends PlacedEvent {
   readonly type: 'deliver'
   readonly message: string
   readonly id: string
@@ -114,14 +114,14 @@ export interface Deliver extends At {
   readonly text?: string
 }
 
-export interface Gap extends At {
+export interface GapEvent extends PlacedEvent {
   readonly type: 'gap'
   readonly reason: string
   readonly oldest?: string
 }
 
 /** A request or stream failed. */
-export interface Failed extends At {
+export interface Failed extends PlacedEvent {
   readonly type: 'failed'
   readonly why: string
 }
@@ -140,7 +140,7 @@ export interface Fault extends Timed {
 }
 
 /** Records that a node reports a new view. The node was last seen with its previous view at `since`. */
-export interface View extends Timed {
+export interface ViewEvent extends Timed {
   readonly type: 'view'
   readonly node: string
   readonly since: number
@@ -172,7 +172,7 @@ export interface Done extends Timed {
   readonly complete: boolean
 }
 
-export interface End extends Timed {
+export interface EndEvent extends Timed {
   readonly type: 'end'
   /** False if the run was interrupted. Missing messages are then no violation. */
   readonly complete: boolean

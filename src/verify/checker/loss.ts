@@ -1,7 +1,7 @@
 // The checker's rules about missing messages: nothing is lost without a gap, and no node stays deaf to the others.
 import type { Deliver } from './history.js'
-import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
-import { type Finding, secondsOf, type Violation } from './violation.js'
+import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
+import { type Finding, formatSeconds, type Violation } from './violation.js'
 
 /**
  * Nodes keep the messages of at least this many dead processes. Older ones may be dropped, because a cursor cannot name
@@ -12,7 +12,7 @@ const deadKept = 63
 /** One subscriber's order of delivery: the position of each message by its name, leaving out late messages. */
 type Path = ReadonlyMap<string, number>
 
-const pathsOf = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
+const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
   [...chains.values()].map((chain) => {
     const placed = sequenceOf(chain).filter(({ message }) => ranks.of(message) !== undefined)
     return new Map(placed.map(({ message }, i) => [message, i]))
@@ -25,7 +25,7 @@ interface Reached {
 }
 
 /** Tracks how far one subscriber has read, and at which points it received gaps. */
-class Progress {
+class SubscriberProgress {
   readonly #index: HistoryIndex
   readonly #paths: readonly Path[]
   readonly #gaps: Reached[] = []
@@ -50,7 +50,7 @@ class Progress {
    * True if the subscriber should have received this message: it subscribed before the message was published, and has
    * read past it.
    */
-  covers(message: Message): boolean {
+  covers(message: CheckedMessage): boolean {
     const { channels, basedAt, complete } = this.chain
     if (!message.channels.some((channel) => channels.has(channel)) || basedAt > message.sentAt) return false
     return complete || this.#isPast(message, this.#far)
@@ -61,7 +61,7 @@ class Progress {
    * subscriber had not yet read past it. The next delivery does not mark the end of a gap, because another channel may
    * retain older messages.
    */
-  hasGapFor(message: Message): boolean {
+  hasGapFor(message: CheckedMessage): boolean {
     const { periods } = this.#index
     return this.#gaps.some(
       ({ at, far }) =>
@@ -70,7 +70,7 @@ class Progress {
   }
 
   /** True if the message was lost before this subscriber got its first cursor. No gap is reported in that case. */
-  beganTooLate({ sentAt }: Message): boolean {
+  beganTooLate({ sentAt }: CheckedMessage): boolean {
     const { basedAt, firstAt } = this.chain
     const { periods } = this.#index
     const isWiped = periods.wipes.some(({ from, to }) => sentAt < to && from < firstAt)
@@ -78,7 +78,7 @@ class Progress {
   }
 
   /** True if some subscriber received this message before the position that `far` holds for that subscriber's order. */
-  #isPast({ name }: Message, far: readonly number[]): boolean {
+  #isPast({ name }: CheckedMessage, far: readonly number[]): boolean {
     return this.#paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
   }
 }
@@ -87,7 +87,7 @@ class Progress {
  * True if as many nodes as held copies of this message, including the node that accepted it, were killed before the
  * cluster was complete again.
  */
-export const diedWithAll = (index: HistoryIndex, message: Message): boolean => {
+export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boolean => {
   const { acknowledged } = message
   return (
     acknowledged.length > 0 &&
@@ -102,13 +102,13 @@ export const diedWithAll = (index: HistoryIndex, message: Message): boolean => {
 const diedWithShowers = (index: HistoryIndex, shown: readonly Deliver[]): boolean =>
   shown.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
 
-const whatOf = (message: Message, progress: Progress, shown: readonly Deliver[]): Violation => {
+const describeLoss = (message: CheckedMessage, progress: SubscriberProgress, shown: readonly Deliver[]): Violation => {
   const { name } = progress.chain
   const [first] = shown
-  const others = first ? `, which ${first.subscriber} got from ${first.node} at ${secondsOf(first.at)}` : ''
+  const others = first ? `, which ${first.subscriber} got from ${first.node} at ${formatSeconds(first.at)}` : ''
   const [attempt] = message.acknowledged
   const acknowledged = attempt
-    ? `, acknowledged by ${attempt.sent.node} at ${secondsOf(attempt.result.at)} (${attempt.result.copies} copies)`
+    ? `, acknowledged by ${attempt.sent.node} at ${formatSeconds(attempt.result.at)} (${attempt.result.copies} copies)`
     : ''
   return {
     kind: first ? 'unsignalled gap' : 'lost',
@@ -121,8 +121,8 @@ const whatOf = (message: Message, progress: Progress, shown: readonly Deliver[])
 
 /** Checks that every acknowledged or delivered message reaches all of its subscribers, or that they receive a gap. */
 export const losses = (index: HistoryIndex): Finding => {
-  const paths = pathsOf(index)
-  const progresses = [...index.subscribers.values()].map((chain) => new Progress(index, chain, paths))
+  const paths = buildPaths(index)
+  const progresses = [...index.subscribers.values()].map((chain) => new SubscriberProgress(index, chain, paths))
   const violations: Violation[] = []
   let checked = 0
   let died = 0
@@ -145,7 +145,7 @@ export const losses = (index: HistoryIndex): Finding => {
     // is not excused.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
     if (hasDied && !isWiped && !index.start.hasMajority) died++
-    else violations.push(...silent.map((progress) => whatOf(message, progress, shown)))
+    else violations.push(...silent.map((progress) => describeLoss(message, progress, shown)))
   }
   return {
     checked,
@@ -177,7 +177,7 @@ export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Find
       const end = at > acknowledgedAt + deafMs ? ends.findLast((each) => each.at < at) : undefined
       checked++
       if (!end || end.at <= acknowledgedAt + deafMs || !periods.isConnected(sentAt, end.at)) continue
-      const what = `${end.node} told ${subscriber} at ${secondsOf(end.at)} that it has nothing more, and lacked ${name}`
+      const what = `${end.node} told ${subscriber} at ${formatSeconds(end.at)} that it has nothing more, and lacked ${name}`
       violations.push({ kind: 'ready and deaf', at: end.at, what, messages: [name], subscriber })
     }
   return { checked, violations }

@@ -1,6 +1,6 @@
 // The checker's rules about order: all subscribers see one order, and it respects the order of each publisher.
 import type { Deliver } from './history.js'
-import { type HistoryIndex, type Message, type SubscriberHistory, sequenceOf } from './history-index.js'
+import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
 import type { Finding, Violation } from './violation.js'
 
 interface Sequence {
@@ -72,7 +72,7 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
   })
 
 /** True if the same member, without a restart in between, accepted both messages at their first attempt. */
-const isOneLife = (index: HistoryIndex, a: Message, b: Message): boolean => {
+const isOneLife = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean => {
   const [first, second] = [a.attempts[0], b.attempts[0]]
   if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
   if (first.sent.node !== second.sent.node || a.acknowledged.length + b.acknowledged.length < 2) return false
@@ -80,7 +80,7 @@ const isOneLife = (index: HistoryIndex, a: Message, b: Message): boolean => {
 }
 
 /** True if `a` was acknowledged before `b` was sent and no split can have reordered them. */
-const isBefore = (index: HistoryIndex, a: Message, b: Message): boolean =>
+const isBefore = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean =>
   a.acknowledgedAt <= b.sentAt && (isOneLife(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
 
 /**
@@ -91,7 +91,7 @@ export const publishersOrder = (index: HistoryIndex): Finding => {
   let checked = 0
   const violations: Violation[] = []
   for (const chain of index.subscribers.values()) {
-    const latest = new Map<string, { message: Message; delivery: Deliver }>()
+    const latest = new Map<string, { message: CheckedMessage; delivery: Deliver }>()
     for (const [name, [delivery]] of chain.of) {
       const message = index.messages.get(name)
       if (!message || !delivery) continue

@@ -1,5 +1,5 @@
 // The checker's rules about the results of publishes, and about the end of the run.
-import type { Attempt, HistoryIndex, Message } from './history-index.js'
+import type { CheckedMessage, HistoryIndex, PublishAttempt } from './history-index.js'
 import { diedWithAll } from './loss.js'
 import type { Finding, Violation } from './violation.js'
 
@@ -16,8 +16,8 @@ const knownAt = (index: HistoryIndex): ReadonlyMap<string, number> => {
 
 const wrongIn = (
   index: HistoryIndex,
-  message: Message,
-  { sent, result }: Attempt,
+  message: CheckedMessage,
+  { sent, result }: PublishAttempt,
   takenAt: number,
 ): string | undefined => {
   if (result?.outcome !== 'acknowledged') return undefined

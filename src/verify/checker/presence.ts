@@ -1,7 +1,7 @@
 import type { ConnectedPeriods } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'
-import { type Finding, type Kind, secondsOf, type Violation } from './violation.js'
+import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
 
 /** What nodes with the default options promise about presence, in milliseconds. */
 export const presenceTimes = {
@@ -22,7 +22,7 @@ export const presenceTimes = {
 const { slack } = presenceTimes
 
 /** Follows the members and the lists of each watcher through a history. */
-class Rooms {
+class RoomHistory {
   readonly violations: Violation[] = []
   checked = 0
   excused = 0
@@ -84,11 +84,11 @@ class Rooms {
     for (const member of members) {
       const closed = this.#closed.get(member)
       if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? 0, at))
-        this.#report('ghost', at, watcher, member, `as present, although it left at ${secondsOf(closed.at)}`)
+        this.#report('ghost', at, watcher, member, `as present, although it left at ${formatSeconds(closed.at)}`)
     }
     for (const [member, joinedAt] of this.#present)
       if (!members.includes(member) && this.#isOverdue(Math.max(since, joinedAt) + presenceTimes.join, at))
-        this.#report('false leave', at, watcher, member, `as absent, although it joined at ${secondsOf(joinedAt)}`)
+        this.#report('false leave', at, watcher, member, `as absent, although it joined at ${formatSeconds(joinedAt)}`)
   }
 
   /** The lease of a connection lasts longer if its node may have missed the close. */
@@ -108,17 +108,17 @@ class Rooms {
     return at > dueAt + slack && at > after(after(dueAt, presenceTimes.recover) + slack, presenceTimes.heal + slack)
   }
 
-  #report(kind: Kind, at: number, watcher: string, member: string, how: string): void {
+  #report(kind: ViolationKind, at: number, watcher: string, member: string, how: string): void {
     const key = JSON.stringify([watcher, member, how])
     if (this.#reported.has(key)) return
     this.#reported.add(key)
-    this.violations.push({ kind, at, messages: [], what: `${watcher} saw ${member} ${how} (${secondsOf(at)})` })
+    this.violations.push({ kind, at, messages: [], what: `${watcher} saw ${member} ${how} (${formatSeconds(at)})` })
   }
 }
 
 /** Every watcher sees a member soon after it joins, without a break, and not long after it has left. */
 export const presence = ({ presenceLines, periods, end }: HistoryIndex): Finding => {
-  const rooms = new Rooms(periods)
+  const rooms = new RoomHistory(periods)
   for (const line of presenceLines) {
     if (line.type === 'member') rooms.change(line)
     else rooms.show(line)

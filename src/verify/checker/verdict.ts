@@ -2,12 +2,12 @@
 import type { Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
 import type { FaultName, HistoryRecord } from './history.js'
-import { HistoryIndex, type Message } from './history-index.js'
+import { type CheckedMessage, HistoryIndex } from './history-index.js'
 import { deafness, losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
 import { ends, outcomes } from './outcomes.js'
 import { presence } from './presence.js'
-import { evidenceOf, type Finding, type Kind, kinds, type Violation } from './violation.js'
+import { collectEvidence, type Finding, kinds, type Violation, type ViolationKind } from './violation.js'
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
 interface Wait {
@@ -25,8 +25,8 @@ const longest = (values: readonly number[]): number => values.reduce((a, b) => M
 const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
 
 /** Returns for each message the longest time that it took to reach a subscriber that was already waiting for it. */
-const waitsOf = (index: HistoryIndex): readonly { readonly message: Message; readonly ms: number }[] => {
-  const waits = new Map<Message, number>()
+const measureWaits = (index: HistoryIndex): readonly { readonly message: CheckedMessage; readonly ms: number }[] => {
+  const waits = new Map<CheckedMessage, number>()
   for (const subscriber of index.subscribers.values())
     for (const [name, [delivery]] of subscriber.of) {
       const message = index.messages.get(name)
@@ -39,13 +39,13 @@ const waitsOf = (index: HistoryIndex): readonly { readonly message: Message; rea
 
 /** Measures delays without judging them. They include the timeouts of this run's own clients. */
 const stalls = (index: HistoryIndex): readonly Wait[] => {
-  const waits = waitsOf(index)
+  const waits = measureWaits(index)
   const spans = index.periods.faults.map((fault) => ({
     name: fault.begin.fault,
     from: fault.from,
     to: Math.min(index.periods.connectedAfter(fault.to), index.end?.at ?? Number.POSITIVE_INFINITY),
   }))
-  const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: { message: Message; ms: number }): boolean =>
+  const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: { message: CheckedMessage; ms: number }): boolean =>
     sentAt <= to && sentAt + ms >= from
   const quiet = waits.filter((wait) => !spans.some((span) => isIn(span, wait))).map(({ ms }) => ms)
   const row = (during: Wait['during'], values: readonly number[]): Wait => ({
@@ -75,7 +75,7 @@ interface Example {
 }
 
 interface Row {
-  readonly kind: Kind
+  readonly kind: ViolationKind
   /** Number of violations. */
   readonly found: number
   readonly examples: readonly Example[]
@@ -112,18 +112,18 @@ const rules: readonly ((index: HistoryIndex) => Finding)[] = [
   ends,
 ]
 
-const rowOf = (index: HistoryIndex, kind: Kind, violations: readonly Violation[]): Row => {
+const createRow = (index: HistoryIndex, kind: ViolationKind, violations: readonly Violation[]): Row => {
   const own = violations.filter((each) => each.kind === kind).toSorted((a, b) => a.at - b.at)
   const examples = own.slice(0, examplesMax).map((violation) => ({
     what: violation.what,
-    evidence: evidenceOf(index, violation),
+    evidence: collectEvidence(index, violation),
   }))
   return { kind, found: own.length, examples }
 }
 
 const sum = (values: Iterable<number>): number => [...values].reduce((a, b) => a + b, 0)
 
-const countsOf = ({ messages, subscribers, deliveries, presenceLines }: HistoryIndex): Verdict['counts'] => {
+const countEvents = ({ messages, subscribers, deliveries, presenceLines }: HistoryIndex): Verdict['counts'] => {
   const all = [...messages.values()]
   return {
     messages: all.length,
@@ -164,8 +164,8 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
     complete: index.end?.complete === true,
     seed: index.start.seed,
     seconds: (lines.at(-1)?.at ?? 0) / 1000,
-    rows: kinds.map((kind) => rowOf(index, kind, violations)),
-    counts: { ...countsOf(index), checks: sum(findings.map(({ checked }) => checked)) },
+    rows: kinds.map((kind) => createRow(index, kind, violations)),
+    counts: { ...countEvents(index), checks: sum(findings.map(({ checked }) => checked)) },
     excused,
     faults: tally(index.periods.faults.map(({ begin }) => begin.fault)),
     waits: stalls(index),

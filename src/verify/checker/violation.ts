@@ -1,5 +1,5 @@
 import type { Deliver } from './history.js'
-import type { Attempt, HistoryIndex } from './history-index.js'
+import type { HistoryIndex, PublishAttempt } from './history-index.js'
 
 export const kinds = [
   'lost',
@@ -18,11 +18,11 @@ export const kinds = [
 ] as const
 
 /** Kinds of violations, as shown in the table. */
-export type Kind = (typeof kinds)[number]
+export type ViolationKind = (typeof kinds)[number]
 
 /** A guarantee that was broken. */
 export interface Violation {
-  readonly kind: Kind
+  readonly kind: ViolationKind
   /** Time at which the violation became visible. */
   readonly at: number
   readonly what: string
@@ -32,7 +32,7 @@ export interface Violation {
 }
 
 /** Formats a time of the history. */
-export const secondsOf = (at: number): string => (Number.isFinite(at) ? `${(at / 1000).toFixed(3)} s` : 'the end')
+export const formatSeconds = (at: number): string => (Number.isFinite(at) ? `${(at / 1000).toFixed(3)} s` : 'the end')
 
 /** Result of one rule. */
 export interface Finding {
@@ -45,23 +45,23 @@ export interface Finding {
 
 const linesMax = 12
 
-const outcomeOf = ({ result }: Attempt): string => {
+const describeOutcome = ({ result }: PublishAttempt): string => {
   if (!result) return 'no outcome'
   const { outcome, at, id, copies, duplicate, why } = result
   const words = outcome === 'acknowledged' ? `${copies} copies${duplicate ? ', duplicate' : ''}, id ${id}` : why
-  return `${outcome} at ${secondsOf(at)}${words ? ` (${words})` : ''}`
+  return `${outcome} at ${formatSeconds(at)}${words ? ` (${words})` : ''}`
 }
 
-const attemptText = (attempt: Attempt): string => {
+const attemptText = (attempt: PublishAttempt): string => {
   const { sent } = attempt
-  return `${secondsOf(sent.at)}  ${sent.publisher} publishes ${sent.message} to ${sent.channel} at ${sent.node} by ${sent.by}: ${outcomeOf(attempt)}`
+  return `${formatSeconds(sent.at)}  ${sent.publisher} publishes ${sent.message} to ${sent.channel} at ${sent.node} by ${sent.by}: ${describeOutcome(attempt)}`
 }
 
 const deliveryText = ({ at, subscriber, message, node, transport, id, late }: Deliver): string =>
-  `${secondsOf(at)}  ${subscriber} gets ${message} from ${node} by ${transport}${late ? ', late' : ''}, id ${id}`
+  `${formatSeconds(at)}  ${subscriber} gets ${message} from ${node} by ${transport}${late ? ', late' : ''}, id ${id}`
 
 /** Returns the events around a violation: publishes, deliveries and faults. */
-export const evidenceOf = (index: HistoryIndex, violation: Violation): readonly string[] => {
+export const collectEvidence = (index: HistoryIndex, violation: Violation): readonly string[] => {
   const names = [...new Set(violation.messages)]
   const attempts = names.flatMap((name) => index.messages.get(name)?.attempts ?? [])
   const publishes = attempts.map((attempt) => ({ at: attempt.sent.at, text: attemptText(attempt) }))
@@ -76,7 +76,7 @@ export const evidenceOf = (index: HistoryIndex, violation: Violation): readonly 
   const from = Math.min(violation.at, ...publishes.map(({ at }) => at))
   const faults = index.periods.near(from, violation.at).map(({ begin, to }) => ({
     at: begin.at,
-    text: `${secondsOf(begin.at)}  ${begin.fault} ${begin.node}${begin.how ? ` (${begin.how})` : ''}, until ${secondsOf(to)}`,
+    text: `${formatSeconds(begin.at)}  ${begin.fault} ${begin.node}${begin.how ? ` (${begin.how})` : ''}, until ${formatSeconds(to)}`,
   }))
   return [...publishes.slice(0, linesMax / 2), ...received, ...faults.slice(-linesMax / 2)]
     .toSorted((a, b) => a.at - b.at)

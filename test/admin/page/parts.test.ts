@@ -1,7 +1,9 @@
 import { test } from 'tap'
-import { pathsOf, topOf } from '../../../src/admin/page/chart.js'
+import { drawPaths, topOf } from '../../../src/admin/page/chart.js'
 import {
   bytes,
+  describeStanding,
+  describeTally,
   duration,
   jetstreamState,
   perSecond,
@@ -9,13 +11,11 @@ import {
   sentence,
   short,
   shortened,
-  standingOf,
-  tallyOf,
   visible,
 } from '../../../src/admin/page/format.js'
 import { between, layout } from '../../../src/admin/page/layout.js'
-import { labelsOf } from '../../../src/admin/page/model.js'
-import { pointOf, quantile, type Sample } from '../../../src/admin/page/rates.js'
+import { shortenLabels } from '../../../src/admin/page/model.js'
+import { type CounterSample, pointOf, quantile } from '../../../src/admin/page/rates.js'
 import { Histogram } from '../../../src/core/results.js'
 
 const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['data']> => {
@@ -34,7 +34,7 @@ test('below which value a share of the times lies', (t) => {
   t.end()
 })
 
-const status = (published: number, id = 'n1'): Sample['status'] => ({
+const status = (published: number, id = 'n1'): CounterSample['status'] => ({
   id: id as never,
   counters: { published, committed: 2 * published, delivered: 0 },
   times: { publish: histogramOf(), delivery: histogramOf(...Array(published).fill(7)) },
@@ -61,26 +61,26 @@ test('numbers in words', (t) => {
 })
 
 test('shortens names as far as they stay different', (t) => {
-  t.same(labelsOf(['node-1', 'node-2']), ['node-1', 'node-2'])
+  t.same(shortenLabels(['node-1', 'node-2']), ['node-1', 'node-2'])
   const long = (name: string): string => `production-eu-${name}.internal.example:7500`
-  t.same(labelsOf(['node-1', 'node-22'].map(long)), ['node-1', 'node-22'])
-  t.same(labelsOf(['berlin', 'paris-2'].map(long)), ['berlin', 'paris-2'])
-  t.same(labelsOf(['192.168.100.1:7500', '192.168.100.2:7500']), ['100.1', '100.2'])
-  t.same(labelsOf(['127.0.0.1:17500', '127.0.0.1:17501', 'x']), ['127.0.0.1:17500', '127.0.0.1:17501', 'x'])
-  t.same(labelsOf([long('a')]), [long('a')])
-  t.same(labelsOf([long('a'), `${long('a')}-b`]).length, 2)
+  t.same(shortenLabels(['node-1', 'node-22'].map(long)), ['node-1', 'node-22'])
+  t.same(shortenLabels(['berlin', 'paris-2'].map(long)), ['berlin', 'paris-2'])
+  t.same(shortenLabels(['192.168.100.1:7500', '192.168.100.2:7500']), ['100.1', '100.2'])
+  t.same(shortenLabels(['127.0.0.1:17500', '127.0.0.1:17501', 'x']), ['127.0.0.1:17500', '127.0.0.1:17501', 'x'])
+  t.same(shortenLabels([long('a')]), [long('a')])
+  t.same(shortenLabels([long('a'), `${long('a')}-b`]).length, 2)
   t.same([1, 0.5, 9999, 12_500, 200_000].map(short), ['1', '0.5', '9,999', '12.5K', '200K'])
   t.end()
 })
 
 test('how a node is, and how the cluster is', (t) => {
   const member = { state: 'alive', ready: true, inView: true } as const
-  t.equal(standingOf(member, undefined), 'ready')
-  t.equal(standingOf(member, 'frozen'), 'changing')
-  t.equal(standingOf({ ...member, ready: false }, 'draining'), 'draining')
-  t.equal(standingOf({ ...member, inView: false }, 'ready'), 'joining')
-  t.equal(standingOf({ ...member, state: 'apart' }, 'ready'), 'apart')
-  t.equal(standingOf({ ...member, state: 'apart', ready: false }, undefined), 'joining')
+  t.equal(describeStanding(member, undefined), 'ready')
+  t.equal(describeStanding(member, 'frozen'), 'changing')
+  t.equal(describeStanding({ ...member, ready: false }, 'draining'), 'draining')
+  t.equal(describeStanding({ ...member, inView: false }, 'ready'), 'joining')
+  t.equal(describeStanding({ ...member, state: 'apart' }, 'ready'), 'apart')
+  t.equal(describeStanding({ ...member, state: 'apart', ready: false }, undefined), 'joining')
   const told = (...all: readonly Standing[]): string =>
     sentence(all.map((standing, i) => ({ name: `n${i + 1}`, standing }))).text
   t.equal(told('ready'), 'The node is ready.')
@@ -137,7 +137,7 @@ test('all nodes have a place in the picture, and room for their names', (t) => {
 
 test('the example compares what both people received with what was sent', (t) => {
   const tally = (sent: string, ...received: readonly string[]): string =>
-    tallyOf({ sent: [...sent], received: received.map((ids) => [...ids]) }).text
+    describeTally({ sent: [...sent], received: received.map((ids) => [...ids]) }).text
   t.equal(tally('', 'x', 'x'), '')
   t.equal(tally('a', 'xa', 'a'), '1 message sent. Ann and Ben have all of them, once and in the same order.')
   t.match(tally('abc', 'bac', 'bac'), /all of them/)
@@ -150,7 +150,7 @@ test('the example compares what both people received with what was sent', (t) =>
 test('a chart has a round scale, and no line where values are unknown', (t) => {
   t.same([0, 2, 3, 37, 200, 201, 999].map(topOf), [2, 2, 4, 40, 200, 400, 1000])
   const dots = [1, 2, undefined, 0].map((value, i) => ({ x: i / 4, value }))
-  t.same(pathsOf(dots, 2), {
+  t.same(drawPaths(dots, 2), {
     line: 'M0.0 50.0h0.01L25.0 0.0M75.0 100.0h0.01',
     area: 'M0.0 100V50.0L25.0 0.0V100ZM75.0 100V100.0V100Z',
   })

@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { modelOf, totalsOf } from '../../../src/admin/page/model.js'
+import { createModel, sumTotals } from '../../../src/admin/page/model.js'
 import { Poller } from '../../../src/admin/page/poller.js'
-import type { MemberStatus, Status } from '../../../src/core/protocol.js'
+import type { MemberStatus, Status } from '../../../src/core/step.js'
 import { until } from '../../support/until.js'
 
 const urlOf = (name: string): string => `http://${name}:1`
@@ -161,7 +161,7 @@ test('refusals, tokens and limited access', async (t) => {
   t.equal(watch.listening.refused, undefined)
   t.equal(watch.listening.report?.isPartial, true)
   t.equal(watch.own('a:1'), undefined)
-  const { nodes } = modelOf(watch)
+  const { nodes } = createModel(watch)
   t.match(nodes, [
     { name: 'a:1', standing: 'ready' },
     { name: 'b:1', standing: 'ready' },
@@ -186,11 +186,11 @@ test('behind a proxy, totals cover the nodes that its requests reach', async (t)
     }
   }
   await answerFrom('abababab')
-  t.match(modelOf(watch).nodes, Array(2).fill({ standing: 'ready', isHidden: false }))
-  t.equal(totalsOf(modelOf(watch).nodes).published, 20)
+  t.match(createModel(watch).nodes, Array(2).fill({ standing: 'ready', isHidden: false }))
+  t.equal(sumTotals(createModel(watch).nodes).published, 20)
   await answerFrom('aaaaaaaa')
-  t.match(modelOf(watch).nodes, [{ isHidden: false }, { standing: 'ready', isHidden: true }])
-  t.equal(totalsOf(modelOf(watch).nodes).published, 10)
+  t.match(createModel(watch).nodes, [{ isHidden: false }, { standing: 'ready', isHidden: true }])
+  t.equal(sumTotals(createModel(watch).nodes).published, 10)
 })
 
 test('the drawn state', async (t) => {
@@ -203,7 +203,7 @@ test('the drawn state', async (t) => {
   world.answers.set(urlOf('n1'), { body: broken })
   const watch = world.watch(urlOf('n1'))
   await world.pass(500)
-  const { nodes, links } = modelOf(watch)
+  const { nodes, links } = createModel(watch)
   t.same(
     nodes.map(({ name, standing }) => `${name} ${standing}`),
     ['n1 ready', 'n2 ready', 'n10 suspect', 'n11 down'],
@@ -215,15 +215,15 @@ test('the drawn state', async (t) => {
   const elsewhere = { ...broken, log: { kind: 'jetstream', state: 'connected', streams: [] } }
   world.answers.set(urlOf('n1'), { body: elsewhere })
   await world.pass(1500)
-  t.same(modelOf(watch).links, [], 'on a log of others there are none')
+  t.same(createModel(watch).links, [], 'on a log of others there are none')
   const { log: _, ...older } = broken
   const members = broken.members.map(({ unheard: _, ...member }) => member)
   world.answers.set(urlOf('n1'), { body: { ...older, members } })
   await world.pass(1500)
-  t.match(modelOf(watch).links[0], { state: 'up' }, 'an older node says less')
+  t.match(createModel(watch).links[0], { state: 'up' }, 'an older node says less')
   const many = Array.from({ length: 20 }, (_, i) => `m${i}`)
   world.answers.set(urlOf('n1'), { body: { ...statusOf('n1', ['n1', ...many]) } })
   await world.pass(2000)
-  t.same(modelOf(watch).links, [], 'of many only what is wrong')
+  t.same(createModel(watch).links, [], 'of many only what is wrong')
   t.equal(watch.sources.length, 16, 'and not all of many are asked')
 })

@@ -1,4 +1,4 @@
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 import { ask, type Reply } from '../../support/request.js'
 import { message, SingleNode } from '../../support/single-node.js'
@@ -39,7 +39,7 @@ const post = async (url: string, path: string, body: object): Promise<Reply> => 
 }
 
 export const publishTo = async (
-  { url }: Node,
+  { url }: NodeRuntime,
   database: string,
   wishes: readonly Wish[],
   minCopies = 1,
@@ -60,7 +60,7 @@ interface ToldPage {
 }
 
 export const pollAt = async (
-  { url }: Node,
+  { url }: NodeRuntime,
   database: string,
   channels: readonly string[],
   cursor: string,

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { ofAStream, pollAt, publishTo } from './live.js'
 import { conforms } from './suite.js'
@@ -10,7 +10,7 @@ const count = 3
 test('a mesh, live', async (t) => {
   const options = { retentionCount, suspectTimeout: 1, limits: { core: { heartbeatMs: 100 } } }
   const nodes = [...(await startNodes(t, count, options))]
-  const nodeOf = (place: number) => nodes[place] as Node
+  const nodeOf = (place: number) => nodes[place] as NodeRuntime
   const restart = async (place: number): Promise<void> => {
     const { name } = nodeOf(place)
     await nodeOf(place).close()

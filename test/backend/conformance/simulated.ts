@@ -1,5 +1,5 @@
 import type { NewMessage } from '../../../src/core/log/record.js'
-import type { Answer, From } from '../../../src/core/protocol.js'
+import type { Answer, From } from '../../../src/core/step.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { Page, Published, Refused, Wish } from './world.js'
 
@@ -21,7 +21,7 @@ export const pageOf = (answer: Answer): Page => ({
 })
 
 interface Outcomes {
-  readonly outcomes: ReadonlyMap<object, import('../../../src/core/protocol.js').Outcome>
+  readonly outcomes: ReadonlyMap<object, import('../../../src/core/step.js').Outcome>
 }
 
 export const publishedOf = ({ outcomes }: Outcomes, publisher: object): Published => {

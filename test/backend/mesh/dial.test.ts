@@ -6,7 +6,7 @@ import { type Test, test } from 'tap'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { RefusalLog } from '../../../src/backend/mesh/links.js'
 import { closeCodes } from '../../../src/backend/wire/peer-error.js'
-import { protocols } from '../../../src/backend/wire/protocol.js'
+import { protocols } from '../../../src/backend/wire/versions.js'
 import { announcing, closeOf, handshakeOf, nextFrame } from './raw.js'
 import { idOf, open, type Side, secret } from './support.js'
 
@@ -126,7 +126,7 @@ test('an attempt to connect that began before a secret was removed gives no last
     void speaking(t, resolve).then((address) => side.links.seeds([address]))
   })
   const handshake = handshakeOf(idOf(2), [secret], 'accept')
-  handshake.meet(await nextFrame(socket))
+  handshake.readHello(await nextFrame(socket))
   socket.send(handshake.hello)
   await nextFrame(socket)
   secrets.pop()

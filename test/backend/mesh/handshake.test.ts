@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import { pack } from 'msgpackr'
 import { test } from 'tap'
-import { Handshake, type Hello, nonceBytes, type Role } from '../../../src/backend/mesh/handshake.js'
+import { type Hello, nonceBytes, PeerHandshake, type Role } from '../../../src/backend/mesh/handshake.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
-import { protocols } from '../../../src/backend/wire/protocol.js'
+import { protocols } from '../../../src/backend/wire/versions.js'
 import { idOf, secret } from './support.js'
 
-const side = (role: Role, number: number, given: { cluster?: string; secrets?: Uint8Array[] } = {}): Handshake => {
+const side = (role: Role, number: number, given: { cluster?: string; secrets?: Uint8Array[] } = {}): PeerHandshake => {
   const self: Hello = {
     cluster: given.cluster ?? 'test',
     id: idOf(number),
@@ -15,19 +15,19 @@ const side = (role: Role, number: number, given: { cluster?: string; secrets?: U
     observes: false,
     nonce: randomBytes(nonceBytes),
   }
-  return new Handshake({ role, self, secrets: given.secrets ?? [secret], protocol: protocols.max })
+  return new PeerHandshake({ role, self, secrets: given.secrets ?? [secret], protocol: protocols.max })
 }
 
-const meet = (a: Handshake, b: Handshake): void => {
-  for (const hello of [a.meet(b.hello), b.meet(a.hello)]) if (hello instanceof PeerError) throw hello
+const meet = (a: PeerHandshake, b: PeerHandshake): void => {
+  for (const hello of [a.readHello(b.hello), b.readHello(a.hello)]) if (hello instanceof PeerError) throw hello
 }
 
 const codeOf = (answer: unknown): number | undefined => (answer instanceof PeerError ? answer.code : undefined)
 
 test('both sides learn each other’s name and prove that they know the secret', (t) => {
   const [a, b] = [side('dial', 1), side('accept', 2)]
-  t.match(b.meet(a.hello), { id: idOf(1), name: 'node-1', address: '127.0.0.1:1', cluster: 'test' })
-  t.match(a.meet(b.hello), { id: idOf(2) })
+  t.match(b.readHello(a.hello), { id: idOf(1), name: 'node-1', address: '127.0.0.1:1', cluster: 'test' })
+  t.match(a.readHello(b.hello), { id: idOf(2) })
   t.equal(b.verify(a.proof()), undefined)
   t.equal(a.verify(b.proof()), undefined)
   t.end()
@@ -81,7 +81,7 @@ test('a greeting or proof of another cluster or version is refused', (t) => {
     ['garbage', randomBytes(100).fill(0xc1), closeCodes.badFrame],
     ['nothing', new Uint8Array(), closeCodes.badFrame],
   ]
-  for (const [what, frame, code] of hellos) t.equal(codeOf(a.meet(frame)), code, what)
+  for (const [what, frame, code] of hellos) t.equal(codeOf(a.readHello(frame)), code, what)
   const b = side('accept', 2)
   meet(a, b)
   const proofs: readonly (readonly [what: string, frame: Uint8Array, code: number])[] = [

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes } from '../../../src/backend/wire/peer-error.js'
-import type { Message } from '../../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { acceptByHand, closeOf, greet, handshakeOf, knock, nextFrame } from './raw.js'
 import { heartbeat, idOf, open, Side, secret } from './support.js'
 
@@ -11,7 +11,7 @@ const pairOf = async (t: Parameters<typeof open>[0], options = {}) => {
   return { a, b }
 }
 
-const large = (bytes: number): Message => ({
+const large = (bytes: number): PeerMessage => ({
   type: 'batch',
   view: { ballot: 1, proposer: idOf(1) },
   row: [1],
@@ -23,7 +23,7 @@ test('one dials, both are linked, and messages pass both ways', async (t) => {
   const { a, b } = await pairOf(t)
   b.links.seeds([a.address])
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
-  const leave: Message = { type: 'leave', promised: { ballot: 0, proposer: b.id } }
+  const leave: PeerMessage = { type: 'leave', promised: { ballot: 0, proposer: b.id } }
   a.links.send([b.id, idOf(9)], heartbeat)
   b.links.send([a.id], leave)
   await Promise.all([a.had('message', b.id), b.had('message', a.id)])

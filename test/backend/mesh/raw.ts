@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import type { Test } from 'tap'
 import { type ClientOptions, WebSocket, WebSocketServer } from 'ws'
-import { Handshake, type Hello, nonceBytes, type Role } from '../../../src/backend/mesh/handshake.js'
-import { announce, protocolHeader, protocols } from '../../../src/backend/wire/protocol.js'
+import { type Hello, nonceBytes, PeerHandshake, type Role } from '../../../src/backend/mesh/handshake.js'
+import { announce, protocolHeader, protocols } from '../../../src/backend/wire/versions.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import { type Side, secret } from './support.js'
 
@@ -30,7 +30,11 @@ export const closeOf = async (socket: WebSocket): Promise<number> => {
   return Number(code)
 }
 
-export const handshakeOf = (id: NodeId, secrets: readonly Uint8Array[] = [secret], role: Role = 'dial'): Handshake => {
+export const handshakeOf = (
+  id: NodeId,
+  secrets: readonly Uint8Array[] = [secret],
+  role: Role = 'dial',
+): PeerHandshake => {
   const self: Hello = {
     cluster: 'test',
     id,
@@ -39,7 +43,7 @@ export const handshakeOf = (id: NodeId, secrets: readonly Uint8Array[] = [secret
     observes: false,
     nonce: randomBytes(nonceBytes),
   }
-  return new Handshake({ role, self, secrets, protocol: protocols.max })
+  return new PeerHandshake({ role, self, secrets, protocol: protocols.max })
 }
 
 /** Reads the next frame. Rejects if the socket closes. */
@@ -56,7 +60,7 @@ export const acceptByHand = async (t: Test, id: NodeId): Promise<{ address: stri
   server.on('connection', (socket) => {
     const handshake = handshakeOf(id, [secret], 'accept')
     socket.once('message', (hello: Buffer) => {
-      handshake.meet(hello)
+      handshake.readHello(hello)
       socket.send(handshake.hello)
       socket.once('message', () => socket.send(handshake.proof()))
     })
@@ -67,10 +71,10 @@ export const acceptByHand = async (t: Test, id: NodeId): Promise<{ address: stri
 }
 
 /** Performs the handshake by hand. After that the socket is a link. */
-export const greet = async (socket: WebSocket, handshake: Handshake): Promise<void> => {
+export const greet = async (socket: WebSocket, handshake: PeerHandshake): Promise<void> => {
   const answer = nextFrame(socket)
   socket.send(handshake.hello)
-  handshake.meet(await answer)
+  handshake.readHello(await answer)
   const proof = nextFrame(socket)
   socket.send(handshake.proof())
   const refusal = handshake.verify(await proof)

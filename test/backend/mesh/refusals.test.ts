@@ -1,7 +1,7 @@
 import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { type Test, test } from 'tap'
-import { isAnswer, meaningOf } from '../../../src/backend/wire/peer-error.js'
+import { describeCloseCode, isAnswer } from '../../../src/backend/wire/peer-error.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type Given, idOf, open, Side } from './support.js'
@@ -103,7 +103,7 @@ test('an untrusted certificate is reported with the options to check', (t) => {
     'ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED',
   ]) {
     t.ok(isAnswer(code))
-    t.match(meaningOf(code), /--peer-ca/)
+    t.match(describeCloseCode(code), /--peer-ca/)
   }
   t.end()
 })

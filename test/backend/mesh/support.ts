@@ -3,10 +3,10 @@ import type { Test } from 'tap'
 import type { Resolve } from '../../../src/backend/mesh/dialer.js'
 import { type PeerOptions, peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { Links } from '../../../src/backend/mesh/links.js'
-import type { Protocols } from '../../../src/backend/wire/protocol.js'
+import type { Protocols } from '../../../src/backend/wire/versions.js'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
-import type { Message } from '../../../src/core/peer-messages.js'
-import type { DialRefusal, Report } from '../../../src/core/protocol.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
+import type { DialRefusal, Report } from '../../../src/core/step.js'
 
 export const secret = Buffer.from('a secret of the tests')
 
@@ -16,7 +16,7 @@ export const idOf = (number: number): NodeId => makeNodeId(1_700_000_000_000 + n
 interface Happened {
   readonly event: string
   readonly peer?: NodeId
-  readonly message?: Message
+  readonly message?: PeerMessage
   readonly report?: Report
   readonly refusals?: readonly DialRefusal[]
 }
@@ -116,4 +116,4 @@ export const open = async (t: Test, given: Given = {}): Promise<Side> => {
   return side
 }
 
-export const heartbeat: Message = { type: 'heartbeat', states: [] }
+export const heartbeat: PeerMessage = { type: 'heartbeat', states: [] }

@@ -4,7 +4,7 @@ import { pack } from 'msgpackr'
 import { test } from 'tap'
 import { encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes } from '../../../src/backend/wire/peer-error.js'
-import { protocols } from '../../../src/backend/wire/protocol.js'
+import { protocols } from '../../../src/backend/wire/versions.js'
 import { until } from '../../support/until.js'
 import { closeOf, greet, handshakeOf, knock, nextFrame, peerHeaderLine, talk } from './raw.js'
 import { heartbeat, idOf, open } from './support.js'
@@ -102,7 +102,7 @@ test('a proof is valid for its own handshake only', async (t) => {
     const hello = nextFrame(socket)
     socket.send(handshake.hello)
     const theirs = await hello
-    handshake.meet(theirs)
+    handshake.readHello(theirs)
     socket.send(make(theirs))
     return closeOf(socket)
   }

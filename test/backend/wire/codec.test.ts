@@ -4,7 +4,7 @@ import { pack } from 'msgpackr'
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
-import type { Batch } from '../../../src/core/peer-messages.js'
+import type { RecordBatch } from '../../../src/core/peer-messages.js'
 import { idOf } from '../mesh/support.js'
 import { anyMessage, toPlain } from './messages.js'
 
@@ -34,7 +34,7 @@ test('names keep a byte order mark, however long they are', (t) => {
     const channel = `\ufeff${'a'.repeat(length)}`
     const claim = { subject: channel, key: channel, digest: 7, seen: 1, holdMs: 1 }
     const record = { time: 5, seq: 1, head: '', tail: '}', channel, database: channel, claim }
-    const batch: Batch = {
+    const batch: RecordBatch = {
       type: 'batch',
       view: { ballot: 1, proposer: idOf(1) },
       row: [],
@@ -175,7 +175,7 @@ test('fields are held to their types and ranges', (t) => {
   t.end()
 })
 
-const batchOf = (dataBytes: number, count: number): Batch => ({
+const batchOf = (dataBytes: number, count: number): RecordBatch => ({
   type: 'batch',
   view: { ballot: 12, proposer: idOf(1) },
   row: [123_456, 234_567, 345_678],

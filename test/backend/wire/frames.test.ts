@@ -1,8 +1,8 @@
 import { test } from 'tap'
-import { Handshake } from '../../../src/backend/mesh/handshake.js'
+import { PeerHandshake } from '../../../src/backend/mesh/handshake.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
-import { protocols } from '../../../src/backend/wire/protocol.js'
-import type { Message } from '../../../src/core/peer-messages.js'
+import { protocols } from '../../../src/backend/wire/versions.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { readText } from '../../support/paths.js'
 import { idOf } from '../mesh/support.js'
 import { toPlain } from './messages.js'
@@ -33,7 +33,7 @@ const info = { version: '1.2.3', uptimeSeconds: 9, subscribers: 2, weight: 1, ..
 const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 
-const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { type: Type }>, 'type'> } = {
+const samples: { readonly [Type in PeerMessage['type']]: Omit<Extract<PeerMessage, { type: Type }>, 'type'> } = {
   heartbeat: {
     states: [
       {
@@ -129,7 +129,7 @@ const samples: { readonly [Type in Message['type']]: Omit<Extract<Message, { typ
   directory: { observers },
 }
 
-const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as Message)
+const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as PeerMessage)
 
 /** Each line of a file has the name of a frame and its bytes in hex. */
 const framesOf = (protocol: number): Record<string, string> => {
@@ -139,7 +139,7 @@ const framesOf = (protocol: number): Record<string, string> => {
 
 test('frames have the bytes that their protocol has recorded', (t) => {
   const self = { ...member, cluster: 'test', nonce: Buffer.alloc(32, 1), observes: false }
-  const handshake = new Handshake({ role: 'dial', self, secrets: [Buffer.alloc(32, 2)], protocol: protocols.max })
+  const handshake = new PeerHandshake({ role: 'dial', self, secrets: [Buffer.alloc(32, 2)], protocol: protocols.max })
   const frames = new Map([
     ['hello', handshake.hello],
     ['proof', handshake.proof()],

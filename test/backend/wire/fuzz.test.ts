@@ -5,7 +5,7 @@ import { pack, unpack } from 'msgpackr'
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
-import type { Message } from '../../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Prng } from '../../../src/verify/prng.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated, pieces } from '../../support/mutate.js'
@@ -52,9 +52,9 @@ const odd: readonly unknown[] = [
 
 /** This many rounds use the same messages. Then new ones are made. */
 const block = 2000
-let samples: { readonly block: number; readonly messages: readonly Message[] } | undefined
+let samples: { readonly block: number; readonly messages: readonly PeerMessage[] } | undefined
 
-const sampleOf = (prng: Prng, n: number): Message => {
+const sampleOf = (prng: Prng, n: number): PeerMessage => {
   const now = Math.floor(n / block)
   if (samples?.block !== now) samples = { block: now, messages: fc.sample(anyMessage, { numRuns: 200, seed: now }) }
   return prng.pick(samples.messages)

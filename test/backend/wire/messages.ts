@@ -1,7 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import { type Claim, Piece, type Position, type Record, type ReplicatedRecord } from '../../../src/core/log/record.js'
-import type { Direct, Floor, LogEnd, MemberState, Message, ViewId } from '../../../src/core/peer-messages.js'
+import type { Direct, Floor, LogEnd, MemberState, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'
 
@@ -191,7 +191,7 @@ const direct: readonly Arbitrary<Direct>[] = [
 
 export const anyDirect: Arbitrary<Direct> = fc.oneof(...direct)
 
-export const anyMessage: Arbitrary<Message> = fc.oneof(
+export const anyMessage: Arbitrary<PeerMessage> = fc.oneof(
   anyDirect,
   fc.record({ type: fc.constant('relay'), from: id, to: id, message: anyDirect }),
   observerMessages({ observers, id, count, text, ends: reaches, message, records }),

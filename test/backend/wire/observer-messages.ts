@@ -3,7 +3,7 @@ import { refusalLimits } from '../../../src/core/errors.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { OwnedMessage, Record } from '../../../src/core/log/record.js'
 import type { LogEnd, ObserverMessage, ObserverState } from '../../../src/core/peer-messages.js'
-import type { Outcome } from '../../../src/core/protocol.js'
+import type { Outcome } from '../../../src/core/step.js'
 
 interface Parts {
   readonly id: Arbitrary<NodeId>

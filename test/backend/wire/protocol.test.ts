@@ -1,9 +1,9 @@
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
-import { agree, announce, protocols } from '../../../src/backend/wire/protocol.js'
+import { agree, announce, protocols } from '../../../src/backend/wire/versions.js'
 import { refusalCodes, refusalLimits } from '../../../src/core/errors.js'
-import type { Message } from '../../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 import { closeOf, handshakeOf, knock } from '../mesh/raw.js'
 import { heartbeat, idOf, open } from '../mesh/support.js'
@@ -129,7 +129,7 @@ test('an observer can read every refusal', (t) => {
   for (const code of refusalCodes)
     for (const limit of refusalLimits.filter(Boolean)) {
       const outcome = { ok: false, code, reason: 'full', limit, unknown: false } as const
-      const message: Message = { type: 'forwarded', observer: idOf(2), number: 1, outcome }
+      const message: PeerMessage = { type: 'forwarded', observer: idOf(2), number: 1, outcome }
       t.same(decode(encode(message)), message)
     }
   t.end()

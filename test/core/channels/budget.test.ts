@@ -4,7 +4,7 @@ import { standingLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { subscriptionsPerPayer } from '../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../src/core/options.js'
-import type { Answer, From, Poll, Subscriber } from '../../../src/core/protocol.js'
+import type { Answer, From, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
 import { leaveOf, stateOf } from '../presence/scenarios.js'
 

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { ChannelList } from '../../../src/core/protocol.js'
+import type { ChannelList } from '../../../src/core/step.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 const listChannels = (node: SingleNode, match = ''): ChannelList => node.engine.listChannels(match, node.now)

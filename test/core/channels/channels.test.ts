@@ -2,7 +2,7 @@ import t from 'tap'
 import { Channels } from '../../../src/core/channels/channels.js'
 import { joinNames } from '../../../src/core/channels/names.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
-import { entryOf } from '../../../src/core/log/record-store.js'
+import { storeRecord } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { message, nodeId } from '../../support/single-node.js'
 
@@ -12,13 +12,13 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
   const channels = new Channels(orderedLog, coreDefaults)
   const before = channels.open('main', 'a')
   const accept = (seq: number) => {
-    const entry = entryOf(origin, seq, seq, message('a', seq), 0, channels.find('main', 'a'))
+    const entry = storeRecord(origin, seq, seq, message('a', seq), 0, channels.find('main', 'a'))
     origin.append(entry)
     return entry
   }
   const [first, second] = [accept(1), accept(2)]
   t.equal(first.channelRef, before)
-  for (let i = 0; i < 2; i++) channels.tidy(0)
+  for (let i = 0; i < 2; i++) channels.sweep(0)
   t.equal(channels.find('main', 'a'), undefined, 'nobody waits on it, and it has nothing')
   channels.keep(first, 0)
   const after = channels.find('main', 'a')
@@ -36,7 +36,7 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, { ...coreDefaults, retentionBytes: 0 })
   const names = joinNames(Array.from({ length: 1000 }, (_, i) => `user:${i}`))
-  const entry = entryOf(origin, 1, 1, message(names, 1, { key: 'k', digest: 'd' }), 0)
+  const entry = storeRecord(origin, 1, 1, message(names, 1, { key: 'k', digest: 'd' }), 0)
   origin.append(entry)
   orderedLog.advance(entry)
   channels.keep(entry, 0)

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { formatCursor } from '../../../src/core/log/cursor.js'
 import { sizeOf } from '../../../src/core/log/record-store.js'
-import type { From } from '../../../src/core/protocol.js'
+import type { From } from '../../../src/core/step.js'
 import { message, nodeId, SingleNode, textsOf } from '../../support/single-node.js'
 
 const limitOf = (outcome: ReturnType<SingleNode['publish']>): string | undefined =>

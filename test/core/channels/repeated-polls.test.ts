@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import type { From } from '../../../src/core/protocol.js'
+import type { From } from '../../../src/core/step.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 const channels = ['a', 'b']

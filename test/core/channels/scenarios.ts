@@ -1,5 +1,5 @@
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
-import type { From } from '../../../src/core/protocol.js'
+import type { From } from '../../../src/core/step.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import type { Scenario } from '../mesh/scenarios.js'
 

@@ -1,11 +1,11 @@
 import { test } from 'tap'
-import { Subscription } from '../../../src/core/channels/channel.js'
-import { Timeouts } from '../../../src/core/channels/waiting-list.js'
+import { WaitingSubscription } from '../../../src/core/channels/channel.js'
+import { Timeouts } from '../../../src/core/delivery/waiting-list.js'
 
 test('any number of subscribers may be due at the same moment', (t) => {
   const deadlines = new Timeouts()
   const count = 200_000
-  for (let i = 0; i < count; i++) deadlines.add(new Subscription({}, [], 1, 1000, false, undefined))
+  for (let i = 0; i < count; i++) deadlines.add(new WaitingSubscription({}, [], 1, 1000, false, undefined))
   t.equal(deadlines.due(999).length, 0)
   t.ok(deadlines.due(1000).length < count / 100, 'a few in each step')
   let ended = 0

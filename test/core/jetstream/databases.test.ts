@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
-import { type Answer, noInfo, type Poll, type Subscriber } from '../../../src/core/protocol.js'
+import { type Answer, noInfo, type Poll, type Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 

@@ -1,12 +1,18 @@
 import { namesIn } from '../../../src/core/channels/names.js'
-import type { Announcement, LogEvent, LogRequest, Page, StreamMessage } from '../../../src/core/jetstream/port.js'
+import type {
+  Announcement,
+  LogEvent,
+  LogRequest,
+  StreamMessage,
+  StreamPage,
+} from '../../../src/core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
 interface Stored {
   readonly seq: number
   readonly wall: number
   readonly id: string
-  readonly packet: StreamMessage
+  readonly message: StreamMessage
 }
 
 interface Reading {
@@ -36,11 +42,11 @@ export class FakeStream {
   }
 
   /** Returns the `seq` of the message, and whether it was a duplicate. */
-  store(id: string, wall: number, duplicateMs: number, packet: Omit<StreamMessage, 'seq' | 'storedMs'>) {
+  store(id: string, wall: number, duplicateMs: number, message: Omit<StreamMessage, 'seq' | 'storedMs'>) {
     const known = this.#known.find((each) => each.id === id && wall - each.wall < duplicateMs)
     if (known) return { seq: known.seq, duplicate: true }
     const seq = ++this.last
-    const stored = { seq, wall, id, packet: { ...packet, seq, storedMs: wall } }
+    const stored = { seq, wall, id, message: { ...message, seq, storedMs: wall } }
     this.messages.push(stored)
     this.#known.push(stored)
     return { seq, duplicate: false }
@@ -95,10 +101,10 @@ export class FakeLog {
   ask(line: Line, request: LogRequest, originStatus: 'done' | 'lost' | 'unanswered' = 'done'): void {
     if (!line.connected) return
     if ('database' in request && this.leaderless.has(request.database)) {
-      if (request.is === 'store') this.#store(line, request, 'lost')
+      if (request.type === 'store') this.#store(line, request, 'lost')
       return
     }
-    switch (request.is) {
+    switch (request.type) {
       case 'open':
         line.events.push(this.#open(request))
         break
@@ -113,8 +119,9 @@ export class FakeLog {
         break
       case 'fetch': {
         const { database, fetch } = request
-        if (this.streams.has(database)) line.events.push({ is: 'fetched', database, fetch, page: this.#page(request) })
-        else line.events.push({ is: 'unfetched', database, fetch, reason: 'stream not found' })
+        if (this.streams.has(database))
+          line.events.push({ type: 'fetched', database, fetch, page: this.#page(request) })
+        else line.events.push({ type: 'fetch_failed', database, fetch, reason: 'stream not found' })
         break
       }
       case 'announce':
@@ -139,39 +146,39 @@ export class FakeLog {
       if (this.leaderless.has(database)) continue
       const after = this.stream(database).messages.filter(({ seq }) => seq >= reading.next)
       const { epoch } = reading
-      if (after.length === 0) line.events.push({ is: 'idle', database, epoch, delivery: reading.delivery })
+      if (after.length === 0) line.events.push({ type: 'idle', database, epoch, delivery: reading.delivery })
       else {
-        const packets = after.map(({ packet }) => ({ ...packet, delivery: ++reading.delivery }))
-        reading.next = (packets.at(-1)?.seq ?? 0) + 1
-        line.events.push({ is: 'arrived', database, epoch, packets })
+        const messages = after.map(({ message }) => ({ ...message, delivery: ++reading.delivery }))
+        reading.next = (messages.at(-1)?.seq ?? 0) + 1
+        line.events.push({ type: 'arrived', database, epoch, messages })
       }
     }
   }
 
-  #open({ database, creates }: Extract<LogRequest, { is: 'open' }>): LogEvent {
+  #open({ database, creates }: Extract<LogRequest, { type: 'open' }>): LogEvent {
     const exists = this.streams.has(database)
     const reason = this.refusals.create.get(database)
-    if (creates && !exists && reason !== undefined) return { is: 'unopened', database, reason }
-    return { is: 'opened', database, stream: exists || creates ? this.#told(database) : undefined }
+    if (creates && !exists && reason !== undefined) return { type: 'open_failed', database, reason }
+    return { type: 'opened', database, stream: exists || creates ? this.#told(database) : undefined }
   }
 
   /** Like the real backend, it leaves out other channels only if the stream has no holes. */
-  #page({ database, from, until, channels }: Extract<LogRequest, { is: 'fetch' }>): Page {
+  #page({ database, from, until, channels }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
     const { messages, first, last } = this.stream(database)
     const stream = this.#told(database)
     const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
     const start = after[0]?.seq ?? last + 1
-    const intact = after.filter(({ seq }, i) => seq === start + i).map(({ packet }) => packet)
+    const intact = after.filter(({ seq }, i) => seq === start + i).map(({ message }) => message)
     if (!channels || messages.length <= last - first) {
-      const packets = intact.slice(0, this.pageSize)
-      return { start, end: start + packets.length - 1, packets, stream }
+      const messages = intact.slice(0, this.pageSize)
+      return { start, end: start + messages.length - 1, messages, stream }
     }
     const isFound = ({ seq, batch }: StreamMessage): boolean => {
       const names = new Set(batch?.messages.flatMap(({ channel }) => namesIn(channel)))
       return seq <= until && (names.size > 1 || channels.some((name) => names.has(name)))
     }
-    const packets = intact.filter(isFound).slice(0, this.pageSize)
-    return { start, end: packets[this.pageSize - 1]?.seq ?? until, packets, stream }
+    const streamMessages = intact.filter(isFound).slice(0, this.pageSize)
+    return { start, end: streamMessages[this.pageSize - 1]?.seq ?? until, messages: streamMessages, stream }
   }
 
   #told(database: string) {
@@ -181,9 +188,9 @@ export class FakeLog {
     return { id, name: database, first, last, messages: messages.length, bytes: 0, lastMs, replicas, duplicateMs }
   }
 
-  #read(line: Line, { database, epoch, from }: Extract<LogRequest, { is: 'read' }>): void {
+  #read(line: Line, { database, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
     if (!this.streams.has(database)) {
-      line.events.push({ is: 'broken', database, epoch, reason: 'stream not found' })
+      line.events.push({ type: 'broken', database, epoch, reason: 'stream not found' })
       return
     }
     const { id: stream, first, last, messages } = this.stream(database)
@@ -191,23 +198,23 @@ export class FakeLog {
     const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
     line.readings.set(database, { epoch, delivery: 0, next })
     const pending = messages.filter(({ seq }) => seq >= next).length
-    line.events.push({ is: 'reading', database, epoch, stream, from: next, pending, serverMs: this.wall() })
+    line.events.push({ type: 'reading', database, epoch, stream, from: next, pending, serverMs: this.wall() })
   }
 
-  #store(line: Line, request: Extract<LogRequest, { is: 'store' }>, originStatus: string): void {
+  #store(line: Line, request: Extract<LogRequest, { type: 'store' }>, originStatus: string): void {
     const { database, ticket, batch, id } = request
     const reason = this.streams.has(database) ? this.refusals.store.get(database) : 'no server has the stream'
     if (reason !== undefined) {
-      line.events.push({ is: 'unstored', database, ticket, reason, sure: true })
+      line.events.push({ type: 'store_failed', database, ticket, reason, sure: true })
       return
     }
     if (originStatus === 'lost') {
-      line.events.push({ is: 'unstored', database, ticket, reason: 'lost', sure: false })
+      line.events.push({ type: 'store_failed', database, ticket, reason: 'lost', sure: false })
       return
     }
     const stored = this.stream(database).store(id, this.wall(), this.duplicateMs, { batch })
     if (originStatus === 'unanswered')
-      line.events.push({ is: 'unstored', database, ticket, reason: 'no answer', sure: false })
-    else line.events.push({ is: 'stored', database, ticket, ...stored })
+      line.events.push({ type: 'store_failed', database, ticket, reason: 'no answer', sure: false })
+    else line.events.push({ type: 'stored', database, ticket, ...stored })
   }
 }

@@ -6,7 +6,7 @@ import { historyLimits } from '../../../src/core/jetstream/history.js'
 import { parseCursor, withReported } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
-import type { Answer, From } from '../../../src/core/protocol.js'
+import type { Answer, From } from '../../../src/core/step.js'
 import { message, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
@@ -222,7 +222,7 @@ test('one subject gets one page at a time, and its reads count among its subscri
   )
   t.equal(node.engine.waiting, 0)
   for (const n of range(10)) read(`user ${n}`, `own:${n}`)
-  t.equal(node.line.events.filter(({ is }) => is === 'fetched').length, historyLimits.pages)
+  t.equal(node.line.events.filter(({ type }) => type === 'fetched').length, historyLimits.pages)
   t.end()
 })
 

@@ -39,10 +39,10 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
   const now = { ms: 1, wall: wallMs }
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
-  engine.step({ type: 'log', event: { is: 'connected' } }, now)
+  engine.step({ type: 'log', event: { type: 'connected' } }, now)
   const publish = () =>
     engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minCopies: 1 }, now)
-  t.match([publish(), publish()], [{ length: 1, 0: { request: { is: 'open' } } }, { length: 0 }])
+  t.match([publish(), publish()], [{ length: 1, 0: { request: { type: 'open' } } }, { length: 0 }])
   t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
   t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
   const ended = engine.step({ type: 'tick' }, { ...now, ms: now.ms + options.publishTimeoutMs })
@@ -92,7 +92,7 @@ const waitForStream = () => {
   const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
   const failToOpen = (): void => {
     node.line.events.length = 0
-    node.hear({ type: 'log', event: { is: 'unopened', database: 'main', reason: 'no room' } })
+    node.hear({ type: 'log', event: { type: 'open_failed', database: 'main', reason: 'no room' } })
     node.hear({ type: 'tick' })
   }
   return { site, node, publisher, subscriber, failToOpen }
@@ -139,7 +139,7 @@ test('a reading from a replica that lacks the last message skips nothing', (t) =
   two.cut()
   one.publish(message('a', 1))
   two.mend()
-  while (two.line.events[0]?.is !== 'reading') two.listen(1)
+  while (two.line.events[0]?.type !== 'reading') two.listen(1)
   two.line.events[0] = { ...two.line.events[0], pending: 0 }
   two.listen()
   t.match(two.answers.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })

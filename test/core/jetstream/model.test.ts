@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import type { OwnedMessage } from '../../../src/core/log/record.js'
-import type { Answer } from '../../../src/core/protocol.js'
+import type { Answer } from '../../../src/core/step.js'
 import { asRead } from '../../support/pieces.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { FakeStream } from './fake-log.js'
@@ -89,32 +89,32 @@ const spelled = (n: number): number | string => (n % 3 === 0 ? String(n).padStar
 
 type Move =
   | {
-      readonly is: 'publish'
+      readonly type: 'publish'
       readonly node: number
       readonly channels: string[]
       readonly key: number
       readonly originStatus: number
     }
-  | { readonly is: 'read'; readonly node: number; readonly who: number; readonly limit: number }
-  | { readonly is: 'listen'; readonly node: number; readonly count: number }
-  | { readonly is: 'lose' | 'cut' | 'restart' | 'break'; readonly node: number }
-  | { readonly is: 'purge' | 'remove'; readonly share: number }
-  | { readonly is: 'replace' }
-  | { readonly is: 'pass'; readonly ms: number }
+  | { readonly type: 'read'; readonly node: number; readonly who: number; readonly limit: number }
+  | { readonly type: 'listen'; readonly node: number; readonly count: number }
+  | { readonly type: 'lose' | 'cut' | 'restart' | 'break'; readonly node: number }
+  | { readonly type: 'purge' | 'remove'; readonly share: number }
+  | { readonly type: 'replace' }
+  | { readonly type: 'pass'; readonly ms: number }
 
 const nodes = 3
 const node = fc.nat(nodes - 1)
 const channel = fc.constantFrom('a', 'b', 'c')
-const rare = (is: 'lose' | 'cut' | 'restart' | 'break') => ({
+const rare = (type: 'lose' | 'cut' | 'restart' | 'break') => ({
   weight: 1,
-  arbitrary: fc.record({ is: fc.constant(is), node }),
+  arbitrary: fc.record({ type: fc.constant(type), node }),
 })
 const moves: fc.Arbitrary<readonly Move[]> = fc.array(
   fc.oneof(
     {
       weight: 10,
       arbitrary: fc.record({
-        is: fc.constant('publish' as const),
+        type: fc.constant('publish' as const),
         node,
         channels: fc.array(channel, { minLength: 1, maxLength: 3 }),
         key: fc.nat(12),
@@ -124,7 +124,7 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
     {
       weight: 8,
       arbitrary: fc.record({
-        is: fc.constant('read' as const),
+        type: fc.constant('read' as const),
         node,
         who: fc.nat(3),
         limit: fc.integer({ min: 1, max: 6 }),
@@ -132,18 +132,18 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
     },
     {
       weight: 8,
-      arbitrary: fc.record({ is: fc.constant('listen' as const), node, count: fc.integer({ min: 1, max: 6 }) }),
+      arbitrary: fc.record({ type: fc.constant('listen' as const), node, count: fc.integer({ min: 1, max: 6 }) }),
     },
-    { weight: 3, arbitrary: fc.record({ is: fc.constant('pass' as const), ms: fc.integer({ min: 1, max: 3000 }) }) },
+    { weight: 3, arbitrary: fc.record({ type: fc.constant('pass' as const), ms: fc.integer({ min: 1, max: 3000 }) }) },
     rare('lose'),
     rare('cut'),
     rare('restart'),
     rare('break'),
     {
       weight: 1,
-      arbitrary: fc.record({ is: fc.constantFrom('purge' as const, 'remove' as const), share: fc.nat(100) }),
+      arbitrary: fc.record({ type: fc.constantFrom('purge' as const, 'remove' as const), share: fc.nat(100) }),
     },
-    { weight: 1, arbitrary: fc.record({ is: fc.constant('replace' as const) }) },
+    { weight: 1, arbitrary: fc.record({ type: fc.constant('replace' as const) }) },
   ),
   { maxLength: 90 },
 )
@@ -189,10 +189,10 @@ class Play {
     const { log } = this.site
     const stream = log.stream('main')
     const store = stream.store.bind(stream)
-    stream.store = (id, wall, duplicateMs, packet) => {
-      const stored = store(id, wall, duplicateMs, packet)
-      if (!stored.duplicate && packet.batch)
-        this.truth.store(stream, stored.seq, packet.batch.seen, packet.batch.messages)
+    stream.store = (id, wall, duplicateMs, message) => {
+      const stored = store(id, wall, duplicateMs, message)
+      if (!stored.duplicate && message.batch)
+        this.truth.store(stream, stored.seq, message.batch.seen, message.batch.messages)
       return stored
     }
   }
@@ -201,7 +201,7 @@ class Play {
     const { site } = this
     const { log } = site
     const seat = 'node' in move ? this.seats[move.node] : undefined
-    switch (move.is) {
+    switch (move.type) {
       case 'publish':
         if (seat) this.#publish(seat, move)
         break
@@ -219,7 +219,7 @@ class Play {
         break
       case 'break':
         for (const [database, { epoch }] of seat?.line.readings ?? [])
-          seat?.hear({ type: 'log', event: { is: 'broken', database, epoch, reason: 'it broke' } })
+          seat?.hear({ type: 'log', event: { type: 'broken', database, epoch, reason: 'it broke' } })
         break
       case 'cut':
         if (seat?.line.connected) seat.cut()
@@ -251,7 +251,7 @@ class Play {
     }
   }
 
-  #publish(seat: SimulatedNode, { channels, key, originStatus }: Extract<Move, { is: 'publish' }>): void {
+  #publish(seat: SimulatedNode, { channels, key, originStatus }: Extract<Move, { type: 'publish' }>): void {
     seat.fates.splice(0)
     if (originStatus < 2) seat.fates.push(originStatus === 0 ? 'lost' : 'unanswered')
     const keyed = key < 4 ? { key: `k${key}`, digest: `d${key}` } : {}
@@ -303,7 +303,7 @@ test('on a log that loses, breaks and forgets: each message once, in order, or a
   fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
       // A cursor from before the first stream cannot tell that stream from one that has replaced it.
-      const hasStream = list.some(({ is }) => is === 'replace')
+      const hasStream = list.some(({ type }) => type === 'replace')
       const play = new Play(perChannel, hasStream)
       for (const move of list) play.make(move)
       const wrong = play.end()

@@ -2,17 +2,7 @@ import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
-import type {
-  Answer,
-  Effect,
-  From,
-  Input,
-  Now,
-  Outcome,
-  Poll,
-  Publish,
-  Subscriber,
-} from '../../../src/core/protocol.js'
+import type { Answer, Effect, From, Input, Now, Outcome, Poll, Publish, Subscriber } from '../../../src/core/step.js'
 import { textsOf } from '../../support/single-node.js'
 import { FakeLog, Line } from './fake-log.js'
 
@@ -46,7 +36,7 @@ export class SimulatedNode {
       now: this.now,
       Log: JetStreamLog,
     })
-    this.hear({ type: 'log', event: { is: 'connected' } })
+    this.hear({ type: 'log', event: { type: 'connected' } })
   }
 
   get now(): Now {
@@ -70,7 +60,7 @@ export class SimulatedNode {
   #carryOut(effect: Effect): void {
     switch (effect.type) {
       case 'log':
-        this.site.log.ask(this.line, effect.request, effect.request.is === 'store' ? this.fates.shift() : 'done')
+        this.site.log.ask(this.line, effect.request, effect.request.type === 'store' ? this.fates.shift() : 'done')
         break
       case 'answer':
         for (const subscriber of effect.subscribers) this.answers.set(subscriber, effect.answer)
@@ -105,9 +95,9 @@ export class SimulatedNode {
       if (this.line.events.length === 0) this.site.log.flow(this.line)
       const event = this.line.events.shift()
       if (!event) return
-      if (event.is === 'fetched') this.site.ms += this.site.pageMs
+      if (event.type === 'fetched') this.site.ms += this.site.pageMs
       this.hear({ type: 'log', event })
-      if (event.is === 'idle' && this.line.events.length === 0 && this.site.log.isRead(this.line)) return
+      if (event.type === 'idle' && this.line.events.length === 0 && this.site.log.isRead(this.line)) return
     }
   }
 
@@ -158,12 +148,12 @@ export class SimulatedNode {
     this.line.connected = false
     this.line.events.length = 0
     this.line.readings.clear()
-    this.hear({ type: 'log', event: { is: 'away', reason } })
+    this.hear({ type: 'log', event: { type: 'away', reason } })
   }
 
   mend(): void {
     this.line.connected = true
-    this.hear({ type: 'log', event: { is: 'connected' } })
+    this.hear({ type: 'log', event: { type: 'connected' } })
   }
 }
 
@@ -178,7 +168,7 @@ export class SimulatedCluster {
 
   constructor() {
     this.log.onAnnouncement = (announcement) => {
-      for (const { line } of this.seats) if (line.connected) line.events.push({ is: 'heard', announcement })
+      for (const { line } of this.seats) if (line.connected) line.events.push({ type: 'heard', announcement })
     }
   }
 

@@ -1,13 +1,13 @@
 import { test } from 'tap'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { Piece } from '../../../src/core/log/record.js'
-import { detachMessage, entryOf, OriginLog, sizeOf } from '../../../src/core/log/record-store.js'
+import { detachMessage, OriginLog, sizeOf, storeRecord } from '../../../src/core/log/record-store.js'
 import { nodeId } from '../../support/single-node.js'
 
 const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
 
 test('a slice of a read buffer is kept as the text that it was', (t) => {
-  const origin = new OriginLog(nodeId(1), new OrderedLog().slabs)
+  const origin = new OriginLog(nodeId(1), new OrderedLog().records)
   const bytes = Buffer.alloc(600_000)
   for (const [seq, [from, to]] of [
     [0, 256],
@@ -21,7 +21,7 @@ test('a slice of a read buffer is kept as the text that it was', (t) => {
     const message = { database: 'main', channel: 'c', head: '', tail: new Piece(bytes, from, to - from) }
     t.equal(message.tail.length, text.length)
     const kept = detachMessage(message)
-    const entry = entryOf(origin, seq + 1, seq + 1, message, 0)
+    const entry = storeRecord(origin, seq + 1, seq + 1, message, 0)
     t.equal(entry.size, sizeOf({ ...message, tail: text }))
     // The next request overwrites the buffer.
     bytes.fill('?')

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { type Cursor, formatCursor, type OriginMark, parseCursor } from '../../../src/core/log/cursor.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import type { Answer, From } from '../../../src/core/protocol.js'
+import type { Answer, From } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/verify/prng.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated } from '../../support/mutate.js'

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { test } from 'tap'
 import { slabCells } from '../../../src/core/log/arena.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import { type Entry, entryOf, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
+import { type Entry, OriginLog, RecordStore, storeRecord } from '../../../src/core/log/record-store.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly come: number; readonly to: number } | { readonly go: number; readonly count: number } | 'step'
@@ -32,7 +32,7 @@ class Twin {
     for (let i = 0; i < count; i++) {
       const seq = ++this.#seq
       const more: Partial<NewMessage> = seq % 5 === 0 ? { attributes: `,"k":${seq}`, ttlMs: seq } : {}
-      const entry = entryOf(origin, seq, seq * 3, { ...message(`c${seq % 7}`, seq), ...more }, seq)
+      const entry = storeRecord(origin, seq, seq * 3, { ...message(`c${seq % 7}`, seq), ...more }, seq)
       this.held.push({ cell: entry.cell, text: told(entry) })
     }
   }

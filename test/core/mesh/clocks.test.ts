@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Outcome } from '../../../src/core/protocol.js'
+import type { Outcome } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 

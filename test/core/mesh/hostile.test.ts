@@ -1,12 +1,12 @@
 import { test } from 'tap'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import type { Record } from '../../../src/core/log/record.js'
-import type { Batch, FetchResponse, Message, Sync } from '../../../src/core/peer-messages.js'
+import type { FetchResponse, PeerMessage, RecordBatch, Sync } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 /** Two nodes in a view; `b` says what the test makes it say. */
-const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; say: (message: Message) => void } => {
+const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; say: (message: PeerMessage) => void } => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 'mine'))
@@ -22,7 +22,7 @@ const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): Record => ({
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
 
-const batch = (box: SimulatedNode, records: readonly Record[], row: readonly number[]): Batch => {
+const batch = (box: SimulatedNode, records: readonly Record[], row: readonly number[]): RecordBatch => {
   const [ballot, proposer] = box.engine.status(box.net.now).view.id.split('.')
   const id = { ballot: Number(ballot), proposer: (proposer ?? '') as typeof view.proposer }
   return { type: 'batch', view: id, row, first: records[0]?.seq ?? 1, records }
@@ -31,7 +31,7 @@ const batch = (box: SimulatedNode, records: readonly Record[], row: readonly num
 test('a frame that breaks the rules is taken not at all, and costs the link', (t) => {
   const { net, a, b, say } = pair()
   const good = record(net, 1)
-  const cases: { readonly [what: string]: Batch } = {
+  const cases: { readonly [what: string]: RecordBatch } = {
     'a row that is too short': batch(a, [good], [1]),
     'a row that is too long': batch(a, [good], [1, 1, 1]),
     'a row beyond what was ever sent': batch(a, [good], [99, 99]),
@@ -177,7 +177,7 @@ test('relays go one hop, and only for the neighbour that sends them', (t) => {
   const c = net.add('c', { founder: false })
   net.link(a, c)
   net.until(() => c.engine.ready)
-  const effects = (from: SimulatedNode, message: Message): string[] =>
+  const effects = (from: SimulatedNode, message: PeerMessage): string[] =>
     a.engine.step({ type: 'received', from: from.id, message }, net.now).map(({ type }) => type)
   const leave = { type: 'leave', promised: { ballot: 0, proposer: b.id } } as const
   t.same(effects(b, { type: 'relay', from: b.id, to: c.id, message: leave }), ['send'])

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import type { Outcome } from '../../../src/core/protocol.js'
+import type { Outcome } from '../../../src/core/step.js'
 import { play } from '../../support/play.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, SingleNode } from '../../support/single-node.js'

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { PeerError } from '../../../src/backend/wire/peer-error.js'
-import type { Message } from '../../../src/core/peer-messages.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
@@ -382,7 +382,7 @@ test('messages that are kept for their key alone are copied, too', (t) => {
   const [a] = net.start(['a', 'b'], limits) as [SimulatedNode, SimulatedNode]
   for (let i = 0; i < 8; i++) a.publish(message('a', i, { key: `k${i}`, digest: 'd' }))
   net.pass(20)
-  const sent: Message[] = []
+  const sent: PeerMessage[] = []
   net.lose = (_, __, message) => {
     sent.push(message)
     return false

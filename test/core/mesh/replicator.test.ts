@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { Replicator } from '../../../src/core/mesh/replicator.js'
 import { coreDefaults } from '../../../src/core/options.js'
-import type { Batch } from '../../../src/core/peer-messages.js'
+import type { RecordBatch } from '../../../src/core/peer-messages.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 const [self, other] = [nodeId(1), nodeId(2)]
@@ -21,7 +21,7 @@ const start = (): Line => {
   const view = { id: { ballot: 1, proposer: self }, members: [self, other] }
   const outbox = new Replicator(view, origin, 0, { ...coreDefaults, coalesceMs, gatherMs }, 0)
   const at = (ms: number): number[] => {
-    const sent: Batch[] = []
+    const sent: RecordBatch[] = []
     outbox.flush([origin.received, 0], ms, (_, batch) => sent.push(batch))
     return sent.map(({ records }) => records.length)
   }

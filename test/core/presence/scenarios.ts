@@ -1,6 +1,6 @@
 import { joinPresenceName, leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import type { OwnedMessage } from '../../../src/core/log/record.js'
-import type { Membership, Subscriber } from '../../../src/core/protocol.js'
+import type { Membership, Subscriber } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import type { Scenario } from '../mesh/scenarios.js'

@@ -6,7 +6,7 @@ import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import type { TransportName } from '../../../src/client/core/options.js'
 import { connect } from '../../../src/client/index.js'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { startNodes } from '../../support/test-nodes.js'
@@ -66,7 +66,7 @@ const worldOf = (at: Page): Promise<World> =>
     return { seen, statuses, error }
   })
 
-const leave = async (nodes: readonly Node[], url: string): Promise<void> => {
+const leave = async (nodes: readonly NodeRuntime[], url: string): Promise<void> => {
   await nodes.find((node) => node.url === url)?.close()
 }
 

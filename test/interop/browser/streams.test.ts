@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { EventSource } from 'eventsource'
 import type { Locator, Page } from 'playwright-core'
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { host } from '../../support/free-port.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
@@ -96,7 +96,7 @@ test('a browser', { timeout: 60_000 }, async (t) => {
 
 test('the example', { timeout: 60_000 }, async (t) => {
   const browser = await launch(t)
-  const [one, two] = (await startNodes(t, 2)) as [Node, Node]
+  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const proxy = await TcpProxy.open(t)
   proxy.lay(Number(new URL(one.url).port))
   const near = await browser.newPage()

@@ -2,7 +2,7 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import type { Test } from 'tap'
 import { streamOf } from '../../../src/backend/jetstream/streams.js'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { ofAnotherMesh, pollAt, publishTo } from '../../backend/conformance/live.js'
 import { retentionCount, type World } from '../../backend/conformance/world.js'
 import type { TestOptions } from '../../support/test-nodes.js'
@@ -37,7 +37,7 @@ export const onJetStream = async (
     return node
   }
   const nodes = [await start(0), await start(1), await start(2)]
-  const nodeOf = (place: number) => nodes[place] as Node
+  const nodeOf = (place: number) => nodes[place] as NodeRuntime
   const manager = await manage(t, servers)
   return {
     nodes: count,

@@ -2,7 +2,7 @@
 import tap, { type Test, test } from 'tap'
 import { pageLimits } from '../../../src/backend/jetstream/pages.js'
 import { connect, type Event } from '../../../src/client/index.js'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { startServer, Visitor } from '../../socket-io/servers.js'
 import { poll, startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -14,7 +14,7 @@ tap.setTimeout(120_000)
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
 
-const start = async (t: Test, servers: readonly NatsServer[], options: TestOptions = {}): Promise<Node> => {
+const start = async (t: Test, servers: readonly NatsServer[], options: TestOptions = {}): Promise<NodeRuntime> => {
   const node = await startNode(t, { jetstream: urlsOf(servers), ...options })
   await until('it is ready', () => node.ready)
   return node
@@ -26,7 +26,7 @@ const clientOf = (t: Test, { url }: { readonly url: string }, database = 'main')
   return client
 }
 
-const openAt = (node: Node): string[] => {
+const openAt = (node: NodeRuntime): string[] => {
   const { log } = node.status()
   return log.kind === 'jetstream' ? log.streams.map(({ database }) => database) : []
 }
@@ -53,7 +53,7 @@ test('behind nginx, each database is open at one node, nobody is moved, and any 
   await Promise.all(clients.map((client) => client.publish('a', { n: 1 })))
   await until('all have the first message', () => events.length === subscribers.length)
   t.same(nodes.flatMap(openAt).sort(), databases.toSorted())
-  const isSettled = (node: Node): boolean => node.status().members.every(({ weight }) => weight === 0)
+  const isSettled = (node: NodeRuntime): boolean => node.status().members.every(({ weight }) => weight === 0)
   await until('no node takes part in balancing', () =>
     nodes.every((node) => isSettled(node) && !node.status().gauges['skew']),
   )

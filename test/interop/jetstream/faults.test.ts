@@ -1,12 +1,12 @@
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
-import { deliveredOf } from '../../../src/backend/jetstream/consumer.js'
+import { parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
 import { fetchPage, toPage } from '../../../src/backend/jetstream/pages.js'
 import { streamOf } from '../../../src/backend/jetstream/streams.js'
 import { connect as connectClient } from '../../../src/client/index.js'
-import type { Stream, StreamMessage } from '../../../src/core/jetstream/port.js'
-import type { Node } from '../../../src/node/node.js'
+import type { StreamDescription, StreamMessage } from '../../../src/core/jetstream-messages.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
 import { ask } from '../../support/request.js'
@@ -20,12 +20,12 @@ tap.setTimeout(120_000)
 const channels = ['a']
 const stream = streamOf('carillon', 'main')
 
-const ready = (node: Node): Promise<boolean> => until('it is ready', () => node.ready, 30_000)
+const ready = (node: NodeRuntime): Promise<boolean> => until('it is ready', () => node.ready, 30_000)
 
-const send = async (node: Node, text: unknown, key?: string) =>
+const send = async (node: NodeRuntime, text: unknown, key?: string) =>
   publishTo(node, 'main', [key ? { channel: 'a', text, key } : { channel: 'a', text }])
 
-const read = async (node: Node, from: string): Promise<Page> => {
+const read = async (node: NodeRuntime, from: string): Promise<Page> => {
   const page = await pollAt(node, 'main', channels, from)
   if ('code' in page) throw new Error(page.code)
   return page
@@ -34,7 +34,7 @@ const read = async (node: Node, from: string): Promise<Page> => {
 const begin = async (
   t: Test,
   options: object = {},
-): Promise<{ server: NatsServer; node: Node; servers: readonly NatsServer[] }> => {
+): Promise<{ server: NatsServer; node: NodeRuntime; servers: readonly NatsServer[] }> => {
   const servers = await startNats(t)
   const [server] = servers as [NatsServer]
   const node = await startNode(t, { jetstream: server.url, name: 'node', publishTimeout: 2, ...options })
@@ -52,15 +52,15 @@ test('without the NATS packages, the error says what to install', async (t) => {
 
 test('reads delivery details of older and newer servers', (t) => {
   const told = { seq: 12, delivery: 3, storedMs: 1700000000000, pending: 4 }
-  t.same(deliveredOf('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), told)
-  t.same(deliveredOf('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
+  t.same(parseReplySubject('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), told)
+  t.same(parseReplySubject('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
   for (const bad of [undefined, '', '$JS.ACK.s.c', 'other.ACK.s.c.1.12.3.1700000000000000000.4'])
-    t.equal(deliveredOf(bad), undefined)
+    t.equal(parseReplySubject(bad), undefined)
   t.end()
 })
 
 test('the page of a replica that lacks messages does not end the history', (t) => {
-  const complete = { first: 5, last: 9, messages: 5 } as Stream
+  const complete = { first: 5, last: 9, messages: 5 } as StreamDescription
   const packets = (...seqs: number[]) => seqs.map((seq) => ({ seq }) as StreamMessage)
   t.match(toPage(packets(5, 6), 5, complete), { start: 5, end: 6 })
   t.throws(() => toPage([], 7, complete), /not caught up/)

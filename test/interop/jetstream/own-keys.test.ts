@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { mint, secret } from '../../support/auth-server.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
@@ -9,10 +9,10 @@ import { startNats, urlsOf } from './nats.js'
 const options = { auth: 'jwt', jwtSecret: secret } as const
 
 /** Two clients use the same key, at both nodes. */
-const checkKeys = async (t: Test, [first, second]: readonly Node[]): Promise<void> => {
+const checkKeys = async (t: Test, [first, second]: readonly NodeRuntime[]): Promise<void> => {
   const tokenOf = (sub: string): Promise<string> => mint({ publish: ['*'], sub })
   const [ann, ben] = [await tokenOf('ann'), await tokenOf('ben')]
-  const publish = async (node: Node | undefined, token: string, message: object): Promise<object> => {
+  const publish = async (node: NodeRuntime | undefined, token: string, message: object): Promise<object> => {
     const headers = { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` }
     const body = JSON.stringify({ channel: 'orders', message, key: 'order-17' })
     const reply = await fetch(`${node?.url}/main/bus/publish`, { method: 'POST', headers, body })

@@ -7,7 +7,7 @@ import { parse, parseAllDocuments } from 'yaml'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
 import { startNode } from '../../../src/node/create-node.js'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { mint } from '../../support/auth-server.js'
 import { Authority } from '../../support/certificates.js'
@@ -189,7 +189,7 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
   for (const [name] of services) places.set(`${name}:7500`, `${host}:${await freePort()}`)
   const port = await freePort()
   const here = (address: string): string => places.get(address) ?? ''
-  const nodes: Node[] = await Promise.all(
+  const nodes: NodeRuntime[] = await Promise.all(
     services.map(([, { command, environment }], i) => {
       const listen = `${host}:${i === 0 ? port : 0}`
       const options = withSecrets(folder, optionsOf(command, environment))

@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import type { Verdict } from '../../../src/protocols/tryton/session-check.js'
+import type { SessionVerdict } from '../../../src/protocols/tryton/session-check.js'
 import { SessionCheck } from '../../../src/protocols/tryton/session-check.js'
 import { Trytond } from '../../../src/protocols/tryton/trytond-client.js'
 import { until } from '../../support/until.js'
@@ -17,7 +17,7 @@ test('a real trytond proves sessions, while it can', async (t) => {
   const made = 'x'.repeat(64)
   const never = new AbortController().signal
 
-  const verdict = (key: string, name = database, sessions = new SessionCheck(trytond)): Promise<Verdict> => {
+  const verdict = (key: string, name = database, sessions = new SessionCheck(trytond)): Promise<SessionVerdict> => {
     const credentials = { login: 'admin', user: 1, key, carrier: 'header' } as const
     return sessions.check({ database: name, credentials, address: '192.0.2.7' }, never)
   }

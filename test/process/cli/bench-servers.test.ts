@@ -1,7 +1,7 @@
 // `carillon bench` on nodes that are already running, and that fail in various ways.
 import tap, { type Test, test } from 'tap'
 import { noFaults } from '../../../bench/message.js'
-import type { Report } from '../../../bench/result.js'
+import type { BenchReport } from '../../../bench/result.js'
 import { signToken } from '../../../src/index.js'
 import { brief, runBench, startDropper } from '../../support/bench.js'
 import { Cli, run } from '../../support/cli.js'
@@ -96,7 +96,7 @@ const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, d
   await disturb()
   const { code, stdout, stderr } = await cli.ended
   t.equal(code, 0, stderr)
-  const { results }: Report = JSON.parse(stdout)
+  const { results }: BenchReport = JSON.parse(stdout)
   t.match(results, [{ runs: [{ checked: 300, faults: noFaults() }] }])
   return results[0]?.runs[0]?.steps[0]
 }

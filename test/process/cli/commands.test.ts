@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
 import { exitFor, program } from '../../../src/cli/program.js'
-import { tableOf } from '../../../src/cli/terminal.js'
+import { formatTable } from '../../../src/cli/terminal.js'
 import { parseOption } from '../../../src/config/validate.js'
 import { run } from '../../support/cli.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
@@ -286,6 +286,6 @@ test('a table is as wide as it needs to be', (t) => {
     ['node-1', '5', ''],
     ['n', '12', 'x'],
   ]
-  t.same(tableOf(['NAME', 'N', 'URL'], rows), ['NAME     N  URL', 'node-1   5', 'n       12  x'])
+  t.same(formatTable(['NAME', 'N', 'URL'], rows), ['NAME     N  URL', 'node-1   5', 'n       12  x'])
   t.end()
 })

@@ -6,7 +6,7 @@ import tap, { type Test, test } from 'tap'
 import { defaultConfig, effectiveConfig, missingForProduction, optionTable } from '../../../src/cli/config.js'
 import { asFailure } from '../../../src/cli/start.js'
 import { defaults, type Options, optionNames, specOf } from '../../../src/config/options.js'
-import { givenOptions, readConfig, sourcesOf } from '../../../src/config/sources.js'
+import { givenOptions, listSources, readConfig } from '../../../src/config/sources.js'
 import { didYouMean, resolveOptions } from '../../../src/config/validate.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
@@ -94,7 +94,7 @@ test('flags before variables before the file before defaults, and each value kno
   }
   t.same(givenOptions(flags, environment), given)
   t.same(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
-  const sources = sourcesOf(flags, environment)
+  const sources = listSources(flags, environment)
   t.same(Object.fromEntries(sources), {
     retentionCount: '--retention-count',
     maxStreams: 'CARILLON_MAX_STREAMS',

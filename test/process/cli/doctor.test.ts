@@ -1,8 +1,8 @@
 import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type Test, test } from 'tap'
-import { examineCluster, type Report } from '../../../src/cli/doctor.js'
-import type { Finding } from '../../../src/protocols/tryton/doctor.js'
+import { type DoctorReport, examineCluster } from '../../../src/cli/doctor.js'
+import type { DoctorFinding } from '../../../src/protocols/tryton/doctor.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
@@ -13,13 +13,14 @@ import { ask } from '../../support/request.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-const examine = (url: string): Promise<readonly Finding[]> =>
+const examine = (url: string): Promise<readonly DoctorFinding[]> =>
   examineCluster({ server: [url], database: 'main', timeout: 2 })
 
-const textOf = (found: readonly Finding[]): string => found.map(({ state, text }) => `${state}: ${text}`).join('\n')
+const textOf = (found: readonly DoctorFinding[]): string =>
+  found.map(({ state, text }) => `${state}: ${text}`).join('\n')
 
 /** Serves the report of a node after `change`. Event streams stay silent, as behind a proxy that holds them back. */
-const serve = async (t: Test, report: Report, change: (url: string) => object): Promise<string> => {
+const serve = async (t: Test, report: DoctorReport, change: (url: string) => object): Promise<string> => {
   const server = createServer((request, response) => {
     if (request.url === '/cluster') response.end(JSON.stringify({ ...report, ...change(url) }))
   })
@@ -38,7 +39,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   t.match(healthy, { code: 0, stderr: '' })
   t.match(healthy.stdout, /^ok .*\ncheck .*only one.*\nok .*Events/)
 
-  const report: Report = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
+  const report: DoctorReport = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
   const url = await serve(t, report, (own) => ({
     id: 'fake',
@@ -78,7 +79,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
 
 test('a node that is cut off is not called the only one', async (t) => {
   const node = await startNode(t, { name: 'a' })
-  const report: Report = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
+  const report: DoctorReport = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
   const refusals = [{ address: '10.0.0.9:7500', reason: 'the secrets differ' }]
   const url = await serve(t, report, (own) => ({ refusals, ready: false, members: [{ ...member, url: own }] }))
@@ -106,7 +107,7 @@ test('the doctor needs an admin token to see more than the node that it asks', a
 
 test('a node that hides its state is not called well if the others lost it', async (t) => {
   const node = await startNode(t, { name: 'b', auth: 'jwt', jwtSecret })
-  const report: Report = JSON.parse(JSON.stringify(node.status()))
+  const report: DoctorReport = JSON.parse(JSON.stringify(node.status()))
   const [member] = report.members
   const other = { ...member, self: false, id: 'b', name: 'b', url: node.url }
   const examineAs = async (change: object): Promise<string> => {
@@ -123,13 +124,13 @@ test('a node that hides its state is not called well if the others lost it', asy
 })
 
 test('without the rights of an admin, the doctor says what it needs', async (t) => {
-  const url = await serve(t, {} as Report, () => ({ ready: true, members: [] }))
+  const url = await serve(t, {} as DoctorReport, () => ({ ready: true, members: [] }))
   t.match(textOf(await examine(url)), /^check: .*CARILLON_TOKEN/m)
 })
 
 test('a node that answers nobody is not said to run', async (t) => {
   const node = await startNode(t, { name: 'a' })
-  const report: Report = JSON.parse(JSON.stringify(node.status()))
+  const report: DoctorReport = JSON.parse(JSON.stringify(node.status()))
   const [member] = report.members
   const silent = { ...member, self: false, id: 'b', name: 'b', url: 'http://127.0.0.1:2', state: 'suspect' }
   const url = await serve(t, report, (own) => ({ members: [{ ...member, url: own }, silent] }))

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { FakePostgres } from '../../protocols/tryton/fake-postgres.js'
 import { run } from '../../support/cli.js'
 import { ask } from '../../support/request.js'
@@ -10,7 +10,7 @@ interface Batch {
   readonly messages: readonly { readonly channel: string; readonly message: { readonly n: number } }[]
 }
 
-const kept = async (node: Node): Promise<readonly number[]> => {
+const kept = async (node: NodeRuntime): Promise<readonly number[]> => {
   const wish = { channels: ['user:1', 'user:2'], cursor: 'earliest', limit: 1000, timeout: 0 }
   const batch: Batch = JSON.parse((await ask(node.url, 'POST', '/tryton/bus/poll', wish)).text)
   return batch.messages.map(({ message }) => message.n)
@@ -19,7 +19,7 @@ const kept = async (node: Node): Promise<readonly number[]> => {
 test('three nodes hear the same database: each message once, in order, though one of them stops', async (t) => {
   const postgres = await FakePostgres.start(t)
   const nodes = await startNodes(t, 3, { trytonListen: [postgres.url('tryton')] })
-  const [one, two, three] = nodes as [Node, Node, Node]
+  const [one, two, three] = nodes as [NodeRuntime, NodeRuntime, NodeRuntime]
   await until('all listen', () => postgres.listeners === 3)
   const total = 600
   for (let n = 0; n < total; n++) {

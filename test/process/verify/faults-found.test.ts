@@ -2,7 +2,7 @@ import tap, { type Test, test } from 'tap'
 import { verdictLines } from '../../../src/cli/verify.js'
 import type { Options } from '../../../src/config/options.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
-import type { Kind } from '../../../src/verify/checker/violation.js'
+import type { ViolationKind } from '../../../src/verify/checker/violation.js'
 import { verify } from '../../../src/verify/run.js'
 import { agreed, secret } from '../../support/test-nodes.js'
 import { foundIn } from '../../verify/story.js'
@@ -55,7 +55,7 @@ test('evictions with a reported gap are no fault', async (t) => {
   t.ok((verdict.counts['gaps'] ?? 0) > 0, `${verdict.counts['gaps']} gaps told`)
 })
 
-const planted: readonly (readonly [Planted, Kind])[] = [
+const planted: readonly (readonly [Planted, ViolationKind])[] = [
   ['swallowing', 'lost'],
   ['skipping', 'unsignalled gap'],
   ['doubling', 'doubled'],

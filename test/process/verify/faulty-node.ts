@@ -8,9 +8,9 @@ import { Engine } from '../../../src/core/engine.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import type { CoreOptions } from '../../../src/core/options.js'
-import type { Answer, Effect, Input, Now, Outcome } from '../../../src/core/protocol.js'
+import type { Answer, Effect, Input, Now, Outcome } from '../../../src/core/step.js'
 import { meshOptionsFor } from '../../../src/node/create-node.js'
-import { Node } from '../../../src/node/node.js'
+import { NodeRuntime } from '../../../src/node/node.js'
 import { clock, random } from '../../../src/runtime/clock.js'
 import { loadSubject, type Subject } from '../../simulation/load-subject.js'
 import { mutants } from '../../simulation/mutants.js'
@@ -140,11 +140,11 @@ class PlantedMesh extends Mesh {
 }
 
 /** Like `startNode`, with a fault. */
-export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<Node> => {
+export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<NodeRuntime> => {
   const options = resolveOptions(given)
   const core = await coreWith(name)
   const limits = limitsFor(options)
-  const node = new Node({
+  const node = new NodeRuntime({
     options,
     limits,
     secrets: await readSecrets(options),

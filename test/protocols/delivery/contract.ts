@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { host } from '../../support/free-port.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import type { TestOptions } from '../../support/test-nodes.js'
@@ -15,18 +15,18 @@ const roomy = { limits: { http: { firstPollWindowMs: 600_000 } } }
 /** The log below the nodes. */
 export interface Ground {
   /** Starts a node outside of the cluster. */
-  alone(t: Test, options: TestOptions): Promise<Node>
+  alone(t: Test, options: TestOptions): Promise<NodeRuntime>
   /** Starts nodes of one cluster. */
-  startNodes(t: Test, count: number, options: TestOptions): Promise<readonly Node[]>
+  startNodes(t: Test, count: number, options: TestOptions): Promise<readonly NodeRuntime[]>
   /** True if both sides of a split go on. */
   readonly splits: boolean
   /** Evicts all messages of main but the last ones, which the node's ring also holds. */
-  forget(node: Node, count: number): Promise<void>
+  forget(node: NodeRuntime, count: number): Promise<void>
 }
 
-type Message = Item & { readonly is: 'message' }
+type Message = Item & { readonly type: 'message' }
 
-const isMessage = (item: Item): item is Message => item.is === 'message'
+const isMessage = (item: Item): item is Message => item.type === 'message'
 
 const messagesOf = ({ items }: Reading): Message[] => items.items.filter(isMessage)
 
@@ -42,23 +42,23 @@ const open = (t: Test, { read }: Transport, ...from: Parameters<Transport['read'
   return reading
 }
 
-const sent = async (node: Node, channel: string, n: unknown): Promise<string> =>
+const sent = async (node: NodeRuntime, channel: string, n: unknown): Promise<string> =>
   JSON.parse((await publish(node, channel, { n })).text).message_id
 
-const idsOf = async (node: Node, channels: readonly string[]): Promise<string[]> =>
+const idsOf = async (node: NodeRuntime, channels: readonly string[]): Promise<string[]> =>
   (await poll(node, { channels, cursor: 'earliest', limit: 1000 })).messages.map(({ message }) =>
     String(message['message_id']),
   )
 
 /** Checks every promise on every transport. Some take seconds. */
 export const delivers = (ground: Ground): void => {
-  const alone = (t: Test, { limits, ...options }: TestOptions = {}): Promise<Node> =>
+  const alone = (t: Test, { limits, ...options }: TestOptions = {}): Promise<NodeRuntime> =>
     ground.alone(t, { ...options, limits: { ...limits, http: { ...roomy.limits.http, ...limits?.http } } })
 
   for (const transport of transports) {
     test(transport.name, { timeout }, async (t) => {
       await t.test('history, then what comes, with no hole between', async (t) => {
-        const [one, two] = (await ground.startNodes(t, 2, roomy)) as [Node, Node]
+        const [one, two] = (await ground.startNodes(t, 2, roomy)) as [NodeRuntime, NodeRuntime]
         const total = 60
         const readings: Reading[] = []
         for (let n = 0; n < total; n++) {
@@ -98,9 +98,9 @@ export const delivers = (ground: Ground): void => {
           got.map(({ n }) => n),
           [3, 4, 5],
         )
-        const items = reading.items.items.filter(({ is }) => is !== 'at')
+        const items = reading.items.items.filter(({ type }) => type !== 'at')
         t.equal(
-          items.findIndex(({ is }) => is === 'gap'),
+          items.findIndex(({ type }) => type === 'gap'),
           0,
         )
         if (!transport.bare) t.match(items[0], { reason: 'evicted', oldest: got[0]?.id })
@@ -112,7 +112,7 @@ export const delivers = (ground: Ground): void => {
         const [elsewhere, node] = await Promise.all([alone(t), alone(t, quick)])
         const foreign = await sent(elsewhere, 'a', 'elsewhere')
         const reading = open(t, transport, { node, channels: ['a'], from: foreign })
-        const gap = (): Item | undefined => reading.items.items.find(({ is }) => is === 'gap')
+        const gap = (): Item | undefined => reading.items.items.find(({ type }) => type === 'gap')
         let n = 0
         await until('it is told', async () => {
           await sent(node, 'a', n++)
@@ -158,12 +158,12 @@ export const delivers = (ground: Ground): void => {
       }
 
       await t.test('a node that stops ends it, and another one goes on', async (t) => {
-        const [one, two] = (await ground.startNodes(t, 2, roomy)) as [Node, Node]
+        const [one, two] = (await ground.startNodes(t, 2, roomy)) as [NodeRuntime, NodeRuntime]
         const reading = open(t, transport, { node: one, channels: ['a'], from: 'earliest' })
         const first = await sent(one, 'a', 0)
         await messages(reading, 1)
         await one.close()
-        t.equal((await reading.items.find(({ is }) => is === 'end')).is, 'end')
+        t.equal((await reading.items.find(({ type }) => type === 'end')).type, 'end')
         await sent(two, 'a', 1)
         const next = open(t, transport, { node: two, channels: ['a'], from: first })
         t.same(
@@ -176,39 +176,39 @@ export const delivers = (ground: Ground): void => {
       await t.test('what is too much is refused', async (t) => {
         const node = await alone(t, { limits: { http: { channelsPerRequest: 2 }, core: { subscribersMax: 1 } } })
         const many = open(t, transport, { node, channels: ['a', 'b', 'c'], from: 'earliest' })
-        t.match(await many.items.find(({ is }) => is === 'refused'), { code: 'bad_request' })
+        t.match(await many.items.find(({ type }) => type === 'refused'), { code: 'bad_request' })
         open(t, transport, { node, channels: ['a'], from: 'earliest' })
         await until('it waits', () => node.status().gauges['subscribers'] === 1)
         const second = open(t, transport, { node, channels: ['a'], from: 'earliest' })
-        t.match(await second.items.find(({ is }) => is !== 'at'), { is: 'refused', code: 'overloaded' })
+        t.match(await second.items.find(({ type }) => type !== 'at'), { type: 'refused', code: 'overloaded' })
       })
 
       await t.test('what makes no sense is refused', async (t) => {
         const node = await alone(t)
         const bad = (channels: readonly string[], from: string): Promise<Item> =>
-          open(t, transport, { node, channels, from }).items.find(({ is }) => is !== 'at')
-        t.match(await bad([''], 'earliest'), { is: 'refused', code: 'bad_channel' })
-        t.match(await bad(['x'.repeat(257)], 'earliest'), { is: 'refused', code: 'bad_channel' })
-        t.match(await bad(['a\u0000'], 'earliest'), { is: 'refused', code: 'bad_channel' })
-        t.match(await bad([], 'earliest'), { is: 'refused', code: 'bad_request' })
+          open(t, transport, { node, channels, from }).items.find(({ type }) => type !== 'at')
+        t.match(await bad([''], 'earliest'), { type: 'refused', code: 'bad_channel' })
+        t.match(await bad(['x'.repeat(257)], 'earliest'), { type: 'refused', code: 'bad_channel' })
+        t.match(await bad(['a\u0000'], 'earliest'), { type: 'refused', code: 'bad_channel' })
+        t.match(await bad([], 'earliest'), { type: 'refused', code: 'bad_request' })
         if (transport.bare) return
         const id = await sent(node, 'a', 1)
         for (const from of [id.slice(0, -1), `${id}x`, 'x'.repeat(1600), '1.5'])
-          t.match(await bad(['a'], from), { is: 'refused', code: 'bad_cursor' }, from)
+          t.match(await bad(['a'], from), { type: 'refused', code: 'bad_cursor' }, from)
       })
 
       if (!transport.bare) {
         await t.test('from now on, and from the position that it was told', async (t) => {
-          const [one, two] = (await ground.startNodes(t, 2, roomy)) as [Node, Node]
+          const [one, two] = (await ground.startNodes(t, 2, roomy)) as [NodeRuntime, NodeRuntime]
           await sent(one, 'a', 'before')
           const reading = open(t, transport, { node: one, channels: ['a'], from: 'now' })
-          const at = await reading.items.find(({ is }) => is === 'at')
+          const at = await reading.items.find(({ type }) => type === 'at')
           await sent(one, 'a', 'after')
           t.same(
             (await messages(reading, 1)).map(({ n }) => n),
             ['after'],
           )
-          const again = open(t, transport, { node: two, channels: ['a'], from: at.is === 'at' ? at.cursor : '' })
+          const again = open(t, transport, { node: two, channels: ['a'], from: at.type === 'at' ? at.cursor : '' })
           t.same(
             (await messages(again, 1)).map(({ n }) => n),
             ['after'],
@@ -230,7 +230,7 @@ export const delivers = (ground: Ground): void => {
     const hopper = async (start: number): Promise<string[]> => {
       const got: string[] = []
       for (let hop = start; got.length < total; hop++) {
-        const node = nodes[hop % nodes.length] as Node
+        const node = nodes[hop % nodes.length] as NodeRuntime
         const transport = transports[(hop * 7) % transports.length] as Transport
         const reading = open(t, transport, { node, channels: ['a', 'b'], from: got.at(-1) ?? 'earliest' })
         const some = await messages(reading, Math.min(1 + ((hop * 5) % 17), total - got.length))
@@ -241,7 +241,7 @@ export const delivers = (ground: Ground): void => {
     }
     const all = await Promise.all([0, 1, 2, 3, 4].map(hopper))
     await publishing
-    const order = (await idsOf(nodes[0] as Node, ['a', 'b'])).slice(0, total)
+    const order = (await idsOf(nodes[0] as NodeRuntime, ['a', 'b'])).slice(0, total)
     for (const got of all) t.same(got, order)
   })
 }

@@ -4,7 +4,7 @@ import { test } from 'tap'
 import { senderBytes } from '../../../src/auth/permissions.js'
 import { signToken, type TokenClaims } from '../../../src/auth/sign-token.js'
 import { connect, type Presence, type TransportName } from '../../../src/client/index.js'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { ask } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import type { Ground } from './contract.js'
@@ -16,22 +16,25 @@ interface Page {
   readonly more?: true
 }
 
-const post = async (node: Node, action: string, body: object) => {
+const post = async (node: NodeRuntime, action: string, body: object) => {
   const { status, text } = await ask(node.url, 'POST', `/main/bus/${action}`, body, 30_000)
   if (status !== 200) throw new Error(`${action}: ${text}`)
   return JSON.parse(text)
 }
 
-const poll = (node: Node, body: object): Promise<Page> => post(node, 'poll', { timeout: 0, ...body })
+const poll = (node: NodeRuntime, body: object): Promise<Page> => post(node, 'poll', { timeout: 0, ...body })
 
 /** Publishes the numbers from `first` on, one to each channel. */
-const send = (node: Node, channels: readonly string[], first = 0): Promise<unknown> =>
+const send = (node: NodeRuntime, channels: readonly string[], first = 0): Promise<unknown> =>
   post(node, 'publish', { messages: channels.map((channel, i) => ({ channel, message: { n: first + i } })) })
 
 const times = (count: number, channel: string): string[] => Array.from({ length: count }, () => channel)
 
 /** Reads page after page up to the present. */
-const readAll = async (node: Node, body: object): Promise<{ numbers: unknown[]; gaps: number[]; cursor: string }> => {
+const readAll = async (
+  node: NodeRuntime,
+  body: object,
+): Promise<{ numbers: unknown[]; gaps: number[]; cursor: string }> => {
   const pages = [await poll(node, body)]
   for (let last = pages[0]; last?.more; last = pages.at(-1))
     pages.push(await poll(node, { ...body, cursor: last.cursor }))
@@ -45,7 +48,7 @@ const readAll = async (node: Node, body: object): Promise<{ numbers: unknown[]; 
 /** Checks patterns, `last`, `ttl`, messages on several channels and presence on this log. */
 export const hasFeatures = (ground: Ground): void => {
   test('a pattern gives history and then new channels, at any node', async (t) => {
-    const [one, two] = (await ground.startNodes(t, 2, {})) as [Node, Node]
+    const [one, two] = (await ground.startNodes(t, 2, {})) as [NodeRuntime, NodeRuntime]
     await send(one, ['orders.1', 'other', 'orders.2', 'orders.1'])
     const history = await readAll(one, { patterns: ['orders.*'], channels: ['orders.1'], cursor: 'earliest', limit: 2 })
     t.match(history, { numbers: [0, 2, 3], gaps: { length: 0 } })
@@ -100,7 +103,7 @@ export const hasFeatures = (ground: Ground): void => {
   })
 
   test('a message on several channels comes once, with the channels that the subscriber follows', async (t) => {
-    const [one, two] = (await ground.startNodes(t, 2, { retentionCount: 1 })) as [Node, Node]
+    const [one, two] = (await ground.startNodes(t, 2, { retentionCount: 1 })) as [NodeRuntime, NodeRuntime]
     const { cursor } = await poll(two, { channels: ['a'] })
     const first = await post(one, 'publish', { channels: ['c', 'a', 'b'], message: {}, key: 'k' })
     const again = await post(one, 'publish', { channels: ['a', 'b', 'c', 'a'], message: {}, key: 'k' })
@@ -135,11 +138,15 @@ export const hasFeatures = (ground: Ground): void => {
   })
 
   test('members of different nodes are in one list, and leave when they stop polling', async (t) => {
-    const nodes = (await ground.startNodes(t, 3, { presenceTimeout: 3, presenceGrace: 1 })) as [Node, Node, Node]
+    const nodes = (await ground.startNodes(t, 3, { presenceTimeout: 3, presenceGrace: 1 })) as [
+      NodeRuntime,
+      NodeRuntime,
+      NodeRuntime,
+    ]
     const channels = ['presence:room']
     const present = [{ member: 'ann', info: { mood: 'fröhlich' } }, { member: 'bø' }]
     const listed = async (count: number) => {
-      await Promise.all(present.map((who, i) => poll(nodes[i + 1] as Node, { channels, ...who })))
+      await Promise.all(present.map((who, i) => poll(nodes[i + 1] as NodeRuntime, { channels, ...who })))
       const { messages } = await poll(nodes[0], { channels })
       return messages[0]?.message['count'] === count ? messages[0].message : undefined
     }
@@ -177,8 +184,8 @@ export const hasFeatures = (ground: Ground): void => {
 
   test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {
     const jwtSecret = 'k'.repeat(32)
-    const [one, two] = (await ground.startNodes(t, 2, { auth: 'jwt', jwtSecret })) as [Node, Node]
-    const clientOf = (node: Node, claims: TokenClaims, transport?: TransportName) => {
+    const [one, two] = (await ground.startNodes(t, 2, { auth: 'jwt', jwtSecret })) as [NodeRuntime, NodeRuntime]
+    const clientOf = (node: NodeRuntime, claims: TokenClaims, transport?: TransportName) => {
       const token = () => signToken({ publish: '*', subscribe: '*', ...claims }, jwtSecret)
       const bus = connect({ servers: [node.url], token, transport, discover: false })
       t.teardown(() => bus.close())

@@ -1,12 +1,12 @@
 import { test } from 'tap'
 import { connect, type Message } from '../../../src/client/index.js'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { EventReader, SocketReader } from '../../support/stream-clients.js'
 import { agreed, poll, secret, startNode, startNodes } from '../../support/test-nodes.js'
 
 const trace = (n: number): string => `00-4bf92f3577b34da6a3ce929d0e0e473${n}-00f067aa0ba902b7-01`
 
-const post = async (node: Node, path: string, body: object, headers: { [name: string]: string } = {}) => {
+const post = async (node: NodeRuntime, path: string, body: object, headers: { [name: string]: string } = {}) => {
   const given = {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', ...headers },
@@ -17,7 +17,7 @@ const post = async (node: Node, path: string, body: object, headers: { [name: st
 }
 
 test('a trace context arrives with its message on every node and transport', async (t) => {
-  const [one, two] = (await startNodes(t, 2)) as [Node, Node]
+  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const port = Number(new URL(two.url).port)
   const events = new EventReader(port, '/main/bus/events?channel=a')
   const socket = new SocketReader(port, '/main/bus/socket?channel=a')
@@ -78,7 +78,7 @@ test('a trace context arrives with its message on every node and transport', asy
 })
 
 test('the client library sends and returns trace contexts', async (t) => {
-  const [node] = (await startNodes(t, 1)) as [Node]
+  const [node] = (await startNodes(t, 1)) as [NodeRuntime]
   const publisher = connect({ servers: [node.url] })
   t.teardown(() => publisher.close())
   await Promise.all([

@@ -1,20 +1,20 @@
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { EventReader, Inbox, SocketReader } from '../../support/stream-clients.js'
 import { portOf } from '../../support/streaming-node.js'
 
 /** What a reader gets, in one form for all transports. */
 export type Item =
-  | { readonly is: 'at'; readonly cursor: string }
+  | { readonly type: 'at'; readonly cursor: string }
   | {
-      readonly is: 'message'
+      readonly type: 'message'
       readonly channel: string
       readonly id: string
       readonly n: unknown
       readonly late: boolean
     }
-  | { readonly is: 'gap'; readonly reason: unknown; readonly oldest: unknown }
-  | { readonly is: 'end' }
-  | { readonly is: 'refused'; readonly code: string }
+  | { readonly type: 'gap'; readonly reason: unknown; readonly oldest: unknown }
+  | { readonly type: 'end' }
+  | { readonly type: 'refused'; readonly code: string }
 
 export interface Reading {
   readonly items: Inbox<Item>
@@ -23,7 +23,7 @@ export interface Reading {
 }
 
 export interface From {
-  readonly node: Node
+  readonly node: NodeRuntime
   readonly channels: readonly string[]
   readonly from: string
 }
@@ -52,14 +52,14 @@ interface Page {
 }
 
 const itemOf = ({ channel, message, late = false }: DeliveredMessage): Item => ({
-  is: 'message',
+  type: 'message',
   channel,
   id: message.message_id,
   n: message.n,
   late,
 })
 
-const ask = async (node: Node, action: string, body: object, signal: AbortSignal): Promise<unknown> => {
+const ask = async (node: NodeRuntime, action: string, body: object, signal: AbortSignal): Promise<unknown> => {
   const headers = { 'Content-Type': 'application/json' }
   const url = `${node.url}/main/bus${action}`
   const answer = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body), signal })
@@ -77,15 +77,17 @@ const poll: Transport = {
         const timeout = first ? 0 : 30
         const page = (await ask(node, '/poll', { channels, cursor, timeout }, abort.signal)) as Page
         if (page.error)
-          return items.put(page.error.code === 'draining' ? { is: 'end' } : { is: 'refused', code: page.error.code })
+          return items.put(
+            page.error.code === 'draining' ? { type: 'end' } : { type: 'refused', code: page.error.code },
+          )
         if (first && !page.error)
-          items.put({ is: 'at', cursor: page.messages.length > 0 || page.gap ? from : page.cursor })
-        if (page.gap) items.put({ is: 'gap', reason: page.reason, oldest: page.oldest })
+          items.put({ type: 'at', cursor: page.messages.length > 0 || page.gap ? from : page.cursor })
+        if (page.gap) items.put({ type: 'gap', reason: page.reason, oldest: page.oldest })
         for (const shown of page.messages) items.put(itemOf(shown))
         cursor = page.cursor
       }
     }
-    run().catch(() => items.put({ is: 'end' }))
+    run().catch(() => items.put({ type: 'end' }))
     return { items, close: () => abort.abort() }
   },
 }
@@ -98,15 +100,15 @@ const events: Transport = {
     const reader = new EventReader(portOf(node), `/main/bus/events?${query}`)
     reader.events.each(({ type, data }) => {
       const told = JSON.parse(data)
-      if (type === 'position') items.put({ is: 'at', cursor: told.cursor })
+      if (type === 'position') items.put({ type: 'at', cursor: told.cursor })
       else if (type === 'message') items.put(itemOf(told))
-      else if (type === 'gap') items.put({ is: 'gap', reason: told.reason, oldest: told.oldest })
+      else if (type === 'gap') items.put({ type: 'gap', reason: told.reason, oldest: told.oldest })
     })
     reader.head.then((head) => {
       if (!head.startsWith('HTTP/1.1 200'))
-        items.put({ is: 'refused', code: /"code":"(\w+)"/.exec(reader.rest)?.[1] ?? head })
+        items.put({ type: 'refused', code: /"code":"(\w+)"/.exec(reader.rest)?.[1] ?? head })
     })
-    reader.closed.then(() => items.put({ is: 'end' }))
+    reader.closed.then(() => items.put({ type: 'end' }))
     return { items, close: () => reader.close() }
   },
 }
@@ -117,14 +119,14 @@ const socket: Transport = {
     const items = new Inbox<Item>()
     const reader = new SocketReader(portOf(node), '/main/bus/socket')
     reader.frames.each(({ type, ...told }) => {
-      if (type === 'subscribed') items.put({ is: 'at', cursor: String(told['cursor']) })
+      if (type === 'subscribed') items.put({ type: 'at', cursor: String(told['cursor']) })
       else if (type === 'message') items.put(itemOf(told as unknown as DeliveredMessage))
-      else if (type === 'gap') items.put({ is: 'gap', reason: told['reason'], oldest: told['oldest'] })
+      else if (type === 'gap') items.put({ type: 'gap', reason: told['reason'], oldest: told['oldest'] })
       else if (type === 'error' && told['subscription'] === 1)
-        items.put({ is: 'refused', code: (told['error'] as { code: string }).code })
+        items.put({ type: 'refused', code: (told['error'] as { code: string }).code })
     })
     reader.send({ type: 'subscribe', subscription: 1, channels, from }).catch(() => {})
-    reader.closed.then(() => items.put({ is: 'end' }))
+    reader.closed.then(() => items.put({ type: 'end' }))
     return { items, close: () => reader.close() }
   },
 }
@@ -149,14 +151,14 @@ const tryton: Transport = {
           { channels, last_message: last },
           abort.signal,
         )) as Single
-        if (error) return items.put(error.code === 'draining' ? { is: 'end' } : { is: 'refused', code: error.code })
-        if (gap) items.put({ is: 'gap', reason: undefined, oldest: undefined })
+        if (error) return items.put(error.code === 'draining' ? { type: 'end' } : { type: 'refused', code: error.code })
+        if (gap) items.put({ type: 'gap', reason: undefined, oldest: undefined })
         if (!channel || !message) continue
         items.put(itemOf({ channel, message }))
         last = message.message_id
       }
     }
-    run().catch(() => items.put({ is: 'end' }))
+    run().catch(() => items.put({ type: 'end' }))
     return { items, close: () => abort.abort() }
   },
 }

@@ -1,6 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { ResultHandler } from '../../../src/core/bus.js'
-import type { Answer, Poll } from '../../../src/core/protocol.js'
+import type { Answer, Poll } from '../../../src/core/step.js'
+import type { ResultHandler } from '../../../src/http/bus.js'
 import { BusRequest, type PublishCommand } from '../../../src/http/bus-request.js'
 import type { Connection } from '../../../src/http/connections/connection.js'
 import { httpDefaults as options } from '../../../src/http/limits.js'

@@ -22,7 +22,7 @@ const scene = async (t: Test, version: Version = 6, authCache = 0): Promise<Scen
   const trytond = await FakeTrytond.start(t, version)
   trytond.sessions.add(`5:${key}`)
   const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCache, authTimeout: 10 }
-  const guard = createAuthenticator(options, { secrets: [], tokens: [] }, () => {})
+  const guard = createAuthenticator(options, { secrets: [], apiKeys: [] }, () => {})
   return { trytond, stage: await TestServer.set(t, limitsFor(options).http, guard) }
 }
 

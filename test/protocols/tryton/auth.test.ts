@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import { type AuthLimits, authDefaults, limitsFor } from '../../../src/config/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
-import type { Report } from '../../../src/core/protocol.js'
+import type { Report } from '../../../src/core/step.js'
 import { createAuthenticator } from '../../../src/node/node.js'
 import { codeOf, type RawConnection, type Reply } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'
@@ -23,7 +23,7 @@ const scene = async (t: Test, options: Partial<Options & AuthLimits> = {}, versi
   const trytond = await FakeTrytond.start(t, version)
   const reports: Report[] = []
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
-  const guard = createAuthenticator(all, { secrets: [], tokens: ['a-token'] }, (report) => reports.push(report))
+  const guard = createAuthenticator(all, { secrets: [], apiKeys: ['a-token'] }, (report) => reports.push(report))
   const stage = await TestServer.set(t, limitsFor(all).http, guard)
   return { trytond, stage, reports }
 }
@@ -129,7 +129,7 @@ test('a session reads and does not publish; a server with the token does both', 
   const right = ['Authorization: bearer   a-token-without-blanks']
   const guard = createAuthenticator(
     { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}` },
-    { secrets: [], tokens: ['other', 'a-token-without-blanks'] },
+    { secrets: [], apiKeys: ['other', 'a-token-without-blanks'] },
     () => {},
   )
   const second = await TestServer.set(t, {}, guard)

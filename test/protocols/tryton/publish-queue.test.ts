@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Outcome, Publish, Report } from '../../../src/core/protocol.js'
+import type { Outcome, Publish, Report } from '../../../src/core/step.js'
 import {
   PublishQueue,
   type PublishQueueOptions,

@@ -22,7 +22,7 @@ const siteOf = async (t: Test, version: Version, proxies: number, options: Parti
   const trytond = await FakeTrytond.start(t, version)
   trytond.numProxies = proxies
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
-  const guard = createAuthenticator(all, { secrets: [], tokens: [] }, () => {})
+  const guard = createAuthenticator(all, { secrets: [], apiKeys: [] }, () => {})
   const stage = await TestServer.set(t, limitsFor(all).http, guard)
   let behind = { trytond: trytond.url, node: `http://127.0.0.1:${stage.port}` }
   let url = behind.trytond

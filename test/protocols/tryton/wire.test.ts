@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Node } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { RawConnection, type Reply } from '../../support/raw-connection.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -35,10 +35,10 @@ interface Got {
 
 /** A node with trytond as its authenticator. */
 class Meeting {
-  readonly node: Node
+  readonly node: NodeRuntime
   readonly #wires: RawConnection[] = []
 
-  private constructor(node: Node) {
+  private constructor(node: NodeRuntime) {
     this.node = node
   }
 

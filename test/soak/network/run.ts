@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { asArguments } from '../../../src/config/sources.js'
 import type { NodePlan } from '../../../src/node/local-cluster.js'
-import type { Target } from '../../../src/verify/context.js'
+import type { VerifiedNode } from '../../../src/verify/context.js'
 import { faultKinds } from '../../../src/verify/faults.js'
 import { Prng } from '../../../src/verify/prng.js'
 import { verify } from '../../../src/verify/run.js'
@@ -53,7 +53,7 @@ const options = {
   minMembers,
 } as const
 
-const planOf = (name: string): NodePlan & Target => {
+const planOf = (name: string): NodePlan & VerifiedNode => {
   const address = network.addressOf(name)
   const observes = !members.includes(name)
   const seeds = names

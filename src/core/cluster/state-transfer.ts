@@ -4,15 +4,15 @@
 // `serve` answers the requests of joining members and of observers. `Staging` collects the responses until they can
 // enter the log together. Evicted records travel as holes with their floors, the marks of what each channel has
 // evicted, so that the receiver reports the same gaps as the sender.
-import type { MessageStore } from '../channels/message-store.js'
+import type { MessageStore } from '../delivery/message-store.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position, ReplicatedRecord } from '../log/record.js'
-import { type Entry, entryOf, type OriginLog, sizeOf } from '../log/record-store.js'
+import { type Entry, type OriginLog, sizeOf, storeRecord } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { FetchRequest, FetchResponse, Floor, LogEnd } from '../peer-messages.js'
-import type { Now } from '../protocol.js'
+import type { Now } from '../step.js'
 
 /**
  * The most records in one response, and the most floors in one frame. This keeps a response to a few milliseconds, so
@@ -50,7 +50,9 @@ export const serve = (
   const gone = goneOf(new Set(ranges.map(({ origin }) => origin)), log, held)
   const frames = ranges.flatMap(({ origin, after, last, end, time: endTime }) => {
     const to = endTime === time ? end : Math.min(last, origin.upTo(time))
-    return after < to ? [frameOf(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })] : []
+    return after < to
+      ? [createFrame(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })]
+      : []
   })
   return frames.map((frame, i) => ({ ...frame, last: i === frames.length - 1 }))
 }
@@ -64,7 +66,7 @@ const goneOf = (
   { store }: TransferContext,
   held: readonly HeldFloors[],
 ): ((origin: OriginLog) => { floors: readonly Floor[]; lost: number }) => {
-  const applied = store.channels.floorsOf(origins)
+  const applied = store.channels.collectFloors(origins)
   return (origin) => {
     const own = held.filter((each) => each.origin === origin)
     const floors = [...(applied.get(origin) ?? []), ...own.flatMap((each) => each.floors)]
@@ -75,7 +77,7 @@ const goneOf = (
   }
 }
 
-const frameOf = (
+const createFrame = (
   origin: OriginLog,
   after: number,
   end: number,
@@ -98,7 +100,7 @@ const frameOf = (
     } catch (error) {
       // Every member would fail at the same record, and the transfer would never end. So the receiver gets a hole
       // instead, and its subscribers get a gap.
-      origin.slabs.onFailure(error)
+      origin.records.onFailure(error)
       lost = Math.max(lost, entry.seq)
     }
   }
@@ -194,7 +196,7 @@ export class Staging {
       this.bytes -= sizeOf(copy)
       if (copy.seq <= origin.received) continue
       if (copy.seq > origin.received + 1) origin.skip(copy.seq - 1, origin.time, nowMs)
-      const entry = entryOf(origin, copy.seq, copy.time, copy, bornMs)
+      const entry = storeRecord(origin, copy.seq, copy.time, copy, bornMs)
       entry.positionSource = copy.position
       origin.append(entry)
     }

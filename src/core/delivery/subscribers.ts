@@ -1,15 +1,16 @@
 // The polls and streams that wait for messages. The message store calls this file with each new poll, and after each
 // batch of commits. Subscribers at the same position share one answer. A subscriber either receives every later message
 // of its channels in order, or a gap; work beyond a step's budget is deferred, never dropped.
+
+import { type Audience, type Channel, groupAudiences, type Pattern, WaitingSubscription } from '../channels/channel.js'
+import { isPatternName, isPresenceName } from '../channels/names.js'
 import type { Refusal } from '../errors.js'
 import { type Cursor, formatPosition, originMarks } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
-import type { Answer, GapReason, Poll, Subscriber } from '../protocol.js'
 import type { Results } from '../results.js'
-import { AnswerBuilder, gapOf, type StoreContext } from './answer-builder.js'
-import { type Audience, audiencesOf, type Channel, type Pattern, Subscription } from './channel.js'
-import { isPatternName, isPresenceName } from './names.js'
+import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
+import { AnswerBuilder, findGap, type StoreContext } from './answer-builder.js'
 import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
 
@@ -45,7 +46,7 @@ interface Group {
 interface Waking {
   readonly before: Position
   readonly workByPayer: Map<string, number>
-  readonly deferred: Subscription[]
+  readonly deferred: WaitingSubscription[]
 }
 
 /**
@@ -91,7 +92,7 @@ export class Subscribers {
   }
 
   #poll(poll: Poll): void {
-    const start = this.builder.startOf(poll)
+    const start = this.builder.resolveStart(poll)
     if (!start) this.reject(poll, badCursor)
     else if (!this.openPatterns(poll)) return
     else if (poll.isStream) this.#follow(poll, start)
@@ -143,7 +144,7 @@ export class Subscribers {
 
   #read(poll: Poll, start: ReadPosition): void {
     this.cancel(poll.subscriber)
-    const channels = this.context.channels.those(poll)
+    const channels = this.context.channels.findAll(poll)
     start.names = poll.channels
     if (poll.from === 'now' && channels.some(hasList)) {
       const { cursor } = this.builder.empty()
@@ -153,7 +154,7 @@ export class Subscribers {
     const found = this.#find(poll, start, channels)
     if (!found) return
     const gap =
-      poll.lenientMs === undefined ? gapOf(channels, start) : this.#readLeniently(poll, start, channels, found)
+      poll.lenientMs === undefined ? findGap(channels, start) : this.#readLeniently(poll, start, channels, found)
     if (gap === 'deferred') return
     if (found.length > 0 || start.hasMore || (gap && poll.lenientMs === undefined) || poll.waitMs <= 0) {
       this.#results.answer([poll.subscriber], this.builder.make(channels, start, found, gap))
@@ -170,7 +171,7 @@ export class Subscribers {
    * search that runs out of work is deferred instead, and its gap is remembered.
    */
   #readLeniently({ subscriber }: Poll, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
-    const gap = this.#owedGaps.get(subscriber) ?? gapOf(channels, start)
+    const gap = this.#owedGaps.get(subscriber) ?? findGap(channels, start)
     if (found.length > 0 || !start.hasMore) return gap
     if (gap) this.#owedGaps.set(subscriber, gap)
     const { cursor } = this.builder.make(channels, start, found, undefined)
@@ -184,11 +185,11 @@ export class Subscribers {
    */
   #follow(poll: Poll, start: ReadPosition): void {
     const { subscriber } = poll
-    const stream = this.#streamOf(poll)
+    const stream = this.#openStream(poll)
     if (!stream) return
     const found = this.#find(poll, start, stream.channels)
     if (!found) return
-    const gap = gapOf(stream.channels, start)
+    const gap = findGap(stream.channels, start)
     const channels = stream.channels.map(({ name }) => name)
     if (found.length > 0 || start.hasMore || gap) {
       stream.isBehind = true
@@ -220,21 +221,21 @@ export class Subscribers {
    * Returns false if it is refused.
    */
   park(poll: Poll): boolean {
-    const subscription = this.#streamOf(poll)
+    const subscription = this.#openStream(poll)
     if (subscription) subscription.isBehind = true
     return subscription !== undefined
   }
 
   /** Returns the subscription of this stream, a new one if it has other channels now, or none if it is refused. */
-  #streamOf(poll: Poll): Subscription | undefined {
+  #openStream(poll: Poll): WaitingSubscription | undefined {
     const { subscriber, channels } = poll
     const known = subscriber.subscription
     const isSame = ({ name }: Channel, index: number): boolean => name === channels[index]
-    if (known instanceof Subscription && known.isStream && known.channels.length === channels.length)
+    if (known instanceof WaitingSubscription && known.isStream && known.channels.length === channels.length)
       if (known.channels.every(isSame)) return known
     this.cancel(subscriber)
     if (!this.#admits(poll)) return undefined
-    const stream = new Subscription(
+    const stream = new WaitingSubscription(
       subscriber,
       this.context.channels.openAll(poll),
       poll.limit,
@@ -262,7 +263,7 @@ export class Subscribers {
   }
 
   cancel({ subscription }: Subscriber): void {
-    if (subscription instanceof Subscription) this.#end(subscription)
+    if (subscription instanceof WaitingSubscription) this.#end(subscription)
   }
 
   /**
@@ -273,7 +274,7 @@ export class Subscribers {
     const changed = this.context.channels.takeDirty()
     if (changed.length === 0) return
     const waking: Waking = { before, workByPayer: new Map(), deferred: [] }
-    for (const audience of audiencesOf(changed))
+    for (const audience of groupAudiences(changed))
       try {
         this.#deliver(audience, waking)
       } catch (error) {
@@ -298,7 +299,7 @@ export class Subscribers {
 
   #deliver(audience: Audience, { before, workByPayer, deferred }: Waking): void {
     const { results, options } = this.context
-    const groups = new Map<number | Subscription, Group>()
+    const groups = new Map<number | WaitingSubscription, Group>()
     const mustPollAgain = this.context.mustPollAgain?.(audience.channels, before)
     for (const subscription of audience.subscriptions) {
       if (subscription.isBehind) continue
@@ -324,7 +325,7 @@ export class Subscribers {
         else results.answer(subscribers, answer)
   }
 
-  #createGroup(first: Subscription, channels: readonly Channel[], before: Position): Group {
+  #createGroup(first: WaitingSubscription, channels: readonly Channel[], before: Position): Group {
     const { work } = this.#results
     const { isStream } = first
     const answers = isStream ? [...this.builder.pages(channels, before)] : this.builder.offer(first, channels, before)
@@ -334,7 +335,7 @@ export class Subscribers {
   /** Sends the current cursor to those of these streams that have received all messages. */
   refreshCursors(subscribers: readonly Subscriber[]): void {
     const current = subscribers.filter(
-      ({ subscription }) => subscription instanceof Subscription && subscription.isCurrent,
+      ({ subscription }) => subscription instanceof WaitingSubscription && subscription.isCurrent,
     )
     if (current.length > 0) this.#results.push(current, this.builder.empty())
   }
@@ -346,7 +347,8 @@ export class Subscribers {
 
   /** Ends the fraction `share` of all polls and streams, because the node is stopping. */
   end(share = 1): void {
-    const some = (all: readonly Subscription[]): Subscription[] => all.slice(0, Math.ceil(all.length * share))
+    const some = (all: readonly WaitingSubscription[]): WaitingSubscription[] =>
+      all.slice(0, Math.ceil(all.length * share))
     this.#endPolls(some(this.#waiting.allPolls()))
     const streams = some(this.#waiting.allStreams())
     const current = streams.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
@@ -354,7 +356,7 @@ export class Subscribers {
     if (current.length > 0) this.#results.answer(current, this.builder.empty())
   }
 
-  #endPolls(polls: readonly Subscription[]): void {
+  #endPolls(polls: readonly WaitingSubscription[]): void {
     const plain: Subscriber[] = []
     for (const poll of polls) {
       const { isBehind, ahead, gap, subscriber, channels } = poll
@@ -374,7 +376,7 @@ export class Subscribers {
    * True if the answer should be sent to this subscriber. A Tryton client gets no empty answer; its gap is kept for the
    * next message.
    */
-  #takes(poll: Subscription, { messages, gap }: Answer): boolean {
+  #takes(poll: WaitingSubscription, { messages, gap }: Answer): boolean {
     if (poll.lenient && messages.length === 0) {
       poll.gap = gap?.reason
       return false
@@ -390,13 +392,15 @@ export class Subscribers {
     gap?: GapReason,
   ): void {
     // Round the deadline to an integer, because V8 would allocate a heap object for a fractional number.
-    const untilMs = Math.ceil(this.#results.nowMs + (ahead?.marks.includes(originMarks.gapPending) ? Math.min(waitMs, gapDueMs) : waitMs))
-    const poll = new Subscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
+    const untilMs = Math.ceil(
+      this.#results.nowMs + (ahead?.marks.includes(originMarks.gapPending) ? Math.min(waitMs, gapDueMs) : waitMs),
+    )
+    const poll = new WaitingSubscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     this.#waiting.add(poll)
   }
 
-  #end(subscription: Subscription): void {
+  #end(subscription: WaitingSubscription): void {
     this.#results.work += subscription.channels.length
     this.#waiting.remove(subscription)
   }

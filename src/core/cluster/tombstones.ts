@@ -37,7 +37,7 @@ const keptShare = 3 / 4
 const laterLives = 3
 
 /** Where the log of a dead origin ends, and which records of other origins are known to come after that end. */
-interface End {
+interface OriginEnd {
   readonly seq: number
   /**
    * For each member that has committed the whole dead log, the end of its own log at that moment. Its next record is
@@ -52,7 +52,7 @@ interface End {
 export class Tombstones {
   /** The last sequence number of each forgotten origin. After a long network split, a cursor may name a higher one. */
   readonly #forgotten = new Map<NodeId, number>()
-  readonly #ends = new Map<NodeId, End>()
+  readonly #ends = new Map<NodeId, OriginEnd>()
 
   constructor(
     readonly orderedLog: OrderedLog,
@@ -189,7 +189,7 @@ export class Tombstones {
       if (this.orderedLog.received(id) <= seq) this.#ends.set(id, { seq, after: new Map(after) })
   }
 
-  /** Looks for the first committed record after the end of each dead log. See `End.later`. */
+  /** Looks for the first committed record after the end of each dead log. See `OriginEnd.later`. */
   findLaterRecords(nowMs: number): void {
     for (const end of this.#ends.values()) {
       if (end.later && this.orderedLog.has(end.later.member)) continue

@@ -3,9 +3,10 @@
 // `AnswerBuilder` calls these functions for every poll. They merge the rings of the subscriber's channels, or scan the
 // log if a pattern matches too many channels for that. Each search counts its work and stops at the limit of a step. It
 // then sets `reading.hasMore`, so that a costly poll continues later instead of blocking other clients.
+
+import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import { byOrder, precedes } from '../log/lamport-order.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from './channel.js'
 import type { ReadPosition } from './read-position.js'
 
 // Finds the messages that a subscriber gets next, in their order. Afterwards `reading.hasMore` is true if others may be left.
@@ -14,7 +15,7 @@ import type { ReadPosition } from './read-position.js'
  * The limits of one search: the number of messages, their size, and the work. The first message is returned even if it
  * exceeds `bytes`.
  */
-export interface Page {
+export interface PageBudget {
   readonly limit: number
   readonly bytes: number
   /** The time of the current step, and the work that the step has done so far. A search adds its own work to it. */
@@ -66,7 +67,7 @@ const firstUnreadTime = ({ orderedLog, seqs }: ReadPosition): number => {
 const isLarge = ({ ring }: Channel): boolean => ring.length > smallRing
 
 /** Returns the first page of messages on these channels after the subscriber's position. */
-export const unread = (channels: readonly Channel[], reading: ReadPosition, wanted: Page): readonly Entry[] => {
+export const unread = (channels: readonly Channel[], reading: ReadPosition, wanted: PageBudget): readonly Entry[] => {
   reading.hasMore = false
   if (atTip(reading)) return nothing
   const { length } = reading.unknownOrigins
@@ -97,7 +98,7 @@ export const newest = (
   channels: readonly Channel[],
   count: number,
   reading: ReadPosition,
-  page: Page,
+  page: PageBudget,
 ): readonly Entry[] => {
   const { step } = page
   const startOf = ({ ring }: Channel): number => {
@@ -114,19 +115,19 @@ export const recent = (
   channels: readonly Channel[],
   sinceMs: number,
   reading: ReadPosition,
-  page: Page,
+  page: PageBudget,
 ): readonly Entry[] => {
   const startOf = ({ ring }: Channel): number => ring.search(({ bornMs }) => bornMs < sinceMs)
   return first(merged(channels, startOf, reading, page), reading, page)
 }
 
 /** Counts the work of skipping one record, and ends the search if the step has used up its work. */
-const pass = (reading: ReadPosition, { step, workMax }: Page): void => {
+const pass = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
   if (++step.work > workMax) reading.hasMore = true
 }
 
 /** Returns the first page of unread messages in a single channel, starting at this index of its ring. */
-const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page: Page): readonly Entry[] => {
+const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page: PageBudget): readonly Entry[] => {
   // The array is created with its first element, because usually there is only one message and a push would reserve 17
   // slots.
   let found: Entry[] | undefined
@@ -146,7 +147,7 @@ const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page:
 }
 
 /** Returns as many of the given messages as fit into one page. */
-const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }: Page): readonly Entry[] => {
+const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }: PageBudget): readonly Entry[] => {
   const found: Entry[] = []
   let left = bytes
   for (const entry of entries) {
@@ -166,7 +167,7 @@ interface Head {
 }
 
 /** Returns the first unread message in a ring, starting at this index. */
-const headOf = (ring: Ring, from: number, reading: ReadPosition, page: Page): Head | undefined => {
+const headOf = (ring: Ring, from: number, reading: ReadPosition, page: PageBudget): Head | undefined => {
   for (let at = from; at < ring.length && !reading.hasMore; at++) {
     const entry = ring.at(at)
     if (entry && reading.wants(entry, page.step.nowMs)) return { ring, at, entry }
@@ -201,7 +202,7 @@ function* merged(
   channels: readonly Channel[],
   startOf: (channel: Channel) => number,
   reading: ReadPosition,
-  page: Page,
+  page: PageBudget,
 ): Generator<Entry> {
   const heads = channels.flatMap((channel) => headOf(channel.ring, startOf(channel), reading, page) ?? [])
   for (let at = heads.length >> 1; at >= 0; at--) siftDown(heads, at)
@@ -240,7 +241,11 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
 /** Scans the logs of all origins in the total order, and yields the unread messages that belong to these channels. */
-function* scanned(channels: readonly Channel[], reading: ReadPosition, { step, workMax }: Page): Generator<Entry> {
+function* scanned(
+  channels: readonly Channel[],
+  reading: ReadPosition,
+  { step, workMax }: PageBudget,
+): Generator<Entry> {
   const isSelected = selecting(channels.map(({ name }) => name))
   const database = channels[0]?.database
   const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? 0))

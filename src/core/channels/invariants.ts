@@ -1,10 +1,11 @@
 // Checks the invariants of ARCHITECTURE.md on a node's state, for tests and the simulator. Each function returns the
 // violations.
-import { type Channel, channelsOf } from './channels/channel.js'
-import type { Channels } from './channels/channels.js'
-import { precedes } from './log/lamport-order.js'
-import type { OrderedLog } from './log/ordered-log.js'
-import type { OriginLog } from './log/record-store.js'
+
+import { precedes } from '../log/lamport-order.js'
+import type { OrderedLog } from '../log/ordered-log.js'
+import type { OriginLog } from '../log/record-store.js'
+import { type Channel, channelsOf } from './channel.js'
+import type { Channels } from './channels.js'
 
 /** Checks that the log's vector of committed numbers agrees with its origins (invariant I1). */
 export const auditCommitted = (orderedLog: OrderedLog): string[] =>
@@ -14,7 +15,7 @@ export const auditCommitted = (orderedLog: OrderedLog): string[] =>
 
 /** Checks that every payload and every cell belongs to a record. Any other would be a memory leak. */
 export const auditMemory = (orderedLog: OrderedLog): string[] => {
-  const { slabs, origins } = orderedLog
+  const { records: slabs, origins } = orderedLog
   let bytes = 0
   let count = 0
   for (const origin of origins)

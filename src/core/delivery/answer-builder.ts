@@ -1,6 +1,11 @@
 // Builds the answers to polls and streams. Given a subscriber's cursor and channels, it finds the messages that the
 // subscriber lacks, decides whether it must report a gap, and computes the next cursor. `Subscribers` calls it. A
 // cursor never moves past a lost message unless the same answer reports the gap.
+
+import { type Channel, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
+import type { Channels, PresenceListener } from '../channels/channels.js'
+import { isPresenceName } from '../channels/names.js'
+import type { Usage } from '../channels/usage.js'
 import { type Cursor, idOf, parseCursor, withReported } from '../log/cursor.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
@@ -8,14 +13,10 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { Answer, DeliveredMessage, GapReason, Poll } from '../protocol.js'
 import type { Results } from '../results.js'
-import { type Channel, SharedChannels, type Subscription } from './channel.js'
-import type { Channels, PresenceListener } from './channels.js'
-import { isPresenceName } from './names.js'
+import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
-import { bytesOf, countMatches, listed, newest, type Page, recent, selecting, unread } from './unread.js'
-import type { Usage } from './usage.js'
+import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
 
 export interface MessageStoreOptions {
   readonly options: CoreOptions
@@ -61,7 +62,7 @@ export class AnswerBuilder {
   }
 
   /** Returns the position at which a poll starts reading, or undefined if its cursor is invalid. */
-  startOf({ from, lenientMs }: Poll): ReadPosition | undefined {
+  resolveStart({ from, lenientMs }: Poll): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
       if (cursor) return this.#at(cursor)
@@ -88,7 +89,7 @@ export class AnswerBuilder {
    * Returns the position of a waiting subscriber, either now or as of `before`. It may be ahead of this node, if the
    * subscriber came from another node.
    */
-  ofSubscription({ ahead }: Subscription, before?: Position): ReadPosition {
+  ofSubscription({ ahead }: WaitingSubscription, before?: Position): ReadPosition {
     if (!ahead) return before ? this.#at(before) : this.tip
     const reading = before ? this.#at(this.#without(before, ahead)) : this.tip
     const further = this.#at(ahead)
@@ -123,7 +124,7 @@ export class AnswerBuilder {
     return this.make([], this.tip, [], undefined)
   }
 
-  #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): Page {
+  #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
     const { results, options } = this.context
     return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax }
   }
@@ -159,10 +160,10 @@ export class AnswerBuilder {
    * Returns the answer that a waiting poll gets now, or an empty list. Only the changed `channels` need to be read,
    * because the poll had read everything else.
    */
-  offer(poll: Subscription, channels: readonly Channel[], before: Position): readonly Answer[] {
+  offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Answer[] {
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, this.#page(poll.limit))
-    const gap = poll.gap ?? gapOf(channels, reading)
+    const gap = poll.gap ?? findGap(channels, reading)
     if (found.length === 0 && (gap === undefined || gap === poll.gap)) return []
     return [this.make(channels, reading, found, gap)]
   }
@@ -173,7 +174,7 @@ export class AnswerBuilder {
     const at = this.#at(before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)
-      const gap = gapOf(channels, at)
+      const gap = findGap(channels, at)
       if (found.length === 0 && !(isFirst && gap)) return
       yield this.make(channels, at, found, gap)
     }
@@ -249,7 +250,7 @@ export const onChannels = (message: DeliveredMessage, channels: readonly string[
  * Returns the reason for a gap if the subscriber has missed messages on these channels, or undefined if it has missed
  * none.
  */
-export const gapOf = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
+export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
   if (reading.isFresh)
     return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : undefined

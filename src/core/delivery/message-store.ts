@@ -1,12 +1,13 @@
 // Joins the parts that hold one ordered set of messages: the log, the channels and the subscribers.
-import { auditChannels, auditCommitted, auditMemory } from '../invariants.js'
+
+import { Channels } from '../channels/channels.js'
+import type { Repeat } from '../channels/claims.js'
+import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import type { MessageStoreOptions } from './answer-builder.js'
-import { Channels } from './channels.js'
-import type { Repeat } from './claims.js'
 import { Subscribers } from './subscribers.js'
 
 /**
@@ -46,7 +47,7 @@ export class MessageStore {
       context.onPresence,
     )
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
-    orderedLog.slabs.onFailure = (error) => context.results.contain(error)
+    orderedLog.records.onFailure = (error) => context.results.contain(error)
   }
 
   /**
@@ -127,7 +128,7 @@ export class MessageStore {
   /** Evicts old messages and removes idle channels. */
   sweep(nowMs: number): void {
     this.channels.expire(nowMs)
-    this.channels.tidy(nowMs)
+    this.channels.sweep(nowMs)
     this.subscribers.wake(this.orderedLog.position())
   }
 

@@ -3,14 +3,12 @@
 // Both members and observers have a `Followers`, which the message store calls for each commit. An observer first gets
 // the committed records that it lacks, and then every later commit in order, so it never shows a message that could
 // still be lost with its node.
-import type { CommitListener } from '../channels/message-store.js'
+import type { CommitListener } from '../delivery/message-store.js'
 import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Record } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
-import { serve, type TransferContext } from '../mesh/state-transfer.js'
-import type { Tombstones } from '../mesh/tombstones.js'
 import type {
   Committed,
   Follow,
@@ -25,14 +23,16 @@ import type {
   Unfollowed,
 } from '../peer-messages.js'
 import type { Results } from '../results.js'
+import { serve, type TransferContext } from './state-transfer.js'
+import type { Tombstones } from './tombstones.js'
 
 /**
  * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
  * decided which messages are duplicates.
  */
 export const withoutClaim = <R extends Record>(record: R): R => {
-  if (!record.claim && !record.more) return record
-  const { claim: _claim, number: _number, since: _since, more: _more, ...rest } = record
+  if (!record.claim && !record.batchRemaining) return record
+  const { claim: _claim, number: _number, since: _since, batchRemaining: _more, ...rest } = record
   return rest as R
 }
 

@@ -21,7 +21,7 @@ export const protocolHeader = 'Carillon-Protocol'
 
 export const announce = ({ min, max }: Protocols): string => `${min}-${max}`
 
-const rangeOf = (header: unknown): Protocols | undefined => {
+const parseRange = (header: unknown): Protocols | undefined => {
   const [, min, max] = /^(\d{1,6})-(\d{1,6})$/.exec(String(header)) ?? []
   return Number(min) <= Number(max) ? { min: Number(min), max: Number(max) } : undefined
 }
@@ -30,7 +30,7 @@ const inWords = ({ min, max }: Protocols): string => (min === max ? `protocol ${
 
 /** Returns the highest protocol version that both sides support, or an error that names both ranges. */
 export const agree = (own: Protocols, header: unknown): number | PeerError => {
-  const theirs = rangeOf(header)
+  const theirs = parseRange(header)
   if (!theirs) return badFrame('no range of protocols')
   const highest = Math.min(own.max, theirs.max)
   if (highest >= Math.max(own.min, theirs.min)) return highest

@@ -1,11 +1,11 @@
 // Single HTTP requests to a node, for the commands that inspect a cluster. Unlike the client library, these functions
 // do not retry.
-import { RefusedError, UnreachableError } from '../client/core/errors.js'
-import { type Failure, failureOfReply, parseJson } from '../client/core/failure.js'
-import { replyOf } from '../client/io.js'
-import { failureOfError } from '../client/node-errors.js'
+import { RefusedError, UnreachableError } from './core/errors.js'
+import { type Failure, parseErrorReply, parseJson } from './core/failure.js'
+import { createReply } from './io.js'
+import { describeNetworkError } from './node-errors.js'
 
-export interface Question {
+export interface NodeQuestion {
   /** The HTTP method. Default: POST if the request has a body, and GET otherwise. */
   readonly method?: string
   readonly path: string
@@ -20,7 +20,7 @@ export interface Question {
   readonly isAnswer?: (json: unknown) => boolean
 }
 
-export interface Answer {
+export interface NodeAnswer {
   readonly server: string
   readonly text: string
 }
@@ -39,7 +39,7 @@ export const headersFor = (token: string | undefined): { readonly authorization?
   token === undefined ? {} : { authorization: `Bearer ${token}` }
 
 /** Sends one request to one node, for tools that must know what each node says. Throws RefusedError or AttemptFailed. */
-export const askNode = async (server: string, question: Question): Promise<Answer> => {
+export const askNode = async (server: string, question: NodeQuestion): Promise<NodeAnswer> => {
   const { path, body, token, timeoutMs, isAnswer, method = body === undefined ? 'GET' : 'POST' } = question
   const late = new AbortController()
   const timer = setTimeout(() => late.abort(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs)
@@ -49,11 +49,11 @@ export const askNode = async (server: string, question: Question): Promise<Answe
   let failure: Failure
   try {
     const response = await fetch(server + path, request)
-    const reply = replyOf(response, await response.text())
+    const reply = createReply(response, await response.text())
     if (reply.status < 300 && isAnswer?.(parseJson(reply.text)) !== false) return { server, text: reply.text }
-    failure = failureOfReply(path, reply)
+    failure = parseErrorReply(path, reply)
   } catch (error) {
-    failure = failureOfError(server, error)
+    failure = describeNetworkError(server, error)
   } finally {
     clearTimeout(timer)
   }
@@ -62,7 +62,7 @@ export const askNode = async (server: string, question: Question): Promise<Answe
 }
 
 /** Sends the request to each server in turn until one answers. Throws RefusedError or UnreachableError. */
-export const askAnyNode = async (servers: readonly string[], question: Question): Promise<Answer> => {
+export const askAnyNode = async (servers: readonly string[], question: NodeQuestion): Promise<NodeAnswer> => {
   const reasons: string[] = []
   for (const server of servers) {
     try {

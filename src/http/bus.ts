@@ -1,8 +1,8 @@
 // The interface between the client port and the node that runs the core.
-import type { ChannelList, Effect, Input, Membership, Now, Report, Status, Subscriber } from './protocol.js'
+import type { ChannelList, Effect, Input, Membership, Now, Report, Status, Subscriber } from '../core/step.js'
 
 /** The methods of a node that its client port may call. */
-export interface InnerBus {
+export interface NodeHandle {
   /**
    * Passes one input to the core. Each request gets its results through its `ResultHandler`, during or after this call.
    */

@@ -1,6 +1,6 @@
 // Keeps track of all waiting polls and streams, and finds the polls whose timeout has passed, with a timing wheel.
-import { type Subscription, TimeoutNode } from './channel.js'
-import type { Channels } from './channels.js'
+import { TimeoutNode, type WaitingSubscription } from '../channels/channel.js'
+import type { Channels } from '../channels/channels.js'
 
 const bucketMs = 20
 /**
@@ -10,7 +10,7 @@ const bucketMs = 20
 const dueMax = 200
 
 /** The sentinel of a circular linked list, which holds the polls whose timeouts fall into the same 20 ms. */
-class Bucket extends TimeoutNode {
+class TimeoutBucket extends TimeoutNode {
   constructor(readonly number: number) {
     super()
   }
@@ -23,15 +23,15 @@ const link = (before: TimeoutNode, after: TimeoutNode): void => {
 
 /** The waiting polls by their timeout, and all streams. Adding or removing a subscription takes constant time. */
 export class Timeouts {
-  readonly #buckets = new Map<number, Bucket>()
+  readonly #buckets = new Map<number, TimeoutBucket>()
   /** Streams never time out, so they have a list of their own. */
-  readonly #streams = new Bucket(Number.POSITIVE_INFINITY)
+  readonly #streams = new TimeoutBucket(Number.POSITIVE_INFINITY)
   streams = 0
   /**
    * The bucket that was used last, which is cached because most polls wait equally long. It is the only bucket that may
    * be empty.
    */
-  #recent: Bucket | undefined
+  #recent: TimeoutBucket | undefined
   #soonest = Number.POSITIVE_INFINITY
   size = 0
 
@@ -40,8 +40,8 @@ export class Timeouts {
     return this.#soonest * bucketMs
   }
 
-  add(subscription: Subscription): void {
-    const bucket = subscription.isStream ? this.#streams : this.#bucketOf(subscription)
+  add(subscription: WaitingSubscription): void {
+    const bucket = subscription.isStream ? this.#streams : this.#openBucket(subscription)
     link(bucket.last, subscription)
     link(subscription, bucket)
     this.size++
@@ -49,31 +49,31 @@ export class Timeouts {
     else if (bucket.number < this.#soonest) this.#soonest = bucket.number
   }
 
-  #bucketOf({ untilMs }: Subscription): Bucket {
+  #openBucket({ untilMs }: WaitingSubscription): TimeoutBucket {
     const number = Math.ceil(untilMs / bucketMs)
     const old = this.#recent
     if (old?.number === number) return old
     if (old && old.next === old) this.#buckets.delete(old.number)
-    const bucket = this.#buckets.get(number) ?? new Bucket(number)
+    const bucket = this.#buckets.get(number) ?? new TimeoutBucket(number)
     this.#buckets.set(number, bucket)
     this.#recent = bucket
     return bucket
   }
 
-  remove(subscription: Subscription): void {
+  remove(subscription: WaitingSubscription): void {
     const { last, next } = subscription
     if (next === subscription) return
     link(last, next)
     link(subscription, subscription)
     this.size--
     if (subscription.isStream) this.streams--
-    if (next === last && next instanceof Bucket && next !== this.#recent) this.#buckets.delete(next.number)
+    if (next === last && next instanceof TimeoutBucket && next !== this.#recent) this.#buckets.delete(next.number)
   }
 
   /** Returns some of the polls that have timed out. The caller must remove them before it calls again. */
-  due(nowMs: number): Subscription[] {
+  due(nowMs: number): WaitingSubscription[] {
     if (nowMs < this.nextMs) return []
-    const subscribers: Subscription[] = []
+    const subscribers: WaitingSubscription[] = []
     let soonest = Number.POSITIVE_INFINITY
     for (const [number, bucket] of this.#buckets) {
       if (number * bucketMs > nowMs) soonest = Math.min(soonest, number)
@@ -87,18 +87,18 @@ export class Timeouts {
     return subscribers
   }
 
-  allPolls(): Subscription[] {
+  allPolls(): WaitingSubscription[] {
     return [...this.#buckets.values()].flatMap((bucket) => [...members(bucket)])
   }
 
-  allStreams(): Subscription[] {
+  allStreams(): WaitingSubscription[] {
     return [...members(this.#streams)]
   }
 }
 
 /** Yields the subscriptions in a bucket's list, without the bucket itself. */
-function* members(bucket: Bucket): Generator<Subscription> {
-  for (let at = bucket.next; at !== bucket; at = at.next) yield at as Subscription
+function* members(bucket: TimeoutBucket): Generator<WaitingSubscription> {
+  for (let at = bucket.next; at !== bucket; at = at.next) yield at as WaitingSubscription
 }
 
 /**
@@ -110,13 +110,13 @@ export class WaitingList extends Timeouts {
     super()
   }
 
-  override add(subscription: Subscription): void {
+  override add(subscription: WaitingSubscription): void {
     subscription.join()
     super.add(subscription)
     this.channels.usage.countSubscriber(subscription, 1)
   }
 
-  override remove(subscription: Subscription): void {
+  override remove(subscription: WaitingSubscription): void {
     this.channels.usage.countSubscriber(subscription, -1)
     subscription.leave()
     super.remove(subscription)

@@ -11,7 +11,7 @@ import type { Heartbeat, MemberState } from '../peer-messages.js'
 /**
  * What this node knows about one incarnation of another node. A restart creates a new incarnation with the same name.
  */
-export class Member {
+export class PeerState {
   linked = false
   /** When a message last arrived on this node's direct link to the peer. */
   heardMs = Number.NEGATIVE_INFINITY
@@ -123,7 +123,7 @@ const forgetMs = 60_000
 
 /** The table of all known peers, with their liveness and their routes: over a direct link, or through one neighbour. */
 export class FailureDetector {
-  readonly #peers = new Map<NodeId, Member>()
+  readonly #peers = new Map<NodeId, PeerState>()
   /**
    * The ids of all linked peers. This is separate from the table of peers, because a link is up before its first
    * heartbeat arrives.
@@ -141,12 +141,12 @@ export class FailureDetector {
   ) {}
 
   /** False if the peer is unknown, has been replaced by a restart, or shows no sign of life. */
-  isAlive(peer: Member | undefined, nowMs: number): boolean {
+  isAlive(peer: PeerState | undefined, nowMs: number): boolean {
     return peer !== undefined && !peer.superseded && this.showsLife(peer, nowMs)
   }
 
   /** False if the peer has announced that it stops, refuses connections, or has been silent for `silenceMs`. */
-  showsLife(peer: Member, nowMs: number, silenceMs = this.options.suspectMs): boolean {
+  showsLife(peer: PeerState, nowMs: number, silenceMs = this.options.suspectMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
@@ -161,7 +161,7 @@ export class FailureDetector {
    * True if the cluster's status no longer lists this peer. Its entry stays in the table, so that old gossip cannot
    * bring it back.
    */
-  isForgotten(peer: Member, nowMs: number): boolean {
+  isForgotten(peer: PeerState, nowMs: number): boolean {
     const isOver = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
     return peer.isRemoved || (isOver && !this.showsLife(peer, nowMs))
   }
@@ -175,11 +175,11 @@ export class FailureDetector {
     }
   }
 
-  get(id: NodeId): Member | undefined {
+  get(id: NodeId): PeerState | undefined {
     return this.#peers.get(id)
   }
 
-  all(): IterableIterator<Member> {
+  all(): IterableIterator<PeerState> {
     return this.#peers.values()
   }
 
@@ -245,13 +245,13 @@ export class FailureDetector {
       if (state.id === this.self) continue
       const known = this.#peers.get(state.id)
       if (known) known.update(state, nowMs)
-      else if (this.#makeRoom(nowMs)) this.#admit(new Member(state, nowMs), nowMs)
+      else if (this.#makeRoom(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
     }
     this.#countHearers()
     return this.#judgeNames(nowMs)
   }
 
-  #admit(peer: Member, nowMs: number): void {
+  #admit(peer: PeerState, nowMs: number): void {
     peer.linked = this.#links.has(peer.id)
     if (peer.linked) peer.heardMs = nowMs
     this.#peers.set(peer.id, peer)
@@ -262,13 +262,13 @@ export class FailureDetector {
    * prefers a live incarnation, then a ready one, then the newest.
    */
   #judgeNames(nowMs: number) {
-    const holders = new Map<string, Member>()
+    const holders = new Map<string, PeerState>()
     for (const peer of this.#peers.values()) {
       const holder = holders.get(peer.state.name)
       if (!holder || this.#outranks(peer, holder, nowMs)) holders.set(peer.state.name, peer)
     }
-    const fresh: Member[] = []
-    const replaced: Member[] = []
+    const fresh: PeerState[] = []
+    const replaced: PeerState[] = []
     for (const peer of this.#peers.values()) {
       // An incarnation with this node's own name is never a peer: either it is a former self, or one of the two nodes
       // must stop.
@@ -285,7 +285,7 @@ export class FailureDetector {
    * True if `a` rather than `b` should hold their common name. Liveness comes before age, because ids follow the wall
    * clock: after that clock was set back, a restarted node looks older than its former incarnation.
    */
-  #outranks(a: Member, b: Member, nowMs: number): boolean {
+  #outranks(a: PeerState, b: PeerState, nowMs: number): boolean {
     const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
     if (aLives !== bLives) return aLives === true
     // Between two dead incarnations, readiness says nothing, since a crashed one still claims to be ready. The current
@@ -304,7 +304,7 @@ export class FailureDetector {
     return false
   }
 
-  living(nowMs: number): Member[] {
+  living(nowMs: number): PeerState[] {
     return [...this.#peers.values()].filter((peer) => this.isAlive(peer, nowMs))
   }
 
@@ -321,7 +321,7 @@ export class FailureDetector {
     return [...this.#peers.values()].filter((peer) => this.#hears(peer, nowMs)).map((peer) => peer.id)
   }
 
-  #hears(peer: Member, nowMs: number): boolean {
+  #hears(peer: PeerState, nowMs: number): boolean {
     return peer.linked && nowMs - peer.heardMs < this.options.suspectMs
   }
 
@@ -329,14 +329,14 @@ export class FailureDetector {
    * True if the direct link to the peer works in both directions. Over a one-way link, confirmations would never come
    * back.
    */
-  direct(peer: Member, nowMs: number): boolean {
+  direct(peer: PeerState, nowMs: number): boolean {
     return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears.has(this.self)
   }
 
   /** Returns a neighbour that can relay between this node and the peer, preferably one that was heard recently. */
-  via(peer: Member, nowMs: number): Member | undefined {
+  via(peer: PeerState, nowMs: number): PeerState | undefined {
     if (!this.isAlive(peer, nowMs)) return undefined
-    let quiet: Member | undefined
+    let quiet: PeerState | undefined
     for (const other of this.#peers.values()) {
       if (other === peer || !other.hears.has(peer.id) || !peer.hears.has(other.id) || !this.direct(other, nowMs))
         continue
@@ -347,7 +347,7 @@ export class FailureDetector {
   }
 
   /** True if the direct link to the peer has been silent for half of the suspect timeout. */
-  #isQuiet(peer: Member, nowMs: number): boolean {
+  #isQuiet(peer: PeerState, nowMs: number): boolean {
     return nowMs - peer.heardMs > this.options.suspectMs / 2
   }
 
@@ -356,7 +356,7 @@ export class FailureDetector {
    * route changes before the peer becomes suspect. Otherwise one broken link would look like a failed member, and split
    * the cluster.
    */
-  neighbourFor(peer: Member, nowMs: number): Member | undefined {
+  neighbourFor(peer: PeerState, nowMs: number): PeerState | undefined {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
     const quiet = this.#isQuiet(peer, nowMs)
     if (quiet) peer.quietMs = nowMs
@@ -426,14 +426,14 @@ export class FailureDetector {
     return living.some((a) => !this.#hears(a, nowMs) || living.some((b) => a !== b && !a.hears.has(b.id)))
   }
 
-  reachable(nowMs: number): Member[] {
+  reachable(nowMs: number): PeerState[] {
     return [...this.#peers.values()].filter((peer) => this.direct(peer, nowMs) || this.via(peer, nowMs) !== undefined)
   }
 
   /**
    * True if, according to their heartbeats, these two peers reach each other directly or through one live neighbour.
    */
-  connected(a: Member, b: Member, nowMs: number): boolean {
+  connected(a: PeerState, b: PeerState, nowMs: number): boolean {
     if (a.hears.has(b.id) && b.hears.has(a.id)) return true
     const both = (id: NodeId, hears: ReadonlySet<NodeId>) =>
       a.hears.has(id) && b.hears.has(id) && hears.has(a.id) && hears.has(b.id)

@@ -4,13 +4,14 @@
 // each origin, and may come from any node, even from the other side of a network split. The numbers of origins that
 // this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a message that can
 // never be delivered is reported as a gap exactly once.
+
+import { isPresenceName } from '../channels/names.js'
 import { type Cursor, formatCursor, idOf, type OriginMark, originMarks } from '../log/cursor.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import type { GapReason, Now } from '../protocol.js'
-import { isPresenceName } from './names.js'
+import type { GapReason, Now } from '../step.js'
 
 const { none, gapReported, gapPending } = originMarks
 
@@ -123,7 +124,12 @@ export class ReadPosition {
       this.time = 0
     }
     if (originStatus === 'beyond')
-      this.unknownOrigins.push({ id, seq, mark, inGracePeriod: mark !== gapReported && unknownOrigins.inGracePeriod(id) })
+      this.unknownOrigins.push({
+        id,
+        seq,
+        mark,
+        inGracePeriod: mark !== gapReported && unknownOrigins.inGracePeriod(id),
+      })
   }
 
   covers(entry: Entry): boolean {
@@ -212,7 +218,9 @@ export class ReadPosition {
     const known = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
     const excess = this.unknownOrigins.length + Math.max(1, known) - this.originsMax
     if (excess <= 0) return this.unknownOrigins
-    const reported = this.unknownOrigins.filter(({ mark }) => mark === gapReported).sort((a, b) => (a.id < b.id ? -1 : 1))
+    const reported = this.unknownOrigins
+      .filter(({ mark }) => mark === gapReported)
+      .sort((a, b) => (a.id < b.id ? -1 : 1))
     const dropped = new Set(reported.slice(0, excess))
     return this.unknownOrigins.filter((each) => !dropped.has(each))
   }

@@ -2,16 +2,17 @@
 //
 // `MeshLog` and `ObserverLog` extend `ClusterLog`. It owns the one message store of the node, serves polls from it, and
 // lets observers follow it. Because both kinds of node use this same code, a cursor means the same at each of them.
-import { MessageStore } from '../channels/message-store.js'
-import { UnknownOrigins } from '../channels/read-position.js'
+
+import { stopping } from '../admission.js'
+import { auditOrigins } from '../channels/invariants.js'
+import { MessageStore } from '../delivery/message-store.js'
+import { UnknownOrigins } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import { auditOrigins } from '../invariants.js'
 import type { Lamport } from '../log/lamport-order.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import { Followers } from '../observer/followers.js'
 import type { CoreOptions } from '../options.js'
 import type {
   Direct,
@@ -24,10 +25,10 @@ import type {
   View,
   ViewId,
 } from '../peer-messages.js'
-import { type Now, noInfo, type Poll, type Subscriber } from '../protocol.js'
-import { stopping } from '../publishing.js'
 import type { Results } from '../results.js'
+import { type Now, noInfo, type Poll, type Subscriber } from '../step.js'
 import type { FailureDetector } from './failure-detector.js'
+import { Followers } from './followers.js'
 import type { Quorum } from './quorum.js'
 import type { Staging } from './state-transfer.js'
 import { Tombstones } from './tombstones.js'
@@ -117,7 +118,7 @@ export abstract class ClusterLog {
    * Stops serving clients for the given reason, or resumes if there is none. Waiting subscribers get their cursor, so
    * that they can continue at another node.
    */
-  hinder(refusal: Refusal | undefined): void {
+  setUnavailable(refusal: Refusal | undefined): void {
     const wasServing = this.serves
     this.#hindrance = refusal
     if (!wasServing || !refusal) return
@@ -200,7 +201,7 @@ export interface MemberContext extends ClusterLog {
   /** The log of the records that this node itself has accepted. */
   readonly origin: OriginLog
   readonly lamport: Lamport
-  readonly members: FailureDetector
+  readonly detector: FailureDetector
   readonly staging: Staging
   readonly viewChange: {
     readonly view: View

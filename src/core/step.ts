@@ -1,10 +1,10 @@
 // The interface of the pure core: the inputs that `Engine.step` takes, and the effects that it returns. The shell
 // (sockets, timers) and the simulator talk to the core only through these plain objects.
 import type { Outcome, Refusal } from './errors.js'
-import type { LogEvent, LogRequest } from './jetstream/port.js'
+import type { LogEvent, LogRequest } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
-import type { KnownMember, Message, NodeInfo, ObserverState } from './peer-messages.js'
+import type { KnownMember, NodeInfo, ObserverState, PeerMessage } from './peer-messages.js'
 
 /** The time of a step, in milliseconds. `ms` is the monotonic clock; `wall` is wall-clock time, which may jump. */
 export interface Now {
@@ -127,7 +127,7 @@ export type Input =
    */
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
   /** A message has arrived from an authenticated peer, on the direct link to that peer. */
-  | { readonly type: 'received'; readonly from: NodeId; readonly message: Message }
+  | { readonly type: 'received'; readonly from: NodeId; readonly message: PeerMessage }
   /** A link to this authenticated peer is open. */
   | { readonly type: 'linked'; readonly peer: NodeId }
   | { readonly type: 'unlinked'; readonly peer: NodeId }
@@ -194,7 +194,7 @@ export interface Report {
 
 export type Effect =
   /** Send a message to these peers. The shell encodes it once, and writes it to each peer's link. */
-  | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: Message }
+  | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: PeerMessage }
   | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
   /** Send new messages to open streams. After `refreshCursors`, the answer has no messages and only a new cursor. */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }

@@ -1,13 +1,13 @@
-import type { Refusal } from '../errors.js'
-import type { NodeId } from '../log/node-id.js'
-import type { OwnedMessage } from '../log/record.js'
-import type { NodeInfo } from '../peer-messages.js'
+import type { Refusal } from './errors.js'
+import type { NodeId } from './log/node-id.js'
+import type { OwnedMessage } from './log/record.js'
+import type { NodeInfo } from './peer-messages.js'
 
-/** Maximum number of messages in a `Batch`. */
+/** Maximum number of messages in a `StreamBatch`. */
 export const messagesMax = 1000
 
 /** The messages of one publish. They are stored as one message of the stream, so all are stored or none. */
-export interface Batch {
+export interface StreamBatch {
   /** Identifies the publish. It stays the same when the request is repeated. */
   readonly token: string
   /**
@@ -24,7 +24,7 @@ export interface StreamMessage {
   /** When it was stored, by the clock of the servers, in milliseconds. */
   readonly storedMs: number
   /** The decoded messages, or undefined if another program stored this stream message. */
-  readonly batch: Batch | undefined
+  readonly batch: StreamBatch | undefined
 }
 
 /** A message that a node receives while it follows the stream. */
@@ -54,16 +54,16 @@ export interface PageRange {
  * The first part of a requested range. The stream has all messages from `start` to `end`, and has deleted those of the
  * range before `start`.
  */
-export interface Page {
+export interface StreamPage {
   readonly start: number
   readonly end: number
-  readonly packets: readonly StreamMessage[]
+  readonly messages: readonly StreamMessage[]
   /** The state of the stream after the page was read. */
-  readonly stream: Stream
+  readonly stream: StreamDescription
 }
 
 /** The state of a stream. */
-export interface Stream {
+export interface StreamDescription {
   /** The stream's id, which changes if the stream is deleted and created again. */
   readonly id: NodeId
   readonly name: string
@@ -104,15 +104,15 @@ export type LogRequest =
    * Looks up the database's stream, and creates a missing one only if `creates` is set. Answered by `opened` or
    * `open_failed`.
    */
-  | { readonly is: 'open'; readonly database: string; readonly creates: boolean }
+  | { readonly type: 'open'; readonly database: string; readonly creates: boolean }
   /** Ends the reading of a database that the node has closed. */
-  | { readonly is: 'close'; readonly database: string }
+  | { readonly type: 'close'; readonly database: string }
   /**
    * Follows the stream from a sequence number or a time. Answered by `reading`, then any number of `arrived`, or by
    * `broken`.
    */
   | {
-      readonly is: 'read'
+      readonly type: 'read'
       readonly database: string
       /** A number that identifies this reading, so that late events of earlier readings can be ignored. */
       readonly epoch: number
@@ -120,33 +120,33 @@ export type LogRequest =
     }
   /** Stores a batch as one stream message. Answered by `stored` or `store_failed`. */
   | {
-      readonly is: 'store'
+      readonly type: 'store'
       readonly database: string
       readonly ticket: number
       /** JetStream recognizes a repeated request by this id. */
       readonly id: string
-      readonly batch: Batch
+      readonly batch: StreamBatch
     }
   /** Fetches one page of old messages. Answered by `fetched` or `fetch_failed`. */
-  | ({ readonly is: 'fetch'; readonly database: string; readonly fetch: number } & PageRange)
-  | { readonly is: 'announce'; readonly announcement: Announcement }
+  | ({ readonly type: 'fetch'; readonly database: string; readonly fetch: number } & PageRange)
+  | { readonly type: 'announce'; readonly announcement: Announcement }
 
 /** Events from JetStream. */
 export type LogEvent =
-  | { readonly is: 'connected' }
-  | { readonly is: 'away'; readonly reason: string }
-  | { readonly is: 'heard'; readonly announcement: Announcement }
+  | { readonly type: 'connected' }
+  | { readonly type: 'away'; readonly reason: string }
+  | { readonly type: 'heard'; readonly announcement: Announcement }
   | DatabaseEvent
 
 export type DatabaseEvent = { readonly database: string } /** `stream` is undefined if the database has none. */ & (
-  | { readonly is: 'opened'; readonly stream: Stream | undefined }
-  | { readonly is: 'unopened'; readonly reason: string }
+  | { readonly type: 'opened'; readonly stream: StreamDescription | undefined }
+  | { readonly type: 'open_failed'; readonly reason: string }
   /**
    * A reading has begun at `from`, or at the next message that exists. `pending` messages were already stored at that
    * moment.
    */
   | {
-      readonly is: 'reading'
+      readonly type: 'reading'
       readonly epoch: number
       readonly stream: NodeId
       readonly from: number
@@ -154,17 +154,17 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
       /** The time at which the reading began, by the clock of the servers. */
       readonly serverMs: number
     }
-  | { readonly is: 'arrived'; readonly epoch: number; readonly packets: readonly Delivery[] }
+  | { readonly type: 'arrived'; readonly epoch: number; readonly messages: readonly Delivery[] }
   /**
    * A heartbeat from the server, sent when there are no new messages. `delivery` is the counter of the last delivered
    * message.
    */
-  | { readonly is: 'idle'; readonly epoch: number; readonly delivery: number }
-  | { readonly is: 'broken'; readonly epoch: number; readonly reason: string }
+  | { readonly type: 'idle'; readonly epoch: number; readonly delivery: number }
+  | { readonly type: 'broken'; readonly epoch: number; readonly reason: string }
   /** The batch is stored with the sequence number `seq`, possibly by an earlier attempt with the same id. */
-  | { readonly is: 'stored'; readonly ticket: number; readonly seq: number }
+  | { readonly type: 'stored'; readonly ticket: number; readonly seq: number }
   | {
-      readonly is: 'unstored'
+      readonly type: 'store_failed'
       readonly ticket: number
       readonly reason: string
       /** True if the message is certainly not stored. */
@@ -172,8 +172,8 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
       /** The error code for the client, present only if a retry cannot succeed. */
       readonly code?: Refusal['code']
     }
-  | { readonly is: 'fetched'; readonly fetch: number; readonly page: Page }
-  | { readonly is: 'unfetched'; readonly fetch: number; readonly reason: string }
+  | { readonly type: 'fetched'; readonly fetch: number; readonly page: StreamPage }
+  | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
 )
 
 // A replica may serve a reading before it has all messages: `findings/nats-consumer-misses-confirmed-messages.sh`.
@@ -182,7 +182,8 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
  * Returns the highest sequence number that the stream may have deleted. A later message that does not arrive
  * immediately is merely delayed.
  */
-export const deletedUpTo = ({ first, last, messages }: Stream): number => (messages > last - first ? first - 1 : last)
+export const deletedUpTo = ({ first, last, messages }: StreamDescription): number =>
+  messages > last - first ? first - 1 : last
 
 /**
  * Returns the first sequence number of the stream messages that may have the same idempotency key or producer's number

@@ -12,8 +12,8 @@ import { idOf } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
-import type { Outcome, Poll, Publish, Publisher, Subscriber } from './protocol.js'
 import type { Results } from './results.js'
+import type { Outcome, Poll, Publish, Publisher, Subscriber } from './step.js'
 
 /** A publish that this node has accepted, and whose messages are not all committed yet. */
 export class PendingPublish {
@@ -207,7 +207,7 @@ export class Publishing {
     try {
       repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
       const conflict = repeats.find((repeat) => repeat?.conflict)?.conflict
-      refusal = this.#context.refusal() ?? conflict ?? this.#refusalOf(publish)
+      refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)
     }
@@ -237,7 +237,7 @@ export class Publishing {
   }
 
   /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is room. */
-  #refusalOf({ messages, minCopies }: Publish): Refusal | undefined {
+  #findRefusal({ messages, minCopies }: Publish): Refusal | undefined {
     const { options, results } = this.#context
     const channels = this.#context.channels()
     const copies = this.#context.copies()
