@@ -44,7 +44,13 @@ const layers = [
   ['src/http/', 'src/backend/'],
   ['src/runtime/', 'src/admin/page/'],
   ['src/json/'],
-  ['src/core/', 'src/client/'],
+  ['src/core/mesh/', 'src/core/observer/', 'src/core/jetstream/', 'src/client/'],
+  ['src/core/cluster/'],
+  ['src/core/engine.ts'],
+  ['src/core/admission.ts', 'src/core/delivery/', 'src/core/presence/'],
+  ['src/core/channels/'],
+  ['src/core/'],
+  ['src/core/log/'],
 ]
 
 const places = layers.flat().sort((a, b) => b.length - a.length)

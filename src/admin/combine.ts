@@ -1,5 +1,5 @@
 // Combines the states of the processes of a node with workers into the state of one node.
-import type { HistogramData } from '../core/step.js'
+import type { HistogramData } from '../core/status.js'
 import type { Numbers, Snapshot, Traffic } from './metrics.js'
 
 /**

@@ -3,7 +3,7 @@
 // takes a value that a client can choose, so the number of series is bounded.
 import { createRequire } from 'node:module'
 import type { Histogram, Registry } from 'prom-client'
-import type { HistogramData, Status } from '../core/step.js'
+import type { HistogramData, Status } from '../core/status.js'
 
 export interface Numbers {
   readonly [name: string]: number

@@ -3,7 +3,7 @@
 // URLs of the nodes, and behind a proxy not even those.
 import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
-import type { ObserverStatus, Status } from '../core/step.js'
+import type { ObserverStatus, Status } from '../core/status.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isForwarded } from '../http/access/client-address.js'
 import { isSameOrigin } from '../http/access/cors.js'

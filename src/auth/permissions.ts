@@ -2,7 +2,7 @@
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
-import { fits } from '../json/fields.js'
+import { fits } from '../http/names.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 

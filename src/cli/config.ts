@@ -15,7 +15,7 @@ import {
   toVariableName,
 } from '../config/sources.js'
 import { didYouMean, resolveOptions } from '../config/validate.js'
-import { trytondOf } from '../protocols/tryton/authenticator.js'
+import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { isLoopback, parseAddress } from '../runtime/address.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../runtime/tls.js'
@@ -164,7 +164,7 @@ const checks: readonly Check[] = [
     remedy: 'use https:// in --jwks-url',
   },
   {
-    isMissing: ({ auth }) => isPlainRemote(trytondOf(auth) ?? ''),
+    isMissing: ({ auth }) => isPlainRemote(parseTrytondUrl(auth) ?? ''),
     problem: 'sessions of Tryton can be read on the network',
     remedy: 'use https:// in --auth trytond=URL',
   },

@@ -1,7 +1,7 @@
 // `carillon remove`: makes a cluster forget nodes that have crashed and will not return.
 import type { Command } from 'commander'
 import { askAnyNode } from '../client/ask-node.js'
-import type { Status } from '../core/step.js'
+import type { Status } from '../core/status.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
 import { CommandError, print } from './terminal.js'

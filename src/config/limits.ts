@@ -4,7 +4,7 @@ import { type JetStreamLimits, jetStreamDefaults } from '../backend/jetstream/na
 import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
 import { type HttpOptions, httpDefaults } from '../http/limits.js'
-import { trytondOf } from '../protocols/tryton/authenticator.js'
+import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import type { Options } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
@@ -91,7 +91,7 @@ const localProxies = ['127.0.0.0/8', '::1']
 
 /** Returns the settings of the client port that SIGHUP reloads. */
 export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy, proxies }: Options) => {
-  const trustsLocal = trytondOf(auth) !== undefined && trustProxy.length === 0 && proxies === 0
+  const trustsLocal = parseTrytondUrl(auth) !== undefined && trustProxy.length === 0 && proxies === 0
   return {
     corsOrigins: corsOrigin,
     allowedHosts: url === '' ? allowHost : [...allowHost, new URL(url).hostname],

@@ -4,7 +4,7 @@
 import { parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { isOrigin } from '../http/access/cors.js'
-import { trytondOf } from '../protocols/tryton/authenticator.js'
+import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
 import { defaults, type OptionKind, type OptionName, type Options, optionNames, type Spec, specOf } from './options.js'
 
@@ -46,7 +46,7 @@ const isWord = (value: unknown, range: Range): boolean =>
   isText(value) && inRange(value.length, range) && /^[\w-]+$/.test(value)
 
 const isAuth = (value: unknown): boolean =>
-  isText(value) && (value === 'none' || value === 'jwt' || isUrl(trytondOf(value), { max: 2048 }))
+  isText(value) && (value === 'none' || value === 'jwt' || isUrl(parseTrytondUrl(value), { max: 2048 }))
 
 const inRange = (value: unknown, { min = 0, max = Number.MAX_SAFE_INTEGER }: Range): boolean =>
   typeof value === 'number' && value >= min && value <= max

@@ -8,7 +8,7 @@ import type { Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
 import { reserve } from './channels/usage.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
-import { idOf } from './log/cursor.js'
+import { formatId } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
@@ -64,7 +64,7 @@ export class PendingPublish {
    */
   confirm(index: number, entry: Entry, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? 0
-    this.ids[message] = first?.id ?? idOf(entry)
+    this.ids[message] = first?.id ?? formatId(entry)
     this.duplicates[message] = first !== undefined
     if (first?.conflict) this.#failure = first.conflict
     if (entry.origin.failedSeq === entry.seq) this.#failure = internalError

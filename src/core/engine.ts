@@ -16,7 +16,9 @@ import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
 import { ForwardedPublisher, Results } from './results.js'
-import type { ChannelList, Effect, Input, Membership, Now, Poll, Publish, Status, Subscriber } from './step.js'
+import type { Effect, Input, Membership, Poll, Publish, Subscriber } from './step.js'
+import type { Now } from './log/lamport-order.js'
+import type { ChannelList, Status } from './status.js'
 
 /** What the engine passes to the constructor of its replicated log. */
 export interface LogContext {

@@ -4,6 +4,7 @@
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
 import type { Outcome } from './errors.js'
+import type { LogEnd } from './log/record.js'
 import type { NodeId } from './log/node-id.js'
 import type { BorrowedRecord, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
 
@@ -28,9 +29,6 @@ export interface View {
   readonly id: ViewId
   readonly members: readonly NodeId[]
 }
-
-/** An origin, and the last sequence number of its log that a node holds or has committed. */
-export type LogEnd = readonly [origin: NodeId, seq: number]
 
 /** The two clocks of a node, in milliseconds since 1970. */
 export interface ClockTimes {

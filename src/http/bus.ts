@@ -1,5 +1,7 @@
 // The interface between the client port and the node that runs the core.
-import type { ChannelList, Effect, Input, Membership, Now, Report, Status, Subscriber } from '../core/step.js'
+import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
+import type { Now } from '../core/log/lamport-order.js'
+import type { ChannelList, Status } from '../core/status.js'
 
 /** The methods of a node that its client port may call. */
 export interface NodeHandle {

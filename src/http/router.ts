@@ -1,5 +1,6 @@
 // Maps the URL of a request to a route and a database.
-import { checkDatabase, refuse } from '../json/fields.js'
+import { refuse } from '../json/fields.js'
+import { checkDatabase } from './names.js'
 import type { HttpOptions } from './limits.js'
 
 export interface Routable {

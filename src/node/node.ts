@@ -19,9 +19,10 @@ import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
-import type { ChannelList, Effect, Input, Membership, Report, Status } from '../core/step.js'
+import type { Effect, Input, Membership, Report } from '../core/step.js'
+import type { ChannelList, Status } from '../core/status.js'
 import type { NodeHandle, ResultHandler } from '../http/bus.js'
-import { TrytondAuthenticator, trytondOf } from '../protocols/tryton/authenticator.js'
+import { TrytondAuthenticator, parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
 import { clock, random, WakeTimer } from '../runtime/clock.js'
@@ -126,7 +127,7 @@ export const createAuthenticator = (
   report: (report: Report) => void,
 ): ApiKeyAuthenticator | undefined => {
   const { jwt, tls, apiKeys: tokens } = secrets
-  const url = trytondOf(options.auth)
+  const url = parseTrytondUrl(options.auth)
   const users =
     url === undefined
       ? jwt && new TokenAuthenticator(options, jwt, secrets, report)

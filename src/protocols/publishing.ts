@@ -10,18 +10,8 @@ import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
 import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import {
-  checkChannel,
-  checkKey,
-  Fields,
-  isNull,
-  readInteger,
-  readSeconds,
-  readString,
-  readStringOrNone,
-  refuse,
-  wrongType,
-} from '../json/fields.js'
+import { Fields, isNull, readInteger, readSeconds, readString, readStringOrNone, refuse, wrongType } from '../json/fields.js'
+import { checkChannel, checkKey } from '../http/names.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { readChannels } from './subscribing.js'
@@ -84,7 +74,7 @@ export interface ClaimSource {
   readonly sender?: string | undefined
 }
 
-export const sourceOf = ({ context, database, identity }: BusRequest): ClaimSource => ({
+export const createClaimSource = ({ context, database, identity }: BusRequest): ClaimSource => ({
   options: context.options,
   database,
   subject: identity.subject,

@@ -6,7 +6,8 @@ import type { DeliveredMessage, Membership } from '../core/step.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { type Authorized, type BusRequest, isUnnamed } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { checkChannel, fits, isNull, readString, refuse, wrongType } from '../json/fields.js'
+import { isNull, readString, refuse, wrongType } from '../json/fields.js'
+import { checkChannel, fits } from '../http/names.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 
@@ -45,7 +46,7 @@ export interface Interest {
 }
 
 /** Returns the text of a JSON object. */
-export const objectTextOf = (reader: JsonReader, name: string): string => {
+export const readObjectText = (reader: JsonReader, name: string): string => {
   if (reader.kind !== 'object') wrongType(reader, `${name} must be an object`)
   const { at } = reader
   reader.skip()
@@ -56,7 +57,7 @@ export const interestReaders = {
   patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
   member: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'member')),
   session: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'session')),
-  info: (reader: JsonReader) => (isNull(reader) ? undefined : objectTextOf(reader, 'info')),
+  info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
 /** Returns the channels and patterns as one list for the core. Throws BusError for an invalid pattern. */

@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
-import type { Status } from '../core/step.js'
+import type { Status } from '../core/status.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { ProcessEvents } from '../runtime/supervised-process.js'

@@ -1,6 +1,6 @@
 import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
-import type { Status } from '../core/step.js'
+import type { Status } from '../core/status.js'
 import { type RunContext, sleep, type VerifiedNode } from './context.js'
 
 const everyMs = 150

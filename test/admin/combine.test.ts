@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { endedWorker, plusWorker } from '../../src/admin/combine.js'
 import type { Snapshot } from '../../src/admin/metrics.js'
 import { Histogram } from '../../src/core/results.js'
-import type { Status } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 
 const histogramOf = (...ms: readonly number[]) => {
   const histogram = new Histogram()

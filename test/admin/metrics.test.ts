@@ -2,7 +2,8 @@ import { test } from 'tap'
 import { parse } from 'yaml'
 import { families, Metrics, type Snapshot } from '../../src/admin/metrics.js'
 import { Histogram } from '../../src/core/results.js'
-import type { Answer, Status } from '../../src/core/step.js'
+import type { Answer } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 import { readText } from '../support/paths.js'
 import { TestServer } from '../support/test-server.js'
 
@@ -188,14 +189,14 @@ test('they are well-formed', (t) => {
 })
 
 test('GET /metrics', async (t) => {
-  const stage = await TestServer.set(t)
-  await stage.post('/main/bus/poll', '{')
+  const server = await TestServer.set(t)
+  await server.post('/main/bus/poll', '{')
   const answer: Answer = { messages: [], cursor: 'c' }
-  stage.bus.answer(answer)
-  const reply = await stage.ask('GET', '/metrics')
+  server.bus.answer(answer)
+  const reply = await server.ask('GET', '/metrics')
   t.equal(reply.status, 200)
   t.match(reply.headers.get('content-type'), /^text\/plain; version=0\.0\.4/)
   t.equal(numberAt(reply.body, 'carillon_http_refused_total{code="bad_json"}'), 1)
   t.equal(numberAt(reply.body, 'carillon_messages_published_total'), 7)
-  t.equal((await stage.ask('POST', '/metrics')).status, 405)
+  t.equal((await server.ask('POST', '/metrics')).status, 405)
 })

@@ -16,8 +16,8 @@ const inside = (html: string, tag: string): string => new RegExp(`<${tag}>(.*?)<
 
 for (const path of ['/', '/example']) {
   test(`${path} runs its own script and style, and nothing else`, async (t) => {
-    const stage = await TestServer.set(t)
-    const { headers, body } = await stage.ask('GET', path)
+    const server = await TestServer.set(t)
+    const { headers, body } = await server.ask('GET', path)
     const policy = headers.get('content-security-policy') ?? ''
     t.match(policy, /default-src 'none'/)
     t.notMatch(policy, /unsafe/)
@@ -32,13 +32,13 @@ for (const path of ['/', '/example']) {
 }
 
 test('it is small, compressed, and not sent again', async (t) => {
-  const stage = await TestServer.set(t)
-  const plain = await stage.ask('GET', '/')
+  const server = await TestServer.set(t)
+  const plain = await server.ask('GET', '/')
   t.equal(plain.headers.get('content-encoding'), undefined)
-  const wire = await stage.open()
-  wire.write('GET / HTTP/1.1\r\nHost: h\r\nAccept-Encoding: br, gzip\r\n\r\n')
+  const connection = await server.open()
+  connection.write('GET / HTTP/1.1\r\nHost: h\r\nAccept-Encoding: br, gzip\r\n\r\n')
   const packed = await until('all of it', () => {
-    const [head = '', ...rest] = wire.rest.split('\r\n\r\n')
+    const [head = '', ...rest] = connection.rest.split('\r\n\r\n')
     const bytes = Buffer.from(rest.join('\r\n\r\n'), 'latin1')
     return bytes.length > 0 && bytes.length === Number(/content-length: (\d+)/i.exec(head)?.[1]) && { head, bytes }
   })
@@ -47,20 +47,20 @@ test('it is small, compressed, and not sent again', async (t) => {
   t.comment(`the page: ${Buffer.byteLength(plain.body)} bytes, ${packed.bytes.length} gzipped`)
   t.ok(packed.bytes.length < sizeMax)
   for (const encoding of ['identity', 'gzip;q=0', 'br', 'gzip; q=0.0'])
-    t.equal((await stage.ask('GET', '/', undefined, [`Accept-Encoding: ${encoding}`])).body, plain.body, encoding)
+    t.equal((await server.ask('GET', '/', undefined, [`Accept-Encoding: ${encoding}`])).body, plain.body, encoding)
   const etag = plain.headers.get('etag') ?? ''
   t.match(etag, /^W\/"[\w+/]{22}"$/)
   t.equal(plain.headers.get('cache-control'), 'no-cache')
   for (const tag of [etag, `"x", ${etag}`, etag.slice(2)]) {
-    const same = await stage.open()
+    const same = await server.open()
     same.write(`GET / HTTP/1.1\r\nHost: h\r\nIf-None-Match: ${tag}\r\n\r\nGET /livez HTTP/1.1\r\nHost: h\r\n\r\n`)
     await until('both answers', () => same.rest.includes('"status":"ok"'))
     t.match(same.rest, /^HTTP\/1\.1 304 /)
     t.match(same.rest, /\r\n\r\nHTTP\/1\.1 200 /, 'no body, and the connection goes on')
     t.match(same.rest, /etag: /i)
   }
-  t.equal((await stage.ask('GET', '/', undefined, ['If-None-Match: "x"'])).status, 200)
-  const head = await stage.open()
+  t.equal((await server.ask('GET', '/', undefined, ['If-None-Match: "x"'])).status, 200)
+  const head = await server.open()
   head.write('HEAD / HTTP/1.1\r\nHost: h\r\n\r\n')
   await until('headers', () => head.rest.includes('\r\n\r\n'))
   t.match(head.rest, new RegExp(`content-length: ${Buffer.byteLength(plain.body)}\r\n`, 'i'))
@@ -71,25 +71,25 @@ const proxied = 'X-Forwarded-For: 10.0.0.1'
 const browser = 'Accept: text/html,application/xhtml+xml,*/*;q=0.8'
 
 test('a browser that is refused is shown where to put a token', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const user = bearer(await mint({ subscribe: ['a'] }))
-  const none = await stage.ask('GET', '/', undefined, [proxied, browser])
+  const none = await server.ask('GET', '/', undefined, [proxied, browser])
   t.equal(none.status, 401)
   t.match(none.headers.get('content-type'), /^text\/html/)
   t.match(none.headers.get('www-authenticate'), /^Bearer/)
   t.equal(none.headers.get('etag'), undefined)
   t.match(none.body, /id="token-form"/)
-  const wrong = await stage.ask('GET', '/', undefined, [proxied, browser, user])
+  const wrong = await server.ask('GET', '/', undefined, [proxied, browser, user])
   t.equal(wrong.status, 403)
   t.match(wrong.body, /id="token-form"/)
-  t.equal(stage.server.counters()['http_refused'], 2)
+  t.equal(server.server.counters()['http_refused'], 2)
   t.equal(
-    jsonOf(await stage.ask('GET', '/', undefined, [proxied])).error?.code,
+    jsonOf(await server.ask('GET', '/', undefined, [proxied])).error?.code,
     'unauthorized',
     'others are told in JSON',
   )
   const admin = bearer(await mint({ admin: true }))
-  t.equal((await stage.ask('GET', '/', undefined, [proxied, browser, admin])).status, 200)
+  t.equal((await server.ask('GET', '/', undefined, [proxied, browser, admin])).status, 200)
 })
 
 const member = (url: string, state: 'alive' | 'down' = 'alive'): TestServer['bus']['members'][number] => ({
@@ -98,15 +98,15 @@ const member = (url: string, state: 'alive' | 'down' = 'alive'): TestServer['bus
 })
 
 test('the pages of the nodes may use the other nodes', async (t) => {
-  const stage = await TestServer.set(t)
-  stage.bus.members = [
+  const server = await TestServer.set(t)
+  server.bus.members = [
     member('http://127.0.0.1:7401', 'down'),
     member('http://10.0.0.2:7400/'),
     member('https://example.org'),
     member('nonsense'),
   ]
   const may = async (origin: string, method = 'GET', target = '/cluster'): Promise<string | undefined> => {
-    const { headers } = await stage.ask(method, target, undefined, [`Origin: ${origin}`])
+    const { headers } = await server.ask(method, target, undefined, [`Origin: ${origin}`])
     t.equal(headers.get('access-control-allow-credentials'), undefined)
     return headers.get('access-control-allow-origin')
   }
@@ -123,21 +123,21 @@ test('the pages of the nodes may use the other nodes', async (t) => {
     'null',
   ]
   for (const origin of [...others, 'https://example.org']) t.equal(await may(origin), undefined, origin)
-  const preflight = await stage.ask('OPTIONS', '/main/bus/publish', undefined, ['Origin: http://127.0.0.1:7401'])
+  const preflight = await server.ask('OPTIONS', '/main/bus/publish', undefined, ['Origin: http://127.0.0.1:7401'])
   t.match(preflight.headers.get('access-control-allow-headers'), /Authorization, Content-Type/)
-  const fastPath = await stage.post('/main/bus/publish', '{"channel":"a","message":{}}', [
+  const fastPath = await server.post('/main/bus/publish', '{"channel":"a","message":{}}', [
     'Origin: http://127.0.0.1:7401',
   ])
   t.equal(fastPath.headers.get('access-control-allow-origin'), 'http://127.0.0.1:7401')
-  t.equal(stage.server.counters()['http_fast_path'], 1)
+  t.equal(server.server.counters()['http_fast_path'], 1)
 })
 
 test('a node that is starting knows no pages', async (t) => {
-  const stage = await TestServer.set(t)
-  stage.bus.status = () => {
+  const server = await TestServer.set(t)
+  server.bus.status = () => {
     throw new BusError('not_ready', 'the node is starting')
   }
-  const asked = await stage.ask('GET', '/livez', undefined, ['Origin: http://127.0.0.1:7401'])
+  const asked = await server.ask('GET', '/livez', undefined, ['Origin: http://127.0.0.1:7401'])
   t.equal(asked.status, 200)
   t.equal(asked.headers.get('access-control-allow-origin'), undefined)
 })

@@ -4,20 +4,20 @@ import { TestServer } from '../support/test-server.js'
 const target = '/example/stop?node=node-2'
 
 test('only pages of the node itself can stop nodes, and only in a trial cluster', async (t) => {
-  const stage = await TestServer.set(t, { corsOrigins: ['*'] })
+  const server = await TestServer.set(t, { corsOrigins: ['*'] })
   const ask = async (...headers: readonly string[]): Promise<number> => {
-    const wire = await stage.open()
-    wire.write([`POST ${target} HTTP/1.1`, ...headers, 'Content-Length: 0', '\r\n'].join('\r\n'))
-    return (await wire.reply()).status
+    const connection = await server.open()
+    connection.write([`POST ${target} HTTP/1.1`, ...headers, 'Content-Length: 0', '\r\n'].join('\r\n'))
+    return (await connection.reply()).status
   }
-  const own = [`Host: 127.0.0.1:${stage.port}`, `Origin: http://127.0.0.1:${stage.port}`]
-  const hasButton = async (): Promise<boolean> => (await stage.ask('GET', '/example')).body.includes('class="trial"')
+  const own = [`Host: 127.0.0.1:${server.port}`, `Origin: http://127.0.0.1:${server.port}`]
+  const hasButton = async (): Promise<boolean> => (await server.ask('GET', '/example')).body.includes('class="trial"')
 
   t.equal(await ask(...own), 404, 'a usual node has no such path')
   t.equal(await hasButton(), false)
 
   const stopped: string[] = []
-  stage.server.admin.stopNode = (name) => stopped.push(name)
+  server.server.admin.stopNode = (name) => stopped.push(name)
   t.equal(await hasButton(), true)
   const strangers = {
     'no page': [own[0] ?? ''],
@@ -27,7 +27,7 @@ test('only pages of the node itself can stop nodes, and only in a trial cluster'
     'a page that came through a proxy': [...own, 'X-Forwarded-For: 10.0.0.1'],
   }
   for (const [name, headers] of Object.entries(strangers)) t.equal(await ask(...headers), 403, name)
-  t.equal((await stage.ask('GET', target, undefined)).status, 405, 'a link or an image')
+  t.equal((await server.ask('GET', target, undefined)).status, 405, 'a link or an image')
   t.same(stopped, [])
   t.equal(await ask(...own), 200)
   t.same(stopped, ['node-2'])

@@ -20,11 +20,11 @@ test('the log tells who did what on which channel, from which address, on all tr
   const folder = t.testdir({ revoked: '# none' })
   const revokedTokens = join(folder, 'revoked')
   const options = { auth: 'jwt', jwtSecret: secret, revokedTokens, trustProxy: ['127.0.0.1'] } as const
-  const stage = await StreamingNode.set(t, options)
-  const lines = watchAccess(t, stage.node)
+  const server = await StreamingNode.set(t, options)
+  const lines = watchAccess(t, server.node)
   const token = await mint({ sub: 'ann', publish: ['a', 'c'], subscribe: ['a'] })
   const post = (path: string, body: string, by: string): Promise<Response> =>
-    fetch(`${stage.node.url}/main/bus/${path}`, {
+    fetch(`${server.node.url}/main/bus/${path}`, {
       method: 'POST',
       headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${by}`, 'X-Forwarded-For': '10.0.0.7' },
       body,
@@ -42,8 +42,8 @@ test('the log tells who did what on which channel, from which address, on all tr
   await post('publish', '{"channel":"b","message":{}}', token)
   await post('poll', '{"channels":["a"],"timeout":0}', token)
   await post('poll', '{"channels":["a"],"timeout":0}', 'nonsense')
-  await stage.events('channel=a', [bearer(token)]).events.first(1)
-  const socket = stage.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
+  await server.events('channel=a', [bearer(token)]).events.first(1)
+  const socket = server.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
   await socket.send({ type: 'publish', id: 1, channel: 'a', message: {} })
   await socket.frames.first(2)
   const ann = { subject: 'ann', database: 'main', channels: ['a'], allowed: true }
@@ -59,7 +59,7 @@ test('the log tells who did what on which channel, from which address, on all tr
   await logged(...entries)
 
   writeFileSync(revokedTokens, 'sub ann')
-  await reload(stage.node, options)
+  await reload(server.node, options)
   await socket.closed
   await logged(...entries, { subject: 'ann', action: 'connected', allowed: false, reason: 'the token was revoked' })
 })
@@ -88,11 +88,11 @@ test('a refusal names the client if its token is genuine, and always a reason', 
 test('a new token, its expiry and a refused ticket are recorded', async (t) => {
   const key = 'k'.repeat(32)
   const tokenFile = join(t.testdir({ keys: key }), 'keys')
-  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
-  const lines = watchAccess(t, stage.node)
-  await fetch(`${stage.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } })
+  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
+  const lines = watchAccess(t, server.node)
+  await fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } })
   const claims = { sub: 'ann', subscribe: ['a'] }
-  const socket = stage.socket('', { headers: { authorization: `Bearer ${await mint(claims)}` } })
+  const socket = server.socket('', { headers: { authorization: `Bearer ${await mint(claims)}` } })
   await socket.send({ type: 'authenticate', id: 1, token: await mint(claims, { expires: 3 }) })
   await socket.closed
   await until('the lines are there', () => lines.length >= 3)

@@ -16,48 +16,48 @@ const proxied = 'X-Forwarded-For: 10.0.0.1'
 const views = ['/', '/metrics', '/cluster'] as const
 
 test('with access control, the state of the node is for admins only, also on its own machine', async (t) => {
-  const { stage } = await startAuthServer(t, { tokens: ['an-operators-token'] })
+  const { server } = await startAuthServer(t, { tokens: ['an-operators-token'] })
   const [user, admin] = [await mint({ subscribe: ['a'] }), await mint({ admin: true })]
   for (const view of views) {
-    t.equal((await stage.ask('GET', view)).status, 401, `${view} from here`)
-    t.equal((await stage.ask('GET', view, undefined, [proxied])).status, 401, `${view} through a proxy`)
-    t.equal((await stage.ask('GET', view, undefined, [proxied, bearer(admin)])).status, 200, view)
-    t.equal((await stage.ask('GET', view, undefined, [proxied, bearer('an-operators-token')])).status, 200, view)
+    t.equal((await server.ask('GET', view)).status, 401, `${view} from here`)
+    t.equal((await server.ask('GET', view, undefined, [proxied])).status, 401, `${view} through a proxy`)
+    t.equal((await server.ask('GET', view, undefined, [proxied, bearer(admin)])).status, 200, view)
+    t.equal((await server.ask('GET', view, undefined, [proxied, bearer('an-operators-token')])).status, 200, view)
   }
   for (const view of ['/', '/metrics']) {
-    const refused = await stage.ask('GET', view, undefined, [proxied, bearer(user)])
+    const refused = await server.ask('GET', view, undefined, [proxied, bearer(user)])
     t.match([refused.status, codeOf(refused)], [403, 'forbidden'], view)
   }
-  const some = jsonOf(await stage.ask('GET', '/cluster', undefined, [proxied, bearer(user)]))
+  const some = jsonOf(await server.ask('GET', '/cluster', undefined, [proxied, bearer(user)]))
   t.same(Object.keys(some), ['ready', 'observers', 'members', 'isAlone'], 'where the nodes are, and no more')
   for (const view of ['/livez', '/readyz']) {
-    t.equal((await stage.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
+    t.equal((await server.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
   }
-  const forged = await stage.post('/main/bus/poll', '{"channels":["a"],"timeout":0}', [bearer(admin)])
+  const forged = await server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}', [bearer(admin)])
   t.equal(forged.status, 403, 'to look after nodes is not to read')
 })
 
 test('where nobody asks for tokens, others see where the nodes are', async (t) => {
-  const stage = await TestServer.set(t)
-  t.equal((await stage.ask('GET', '/', undefined, [proxied])).status, 403)
-  t.same(Object.keys(jsonOf(await stage.ask('GET', '/cluster', undefined, [proxied]))), [
+  const server = await TestServer.set(t)
+  t.equal((await server.ask('GET', '/', undefined, [proxied])).status, 403)
+  t.same(Object.keys(jsonOf(await server.ask('GET', '/cluster', undefined, [proxied]))), [
     'ready',
     'observers',
     'members',
     'isAlone',
   ])
-  t.equal(codeOf(await stage.post('/main/bus/ticket', '')), 'not_found')
+  t.equal(codeOf(await server.post('/main/bus/ticket', '')), 'not_found')
 })
 
 test('a site that lets its name point to this machine learns nothing of it', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const url = 'http://node.example:7400'
   const node = { id: 'n' as never, name: 'n', address: '', url, self: true, state: 'alive', ready: true } as const
-  stage.bus.members = [{ ...node, inView: true, lag: 0, subscribers: 0, heardMs: 0, unheard: [] }]
+  server.bus.members = [{ ...node, inView: true, lag: 0, subscribers: 0, heardMs: 0, unheard: [] }]
   const sees = async (host: string): Promise<number> => {
-    const wire = await stage.open()
-    const { status } = await wire.write(`GET /metrics HTTP/1.1\r\nHost: ${host}\r\n\r\n`).reply()
-    wire.close()
+    const connection = await server.open()
+    const { status } = await connection.write(`GET /metrics HTTP/1.1\r\nHost: ${host}\r\n\r\n`).reply()
+    connection.close()
     return status
   }
   const homely = ['127.0.0.1:7400', '127.0.0.1', '[::1]:7400', 'localhost:7400', 'node', 'a.localhost:1']

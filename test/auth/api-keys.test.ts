@@ -23,16 +23,16 @@ test('settings after an API key limit its rights', async (t) => {
     ['admin', [403, 403, 403, 403], 200],
   ] as const
   const tokens = cases.map(([settings], i) => `${key}-${i} ${settings}`)
-  const { stage } = await startAuthServer(t, { tokens })
+  const { server } = await startAuthServer(t, { tokens })
   for (const [i, [settings, statuses, admin]] of cases.entries()) {
     const headers = [bearer(`${key}-${i}`), 'X-Forwarded-For: 10.0.0.1']
-    const replies = Object.values(asked).map(([path, body]) => stage.post(path, body, headers))
+    const replies = Object.values(asked).map(([path, body]) => server.post(path, body, headers))
     t.same(
       (await Promise.all(replies)).map(({ status }) => status),
       statuses,
       `"${settings}"`,
     )
-    t.equal((await stage.ask('GET', '/metrics', undefined, headers)).status, admin)
+    t.equal((await server.ask('GET', '/metrics', undefined, headers)).status, admin)
   }
 })
 

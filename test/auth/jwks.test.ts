@@ -18,9 +18,9 @@ test('a JWKS is cached, fetched again for an unknown key, and kept while its ser
   const server = await FakeServer.listen(() => (isUp ? { body: JSON.stringify({ keys }) } : { status: 500 }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: `${server.url}/jwks`, timeoutMs: 2000, cacheMs: 0, pauseMs: 0 })
-  const { stage } = await startAuthServer(t, { keys: source })
+  const { server: testServer } = await startAuthServer(t, { keys: source })
   const statusOf = async (token: string): Promise<number> =>
-    (await stage.post('/main/bus/poll', body, [bearer(token)])).status
+    (await testServer.post('/main/bus/poll', body, [bearer(token)])).status
   t.equal(await statusOf(await tokenBy(first, '1')), 200)
   t.equal(await statusOf(await tokenBy(second, '2')), 401, 'not known yet')
   keys = [jwk(first, '1'), jwk(second, '2')]
@@ -36,11 +36,11 @@ test('a JWKS is fetched once for many tokens, and not again at once for an unkno
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys: [jwk(first, '1')] }) }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 60_000, pauseMs: 60_000 })
-  const { stage } = await startAuthServer(t, { keys: source })
+  const { server: testServer } = await startAuthServer(t, { keys: source })
   for (let i = 0; i < 5; i++) {
     const [good, strange] = [await tokenBy(first, '1', 100 + i), await tokenBy(second, `x${i}`)]
-    t.equal((await stage.post('/main/bus/poll', body, [bearer(good)])).status, 200)
-    t.equal((await stage.post('/main/bus/poll', body, [bearer(strange)])).status, 503, 'the node has not looked for it')
+    t.equal((await testServer.post('/main/bus/poll', body, [bearer(good)])).status, 200)
+    t.equal((await testServer.post('/main/bus/poll', body, [bearer(strange)])).status, 503, 'the node has not looked for it')
   }
   t.equal(server.asked.length, 1)
 })
@@ -52,15 +52,15 @@ test('without any keys so far, tokens are neither accepted nor refused', async (
   )
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 1000, pauseMs: 0 })
-  const { stage, reports } = await startAuthServer(t, { keys: source })
-  const reply = await stage.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])
+  const { server: testServer, reports } = await startAuthServer(t, { keys: source })
+  const reply = await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])
   t.equal(reply.status, 503)
   t.equal(codeOf(reply), 'auth_unavailable')
   t.equal(reply.headers.get('retry-after'), '1')
-  await stage.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1', 3601))])
+  await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1', 3601))])
   t.match(reports, [{ event: 'keys_unavailable' }], 'told once')
   isUp = true
-  t.equal((await stage.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])).status, 200)
+  t.equal((await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])).status, 200)
   t.match(reports[1], { event: 'keys_available' })
   t.equal(reports.length, 2)
 })
@@ -85,9 +85,9 @@ test('a key that was fetched for a token stops counting, although no periodic re
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
   t.teardown(() => server.close())
   const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 600_000, pauseMs: 0 })
-  const { stage } = await startAuthServer(t, { keys: source })
+  const { server: testServer } = await startAuthServer(t, { keys: source })
   const statusOf = async (token: string): Promise<number> =>
-    (await stage.post('/main/bus/poll', body, [bearer(token)])).status
+    (await testServer.post('/main/bus/poll', body, [bearer(token)])).status
   t.equal(await statusOf(await tokenBy(first, '1')), 200)
   keys = [jwk(first, '1'), jwk(second, '2')]
   const token = await tokenBy(second, '2')

@@ -11,13 +11,13 @@ import { until } from '../support/until.js'
 const pollOf = (...channels: readonly string[]): string => JSON.stringify({ channels, timeout: 0 })
 const publishOf = (channel: string): string => JSON.stringify({ channel, message: {} })
 
-const poll = (stage: TestServer, token?: string, channel = 'a'): Promise<Reply> =>
-  stage.post('/main/bus/poll', pollOf(channel), token === undefined ? [] : [bearer(token)])
+const poll = (server: TestServer, token?: string, channel = 'a'): Promise<Reply> =>
+  server.post('/main/bus/poll', pollOf(channel), token === undefined ? [] : [bearer(token)])
 
 const challengeOf = (reply: Reply): string | undefined => reply.headers.get('www-authenticate')
 
 test('a token permits exactly what its claims say', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a', 'news.*'], publish: ['orders.*.new'], databases: ['main'] })
   const rows: readonly (readonly [target: string, body: string, status: number])[] = [
     ['/main/bus/poll', pollOf('a'), 200],
@@ -32,27 +32,27 @@ test('a token permits exactly what its claims say', async (t) => {
     ['/main/bus/notify', '{"title":"x","user":1}', 403],
   ]
   for (const [target, body, status] of rows) {
-    const reply = await stage.post(target, body, [bearer(token)])
+    const reply = await server.post(target, body, [bearer(token)])
     t.equal(reply.status, status, `${target} ${body}: ${reply.body}`)
     if (status !== 403) continue
     t.equal(codeOf(reply), 'forbidden')
     t.match(challengeOf(reply), /^Bearer realm="carillon", error="insufficient_scope", error_description="[ -~]+"$/)
   }
-  t.equal(stage.bus.publishes.length, 1, 'a refused batch changes nothing')
-  t.equal(stage.bus.polls.length, 2)
+  t.equal(server.bus.publishes.length, 1, 'a refused batch changes nothing')
+  t.equal(server.bus.polls.length, 2)
 })
 
 test('a refusal does not reveal whether the channel exists', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'], publish: ['b'] })
-  await stage.post('/main/bus/publish', publishOf('b'), [bearer(token)])
-  const [there, not] = [await poll(stage, token, 'b'), await poll(stage, token, 'c')]
+  await server.post('/main/bus/publish', publishOf('b'), [bearer(token)])
+  const [there, not] = [await poll(server, token, 'b'), await poll(server, token, 'c')]
   t.equal(there.body.replaceAll('"b', '"c').replaceAll('b\\', 'c\\'), not.body)
 })
 
 test('a missing or bad token is explained as in RFC 6750', async (t) => {
-  const { stage, reports } = await startAuthServer(t)
-  const bare = await poll(stage)
+  const { server, reports } = await startAuthServer(t)
+  const bare = await poll(server)
   t.match([bare.status, codeOf(bare), challengeOf(bare)], [401, 'unauthorized', 'Bearer realm="carillon"'])
   t.notMatch(challengeOf(bare), 'error', 'nothing is wrong with what was not brought')
   const good = { subscribe: ['*'] }
@@ -75,45 +75,45 @@ test('a missing or bad token is explained as in RFC 6750', async (t) => {
     ['claims that make no sense', await mint({ subscribe: [1] }), /claim subscribe/],
   ]
   for (const [name, token, why] of rows) {
-    const reply = await poll(stage, token)
+    const reply = await poll(server, token)
     t.equal(reply.status, 401, name)
     t.match(jsonOf(reply).error, { code: 'unauthorized', message: why }, name)
     t.match(challengeOf(reply), /^Bearer realm="carillon", error="invalid_token", error_description="[ -~]+"$/, name)
-    const words = JSON.stringify([...stage.bus.reports, ...reports])
+    const words = JSON.stringify([...server.bus.reports, ...reports])
     t.notOk(words.includes(token.slice(0, 20)), 'no token is in the log')
   }
-  t.equal(stage.bus.inputs.length, 0)
+  t.equal(server.bus.inputs.length, 0)
   const confused = await startAuthServer(t, { keys: fileKeys(pemOf(publicKey), 'k') })
   const forged = await mint(good, { key: Buffer.from(pemOf(publicKey)) })
-  t.equal((await poll(confused.stage, forged)).status, 401, 'a public key is no secret')
+  t.equal((await poll(confused.server, forged)).status, 401, 'a public key is no secret')
 })
 
 test('header, then ticket, then cookie', async (t) => {
-  const { stage } = await startAuthServer(t, { options: { jwtCookie: 'session' } })
+  const { server } = await startAuthServer(t, { options: { jwtCookie: 'session' } })
   const token = await mint({ subscribe: ['a'] })
   const bad = await mint({ subscribe: ['a'] }, { expires: -1 })
-  const ask = (...headers: readonly string[]): Promise<Reply> => stage.post('/main/bus/poll', pollOf('a'), headers)
+  const ask = (...headers: readonly string[]): Promise<Reply> => server.post('/main/bus/poll', pollOf('a'), headers)
   t.equal((await ask(`Cookie: x=1; session=${token}; y=2`)).status, 200)
   t.equal((await ask(`Cookie: carillon=${token}`)).status, 401, 'only this cookie')
   t.equal((await ask(`Cookie: session=${token}`, bearer(bad))).status, 401, 'the header counts')
   t.equal((await ask('Authorization: Basic YTpi', `Cookie: session=${token}`)).status, 200)
   const off = await startAuthServer(t, { options: { jwtCookie: '' } })
-  t.equal((await off.stage.post('/main/bus/poll', pollOf('a'), [`Cookie: =${token}`])).status, 401)
+  t.equal((await off.server.post('/main/bus/poll', pollOf('a'), [`Cookie: =${token}`])).status, 401)
 })
 
 test('a whole token is no ticket, also when a header has brought it before', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'] })
-  t.equal((await poll(stage, token)).status, 200)
-  const wire = await stage.open()
-  wire.send('GET', `/main/bus/events?channel=a&ticket=${token}`)
-  t.equal((await wire.reply()).status, 401)
+  t.equal((await poll(server, token)).status, 200)
+  const connection = await server.open()
+  connection.send('GET', `/main/bus/events?channel=a&ticket=${token}`)
+  t.equal((await connection.reply()).status, 401)
 })
 
 test('a cookie with an old token hides no valid one', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const [token, old] = [await mint({ subscribe: ['a'] }), await mint({ subscribe: ['a'] }, { expires: -1 })]
-  const ask = (cookie: string): Promise<Reply> => stage.post('/main/bus/poll', pollOf('a'), [`Cookie: ${cookie}`])
+  const ask = (cookie: string): Promise<Reply> => server.post('/main/bus/poll', pollOf('a'), [`Cookie: ${cookie}`])
   const good = [
     `carillon=${old}; carillon=${token}`,
     `carillon=${token}; carillon=${old}`,
@@ -127,7 +127,7 @@ test('a cookie with an old token hides no valid one', async (t) => {
 })
 
 test('the clock of an issuer may be some seconds off', async (t) => {
-  const { stage } = await startAuthServer(t, { options: { jwtLeeway: 10 } })
+  const { server } = await startAuthServer(t, { options: { jwtLeeway: 10 } })
   const now = Math.floor(Date.now() / 1000)
   const rows: readonly (readonly [name: string, token: string, status: number])[] = [
     ['nbf 5 s ahead', await mint({ subscribe: ['a'], nbf: now + 5 }), 200],
@@ -136,14 +136,14 @@ test('the clock of an issuer may be some seconds off', async (t) => {
     ['expired 2 s ago', await mint({ subscribe: ['a'] }, { expires: -2 }), 200],
     ['expired 60 s ago', await mint({ subscribe: ['a'] }, { expires: -60 }), 401],
   ]
-  for (const [name, token, status] of rows) t.equal((await poll(stage, token)).status, status, name)
+  for (const [name, token, status] of rows) t.equal((await poll(server, token)).status, status, name)
 })
 
 test('several secrets are valid at the same time, and a token can be inspected', async (t) => {
   const other = 'o'.repeat(40)
   const two = await startAuthServer(t, { keys: secretKeys([other, secret]) })
-  t.equal((await poll(two.stage, await mint({ subscribe: '*' }))).status, 200)
-  t.equal((await poll(two.stage, await mint({ subscribe: '*' }, { key: Buffer.from(other) }))).status, 200)
+  t.equal((await poll(two.server, await mint({ subscribe: '*' }))).status, 200)
+  t.equal((await poll(two.server, await mint({ subscribe: '*' }, { key: Buffer.from(other) }))).status, 200)
   const strict = await startAuthServer(t, { options: { jwtIssuer: 'me', jwtAudience: 'bus' } })
   const rows: readonly (readonly [claims: object, status: number])[] = [
     [{ iss: 'me', aud: 'bus' }, 200],
@@ -154,7 +154,7 @@ test('several secrets are valid at the same time, and a token can be inspected',
   ]
   for (const [claims, status] of rows) {
     t.equal(
-      (await poll(strict.stage, await mint({ subscribe: '*', ...claims }))).status,
+      (await poll(strict.server, await mint({ subscribe: '*', ...claims }))).status,
       status,
       JSON.stringify(claims),
     )
@@ -162,23 +162,23 @@ test('several secrets are valid at the same time, and a token can be inspected',
 })
 
 test('a checked token is remembered until it expires', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'] }, { expires: 4 })
-  const wire = await stage.open()
+  const connection = await server.open()
   const repeat = async (): Promise<number> =>
-    (await wire.send('POST', '/main/bus/poll', pollOf('a'), [bearer(token)]).reply()).status
-  for (let i = 0; i < 3; i++) t.same([(await poll(stage, token)).status, await repeat()], [200, 200])
-  t.match(stage.server.counters(), { auth_checks: 1, auth_failures: 0 })
-  await until('it has expired', async () => (await poll(stage, token)).status === 401, 10_000)
+    (await connection.send('POST', '/main/bus/poll', pollOf('a'), [bearer(token)]).reply()).status
+  for (let i = 0; i < 3; i++) t.same([(await poll(server, token)).status, await repeat()], [200, 200])
+  t.match(server.server.counters(), { auth_checks: 1, auth_failures: 0 })
+  await until('it has expired', async () => (await poll(server, token)).status === 401, 10_000)
   t.equal(await repeat(), 401, 'also on a connection that has sent it before')
 })
 
 test('a poll ends when its token expires', async (t) => {
-  const { stage } = await startAuthServer(t)
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus', '{"channels":["a"]}', [bearer(await mint({ subscribe: ['a'] }, { expires: 60 }))])
-  await until('waiting', () => stage.bus.polls.length === 1)
-  const waitMs = stage.bus.polls[0]?.waitMs ?? 0
+  const { server } = await startAuthServer(t)
+  const connection = await server.open()
+  connection.send('POST', '/main/bus', '{"channels":["a"]}', [bearer(await mint({ subscribe: ['a'] }, { expires: 60 }))])
+  await until('waiting', () => server.bus.polls.length === 1)
+  const waitMs = server.bus.polls[0]?.waitMs ?? 0
   t.ok(waitMs > 10_000 && waitMs <= 60_000, `${waitMs}`)
 })
 
@@ -189,7 +189,7 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
   const set = fileKeys(JSON.stringify({ keys: [jwk(rsaPair, '1'), jwk(ecPair, '2'), jwk(other, '3')] }), 'keys.json')
   const claims = { subscribe: ['*'] }
   for (const keys of [pem, set]) {
-    const { stage } = await startAuthServer(t, { keys })
+    const { server } = await startAuthServer(t, { keys })
     const [byRsa, byEc, kept, stranger, secretly] = await Promise.all([
       mint(claims, { key: rsaPair.privateKey, alg: 'RS256', kid: '1' }),
       mint(claims, { key: ecPair.privateKey, alg: 'ES256', kid: '2' }),
@@ -197,11 +197,11 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
       mint(claims, { key: ec().privateKey, alg: 'ES256' }),
       mint(claims),
     ])
-    t.equal((await poll(stage, byRsa)).status, 200)
-    t.equal((await poll(stage, byEc)).status, 200)
-    t.equal((await poll(stage, kept)).status, 200, 'all keys are tried for a token that names none')
-    t.equal((await poll(stage, stranger)).status, 401)
-    t.match(jsonOf(await poll(stage, secretly)).error?.message, /algorithm/)
+    t.equal((await poll(server, byRsa)).status, 200)
+    t.equal((await poll(server, byEc)).status, 200)
+    t.equal((await poll(server, kept)).status, 200, 'all keys are tried for a token that names none')
+    t.equal((await poll(server, stranger)).status, 401)
+    t.match(jsonOf(await poll(server, secretly)).error?.message, /algorithm/)
   }
   t.throws(() => fileKeys('nothing', 'f'), /neither PEM nor/)
   t.throws(() => fileKeys('{"keys":1}', 'f'), /no JSON Web Key Set/)
@@ -230,7 +230,7 @@ test('a key of a set counts only if it is public, strong, and meant for such sig
 })
 
 test('the cache of tokens drops the oldest when it is full', async (t) => {
-  const secrets = { secrets: [], tokens: [] }
+  const secrets = { secrets: [], apiKeys: [] }
   const authenticator = new TokenAuthenticator(
     { ...defaults, ...authDefaults },
     secretKeys([secret]),
@@ -246,9 +246,9 @@ test('the cache of tokens drops the oldest when it is full', async (t) => {
 })
 
 test('a token without the claim databases is valid for main only, and its refusal names the claim', async (t) => {
-  const { stage } = await startAuthServer(t)
+  const { server } = await startAuthServer(t)
   const ask = async (claims: object) =>
-    stage.post('/shop/bus/poll', pollOf('a'), [bearer(await mint({ subscribe: 'a', ...claims }))])
+    server.post('/shop/bus/poll', pollOf('a'), [bearer(await mint({ subscribe: 'a', ...claims }))])
   t.match(await ask({}), { status: 403, body: /add .*shop.* to its claim .*databases/ })
   t.match([await ask({ databases: 'shop' }), await ask({ databases: '*' })], [{ status: 200 }, { status: 200 }])
 })

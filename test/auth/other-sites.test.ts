@@ -9,9 +9,9 @@ const poll = '{"channels":["a"],"timeout":0}'
 const publish = '{"channel":"a","message":{}}'
 
 /** Statuses of all transports for one set of headers. The second poll is read by node:http. */
-const statusesFor = async (stage: StreamingNode, headers: readonly string[]): Promise<readonly number[]> => {
+const statusesFor = async (server: StreamingNode, headers: readonly string[]): Promise<readonly number[]> => {
   const post = (path: string, body: string, more: readonly string[] = []): Promise<number> =>
-    statusOf(stage, `POST /main/bus${path} HTTP/1.1`, [...headers, ...more, 'Content-Type: application/json'], body)
+    statusOf(server, `POST /main/bus${path} HTTP/1.1`, [...headers, ...more, 'Content-Type: application/json'], body)
   const upgrade = ['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
   return [
     await post('/poll', poll),
@@ -19,8 +19,8 @@ const statusesFor = async (stage: StreamingNode, headers: readonly string[]): Pr
     await post('/publish', publish),
     // Tryton's poll gets that message at once.
     await post('', '{"channels":["a"]}'),
-    await statusOf(stage, 'GET /main/bus/events?channel=a HTTP/1.1', headers),
-    await statusOf(stage, 'GET /main/bus/socket?channel=a HTTP/1.1', [
+    await statusOf(server, 'GET /main/bus/events?channel=a HTTP/1.1', headers),
+    await statusOf(server, 'GET /main/bus/socket?channel=a HTTP/1.1', [
       ...headers,
       ...upgrade,
       `Sec-WebSocket-Key: ${Buffer.alloc(16).toString('base64')}`,
@@ -28,8 +28,8 @@ const statusesFor = async (stage: StreamingNode, headers: readonly string[]): Pr
   ]
 }
 
-const statusOf = async (stage: StreamingNode, line: string, headers: readonly string[], body = ''): Promise<number> => {
-  const socket = connect(stage.port, '127.0.0.1')
+const statusOf = async (server: StreamingNode, line: string, headers: readonly string[], body = ''): Promise<number> => {
+  const socket = connect(server.port, '127.0.0.1')
   const length = body === '' ? [] : [`Content-Length: ${body.length}`]
   socket.write([line, ...headers, ...length, '', body].join('\r\n'))
   const [head] = (await new Promise((resolve) => socket.once('data', (data) => resolve([String(data)])))) as string[]
@@ -43,13 +43,13 @@ const all = (status: number): readonly number[] => served.map(() => status)
 test('without --auth, a site that lets its name point to the node gets nothing', async (t) => {
   const port = await freePort()
   const url = `http://public.site.example:${port}`
-  const stage = await StreamingNode.set(t, { listen: `127.0.0.1:${port}`, url, allowHost: ['push.site.example'] })
+  const server = await StreamingNode.set(t, { listen: `127.0.0.1:${port}`, url, allowHost: ['push.site.example'] })
   const hosts = ['127.0.0.1', '[::1]:7400', 'localhost', 'a.localhost', 'node-1', 'carillon.default.svc.cluster.local']
   for (const host of [...hosts, 'push.site.example:7400', 'PUSH.site.example', 'public.site.example'])
-    t.same(await statusesFor(stage, [`Host: ${host}`]), served, host)
+    t.same(await statusesFor(server, [`Host: ${host}`]), served, host)
   for (const host of ['evil.example', 'site.example', '127.0.0.1.evil.example', 'localhost.evil.example:7400', 'evil.'])
-    t.same(await statusesFor(stage, [`Host: ${host}`, `Origin: http://${host}`]), all(421), host)
-  t.equal(await statusOf(stage, 'GET /readyz HTTP/1.1', ['Host: evil.example']), 200, 'health checks may use any name')
+    t.same(await statusesFor(server, [`Host: ${host}`, `Origin: http://${host}`]), all(421), host)
+  t.equal(await statusOf(server, 'GET /readyz HTTP/1.1', ['Host: evil.example']), 200, 'health checks may use any name')
 })
 
 test('with --auth, every name will do, and pages that may use the node may do so under their own name', async (t) => {
@@ -62,7 +62,7 @@ test('with --auth, every name will do, and pages that may use the node may do so
 })
 
 test('a cookie counts for pages of the same origin only, scheme included', async (t) => {
-  const stage = await StreamingNode.set(t, {
+  const server = await StreamingNode.set(t, {
     auth: 'jwt',
     jwtSecret: secret,
     corsOrigin: ['*'],
@@ -82,7 +82,7 @@ test('a cookie counts for pages of the same origin only, scheme included', async
     ],
     ['Origin: https://proxy.example', 'Sec-Fetch-Site: same-origin'],
   ]
-  for (const headers of own) t.same(await statusesFor(stage, [host, cookie, ...headers]), served, headers.join())
+  for (const headers of own) t.same(await statusesFor(server, [host, cookie, ...headers]), served, headers.join())
   const foreign = [
     ['Origin: https://partner.example'],
     ['Origin: http://site.example'],
@@ -92,26 +92,26 @@ test('a cookie counts for pages of the same origin only, scheme included', async
     ['Sec-Fetch-Site: cross-site'],
     ['Sec-Fetch-Site: same-site'],
   ]
-  for (const headers of foreign) t.same(await statusesFor(stage, [host, cookie, ...headers]), all(401), headers.join())
+  for (const headers of foreign) t.same(await statusesFor(server, [host, cookie, ...headers]), all(401), headers.join())
 })
 
 test('the settings of an API key count on all transports', async (t) => {
   const keys = ['publish=a subscribe=a databases=main', 'databases=other', 'publish=b subscribe=b']
   const tokenFile = join(t.testdir({ keys: keys.map((rest, i) => `a-key-of-server-${i} ${rest}`).join('\n') }), 'keys')
-  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
+  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
   const statuses = (i: number): Promise<readonly number[]> =>
-    statusesFor(stage, ['Host: h', bearer(`a-key-of-server-${i}`)])
+    statusesFor(server, ['Host: h', bearer(`a-key-of-server-${i}`)])
   t.same(await statuses(0), served)
   t.same(await statuses(1), all(403))
   t.same(await statuses(2), [...all(403).slice(1), 101], 'a WebSocket checks its channels when it is open')
-  const socket = stage.socket('?channel=a', { headers: { Authorization: 'Bearer a-key-of-server-2' } })
+  const socket = server.socket('?channel=a', { headers: { Authorization: 'Bearer a-key-of-server-2' } })
   t.equal((await socket.closed).code, 4403)
 })
 
 test('over TLS, a cookie counts for pages of the https:// origin only', async (t) => {
-  const stage = await StreamingNode.setTls(t, { auth: 'jwt', jwtSecret: secret })
+  const server = await StreamingNode.setTls(t, { auth: 'jwt', jwtSecret: secret })
   const cookie = `Cookie: carillon=${await mint({ publish: ['a'], subscribe: ['a'] })}`
   const headers = ['Host: site.example:7400', cookie]
-  t.same(await statusesFor(stage, [...headers, 'Origin: https://site.example:7400']), served)
-  t.same(await statusesFor(stage, [...headers, 'Origin: http://site.example:7400']), all(401))
+  t.same(await statusesFor(server, [...headers, 'Origin: https://site.example:7400']), served)
+  t.same(await statusesFor(server, [...headers, 'Origin: http://site.example:7400']), all(401))
 })

@@ -12,13 +12,13 @@ const claims = { subscribe: ['a'], publish: ['a'] }
 const young = 'n'.repeat(32)
 
 const post = (
-  stage: StreamingNode,
+  server: StreamingNode,
   path: string,
   token: string,
   body: object,
   headers: object = {},
 ): Promise<Response> =>
-  fetch(`${stage.url}/main/bus${path && `/${path}`}`, {
+  fetch(`${server.url}/main/bus${path && `/${path}`}`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}`, ...headers },
     body: JSON.stringify(body),
@@ -30,24 +30,24 @@ class Clients {
   readonly socket: ReturnType<StreamingNode['socket']>
   readonly polls: readonly Promise<Response>[]
 
-  constructor(stage: StreamingNode, token: string, ticket?: string) {
-    this.events = stage.events('channel=a', [bearer(token)])
+  constructor(server: StreamingNode, token: string, ticket?: string) {
+    this.events = server.events('channel=a', [bearer(token)])
     this.socket = ticket
-      ? stage.socket(`?channel=a&ticket=${ticket}`)
-      : stage.socket('?channel=a', { headers: { Authorization: `Bearer ${token}` } })
+      ? server.socket(`?channel=a&ticket=${ticket}`)
+      : server.socket('?channel=a', { headers: { Authorization: `Bearer ${token}` } })
     const poll = { channels: ['a'], timeout: 60 }
     // The second one is read by node:http, because its header is unknown. The third one is Tryton's.
     this.polls = [
-      post(stage, 'poll', token, poll),
-      post(stage, 'poll', token, poll, { 'X-Unusual': '1' }),
-      post(stage, '', token, { channels: ['a'] }),
+      post(server, 'poll', token, poll),
+      post(server, 'poll', token, poll, { 'X-Unusual': '1' }),
+      post(server, '', token, { channels: ['a'] }),
     ]
   }
 
   /** Three polls wait for each of `all`. */
-  static async open(stage: StreamingNode, all: readonly Clients[]): Promise<void> {
+  static async open(server: StreamingNode, all: readonly Clients[]): Promise<void> {
     for (const { events, socket } of all) await Promise.all([events.events.first(1), socket.frames.first(1)])
-    const waiting = (): boolean => (stage.node.status().gauges.subscribers ?? 0) >= 5 * all.length
+    const waiting = (): boolean => (server.node.status().gauges.subscribers ?? 0) >= 5 * all.length
     await until('all wait', waiting)
   }
 
@@ -72,8 +72,8 @@ class Clients {
 
 const ended = { events: 'unauthorized', socket: 4401, polls: [401, 401, 401] }
 
-const ticketFor = async (stage: StreamingNode, token: string): Promise<string> =>
-  ((await (await post(stage, 'ticket', token, {})).json()) as { ticket: string }).ticket
+const ticketFor = async (server: StreamingNode, token: string): Promise<string> =>
+  ((await (await post(server, 'ticket', token, {})).json()) as { ticket: string }).ticket
 
 /** Runs a test with a node that speaks HTTP, and with one that speaks HTTPS. */
 const bothWays = (name: string, run: (t: Test, start: typeof StreamingNode.set) => Promise<void>): void => {
@@ -84,31 +84,31 @@ const bothWays = (name: string, run: (t: Test, start: typeof StreamingNode.set) 
 bothWays('with another secret, streams, sockets and waiting polls of the old one end at once', async (t, start) => {
   const file = join(t.testdir({ key: `${secret}\n${young}` }), 'key')
   const options = { auth: 'jwt', jwtSecretFile: file } as const
-  const stage = await start(t, options)
+  const server = await start(t, options)
   const [old, current] = [await mint(claims), await mint(claims, { key: Buffer.from(young) })]
-  const before = new Clients(stage, old, await ticketFor(stage, old))
-  const after = new Clients(stage, current, await ticketFor(stage, current))
-  await Clients.open(stage, [before, after])
-  const unused = await ticketFor(stage, old)
+  const before = new Clients(server, old, await ticketFor(server, old))
+  const after = new Clients(server, current, await ticketFor(server, current))
+  await Clients.open(server, [before, after])
+  const unused = await ticketFor(server, old)
   writeFileSync(file, young)
-  await reload(stage.node, options)
-  t.equal(await stage.socket(`?ticket=${unused}`).refused, 401, 'a ticket ends with the key of its token')
+  await reload(server.node, options)
+  t.equal(await server.socket(`?ticket=${unused}`).refused, 401, 'a ticket ends with the key of its token')
   t.same(await before.refused(), ended)
-  t.equal((await post(stage, 'publish', old, { channel: 'a', message: {} })).status, 401)
+  t.equal((await post(server, 'publish', old, { channel: 'a', message: {} })).status, 401)
   for (const text of await after.received()) t.match(text, /"n":7|published/, 'clients of the other secret stay')
 })
 
 bothWays('a removed API key ends its streams, sockets and polls', async (t, start) => {
   const file = join(t.testdir({ keys: 'the-first-key-of-a-server\nthe-second-key-of-a-server' }), 'keys')
   const options = { auth: 'jwt', jwtSecret: secret, tokenFile: file } as const
-  const stage = await start(t, options)
+  const server = await start(t, options)
   const [first, second] = [
-    new Clients(stage, 'the-first-key-of-a-server'),
-    new Clients(stage, 'the-second-key-of-a-server'),
+    new Clients(server, 'the-first-key-of-a-server'),
+    new Clients(server, 'the-second-key-of-a-server'),
   ]
-  await Clients.open(stage, [first, second])
+  await Clients.open(server, [first, second])
   writeFileSync(file, 'the-second-key-of-a-server')
-  await reload(stage.node, options)
+  await reload(server.node, options)
   t.same(await first.refused(), ended)
   for (const text of await second.received()) t.match(text, /"n":7|published/, 'those of the other key stay')
 })
@@ -116,7 +116,7 @@ bothWays('a removed API key ends its streams, sockets and polls', async (t, star
 bothWays('tokens are revoked by id, by subject and by time of issue, on all transports', async (t, start) => {
   const file = join(t.testdir({ revoked: '# nothing yet\n' }), 'revoked')
   const options = { auth: 'jwt', jwtSecret: secret, revokedTokens: file } as const
-  const stage = await start(t, options)
+  const server = await start(t, options)
   const now = Math.floor(Date.now() / 1000)
   const good = await mint({ ...claims, sub: 'ann', jti: '1', iat: now })
   const revoked = {
@@ -128,23 +128,23 @@ bothWays('tokens are revoked by id, by subject and by time of issue, on all tran
     'subject and time': await mint({ ...claims, sub: 'eve', jti: '5', iat: now - 40 }),
   }
   const before = await Promise.all(
-    Object.values(revoked).map(async (token) => new Clients(stage, token, await ticketFor(stage, token))),
+    Object.values(revoked).map(async (token) => new Clients(server, token, await ticketFor(server, token))),
   )
-  const stays = new Clients(stage, good, await ticketFor(stage, good))
-  await Clients.open(stage, [...before, stays])
-  t.equal((await post(stage, 'ticket', await mint({ sub: ['ann'] }), {})).status, 401, 'no rule could name it')
-  const lateTicket = await ticketFor(stage, revoked.id)
+  const stays = new Clients(server, good, await ticketFor(server, good))
+  await Clients.open(server, [...before, stays])
+  t.equal((await post(server, 'ticket', await mint({ sub: ['ann'] }), {})).status, 401, 'no rule could name it')
+  const lateTicket = await ticketFor(server, revoked.id)
   const iso = (seconds: number): string => new Date(seconds * 1000).toISOString()
   writeFileSync(file, `jti 2\njti 6\nsub 42\nsub ben\n\nbefore ${iso(now - 50)}\nsub eve before ${iso(now - 20)}\n`)
-  await reload(stage.node, options)
+  await reload(server.node, options)
   for (const [i, [by, token]] of Object.entries(revoked).entries()) {
     t.same(await before[i]?.refused(), ended, `by ${by}`)
-    t.equal((await post(stage, 'publish', token, { channel: 'a', message: {} })).status, 401)
+    t.equal((await post(server, 'publish', token, { channel: 'a', message: {} })).status, 401)
   }
-  t.equal(await stage.socket(`?ticket=${lateTicket}`).refused, 401, 'nor does a ticket for it count')
+  t.equal(await server.socket(`?ticket=${lateTicket}`).refused, 401, 'nor does a ticket for it count')
   for (const text of await stays.received()) t.match(text, /"n":7|published/)
   writeFileSync(file, 'jti 2\nsub ben before yesterday\n')
-  await t.rejects(reload(stage.node, options), {
+  await t.rejects(reload(server.node, options), {
     code: 'bad_option',
     message: /^line 2 of .*revoked must be "jti ID", /,
   })
@@ -156,15 +156,15 @@ bothWays('a key that has left the set at --jwks-url stops counting within --jwks
   let keys = [jwk(gone, '1'), jwk(kept, '2')]
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
   t.teardown(() => server.close())
-  const stage = await start(t, { auth: 'jwt', jwksUrl: server.url, jwksCache: 1 })
+  const testServer = await start(t, { auth: 'jwt', jwksUrl: server.url, jwksCache: 1 })
   const sign = (pair: typeof gone, kid: string): Promise<string> =>
     mint(claims, { key: pair.privateKey, alg: 'ES256', kid })
   const [old, current] = [await sign(gone, '1'), await sign(kept, '2')]
-  const [before, after] = [new Clients(stage, old, await ticketFor(stage, old)), new Clients(stage, current)]
-  await Clients.open(stage, [before, after])
+  const [before, after] = [new Clients(testServer, old, await ticketFor(testServer, old)), new Clients(testServer, current)]
+  await Clients.open(testServer, [before, after])
   keys = [jwk(kept, '2')]
   t.same(await before.refused(), ended)
-  t.equal((await post(stage, 'publish', old, { channel: 'a', message: {} })).status, 401)
+  t.equal((await post(testServer, 'publish', old, { channel: 'a', message: {} })).status, 401)
   for (const text of await after.received()) t.match(text, /"n":7|published/)
 })
 
@@ -207,22 +207,22 @@ test('a connection that repeats its request loses its rights like any other', as
     join(folder, 'keys'),
   ]
   const options = { auth: 'jwt', jwtSecretFile, revokedTokens, tokenFile } as const
-  const stage = await StreamingNode.set(t, options)
+  const server = await StreamingNode.set(t, options)
   const rows = [
     [await mint({ ...claims, sub: 'ann' }), revokedTokens, 'sub ann'],
     [await mint(claims), jwtSecretFile, young],
     [apiKey, tokenFile, 'j'.repeat(32)],
   ] as const
   for (const [token, file, text] of rows) {
-    const wire = await RawConnection.open(Number(new URL(stage.url).port))
-    t.teardown(() => wire.close())
+    const connection = await RawConnection.open(Number(new URL(server.url).port))
+    t.teardown(() => connection.close())
     const statusOf = async (channel: string, by = token): Promise<number> =>
-      (await wire.send('POST', '/main/bus/poll', `{"channels":["${channel}"],"timeout":0}`, [bearer(by)]).reply())
+      (await connection.send('POST', '/main/bus/poll', `{"channels":["${channel}"],"timeout":0}`, [bearer(by)]).reply())
         .status
     t.same([await statusOf('a'), await statusOf('a'), await statusOf('b')], [200, 200, token === apiKey ? 200 : 403])
     t.same([await statusOf('a', 'x'.repeat(token.length)), await statusOf('a')], [401, 200], 'as behind a proxy')
     writeFileSync(file, text)
-    await reload(stage.node, options)
+    await reload(server.node, options)
     t.equal(await statusOf('a'), 401, text)
   }
 })

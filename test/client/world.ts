@@ -221,28 +221,28 @@ export class World {
   /** Another client publishes. */
   append(...messages: readonly Stored[]): void {
     this.log.push(...messages)
-    for (const wire of this.open.values()) this.#push(wire)
+    for (const connection of this.open.values()) this.#push(connection)
   }
 
   set(server: string, health: Health): void {
     this.health.set(server, health)
-    for (const wire of this.open.values()) {
-      if (wire.server !== server) continue
-      if (health === 'up') this.#push(wire)
-      else if (health === 'dead' || typeof health === 'object') this.#fail(wire, 'the connection was reset')
+    for (const connection of this.open.values()) {
+      if (connection.server !== server) continue
+      if (health === 'up') this.#push(connection)
+      else if (health === 'dead' || typeof health === 'object') this.#fail(connection, 'the connection was reset')
     }
   }
 
   /** The nodes end their streams with this error. */
   endStreams(code: string): void {
-    for (const wire of this.open.values()) {
-      this.#send(wire, [{ error: { code, message: code } }])
-      this.#fail(wire, 'the stream ended')
+    for (const connection of this.open.values()) {
+      this.#send(connection, [{ error: { code, message: code } }])
+      this.#fail(connection, 'the stream ended')
     }
   }
 
   of(kind: Wire['kind']): readonly Wire[] {
-    return this.wires.filter((wire) => wire.kind === kind)
+    return this.wires.filter((connection) => connection.kind === kind)
   }
 
   #carryOut(effect: ClientEffect, machine: ClientMachine): void {
@@ -251,13 +251,13 @@ export class World {
     else if (effect.type === 'getToken') this.#getToken(effect.call, effect.isRefused, machine)
     else if (effect.type === 'abort') this.open.delete(effect.io)
     else if (effect.type === 'send') {
-      const wire = this.open.get(effect.io)
-      if (!wire) throw new Error('the client sends on a closed socket')
-      this.#later(wire, () => this.#received(wire, JSON.parse(effect.text)))
+      const connection = this.open.get(effect.io)
+      if (!connection) throw new Error('the client sends on a closed socket')
+      this.#later(connection, () => this.#received(connection, JSON.parse(effect.text)))
     } else {
       const { host, pathname } = new URL(effect.url)
       const token = effect.type === 'connect' ? effect.token : (effect.headers['authorization']?.slice(7) ?? '')
-      const wire: Wire = {
+      const connection: Wire = {
         io: effect.io,
         server: `http://${host}`,
         kind: kinds[pathname.split('/').at(-1) ?? ''] ?? 'other',
@@ -268,10 +268,10 @@ export class World {
         isServed: false,
         positions: new Map(),
       }
-      this.open.set(wire.io, wire)
-      this.wires.push(wire)
+      this.open.set(connection.io, connection)
+      this.wires.push(connection)
       // A request arrives even if the client has given up on it.
-      this.#later(wire, () => this.#arrived(wire))
+      this.#later(connection, () => this.#arrived(connection))
     }
   }
 
@@ -295,71 +295,71 @@ export class World {
     return JSON.parse(Buffer.from(token.split('.')[1] ?? '', 'base64url').toString())
   }
 
-  #isAdmitted(wire: Wire): boolean {
-    const { exp, isForged } = this.#claimsOf(wire)
+  #isAdmitted(connection: Wire): boolean {
+    const { exp, isForged } = this.#claimsOf(connection)
     return !isForged && this.ms < exp * 1000
   }
 
   /** Keeps the order on a wire. */
-  #later(wire: Wire, run: () => void): void {
-    wire.lastMs = Math.max(wire.lastMs, this.ms + this.prng.whole(1, 20))
-    this.after(wire.lastMs - this.ms, run)
+  #later(connection: Wire, run: () => void): void {
+    connection.lastMs = Math.max(connection.lastMs, this.ms + this.prng.whole(1, 20))
+    this.after(connection.lastMs - this.ms, run)
   }
 
-  #tell(wire: Wire, input: ClientInput): void {
-    if (this.health.get(wire.server) !== 'mute')
-      this.#later(wire, () => this.open.get(wire.io) === wire && this.step(input))
+  #tell(connection: Wire, input: ClientInput): void {
+    if (this.health.get(connection.server) !== 'mute')
+      this.#later(connection, () => this.open.get(connection.io) === connection && this.step(input))
   }
 
-  #fail(wire: Wire, why: string, inDoubt = true): void {
-    wire.isServed = false
-    this.#tell(wire, { type: 'failed', io: wire.io, failure: { why, inDoubt } })
+  #fail(connection: Wire, why: string, inDoubt = true): void {
+    connection.isServed = false
+    this.#tell(connection, { type: 'failed', io: connection.io, failure: { why, inDoubt } })
   }
 
   /** Browsers do not show why a socket was refused. */
-  #reply(wire: Wire, reply: HttpReply): void {
-    wire.isServed = false
-    if (wire.kind === 'ws') this.#fail(wire, 'the WebSocket failed')
-    else this.#tell(wire, { type: 'response', io: wire.io, reply })
+  #reply(connection: Wire, reply: HttpReply): void {
+    connection.isServed = false
+    if (connection.kind === 'ws') this.#fail(connection, 'the WebSocket failed')
+    else this.#tell(connection, { type: 'response', io: connection.io, reply })
   }
 
-  #answer(wire: Wire, body: object): void {
-    this.#reply(wire, { status: 200, text: JSON.stringify(body) })
+  #answer(connection: Wire, body: object): void {
+    this.#reply(connection, { status: 200, text: JSON.stringify(body) })
   }
 
-  #send(wire: Wire, frames: readonly object[]): void {
+  #send(connection: Wire, frames: readonly object[]): void {
     const texts = frames.map((frame) => JSON.stringify(frame))
-    if (texts.length > 0) this.#tell(wire, { type: 'frames', io: wire.io, texts })
+    if (texts.length > 0) this.#tell(connection, { type: 'frames', io: connection.io, texts })
   }
 
-  #arrived(wire: Wire): void {
-    const health = this.health.get(wire.server) ?? 'up'
-    const block = this.blocked.get(wire.kind)
+  #arrived(connection: Wire): void {
+    const health = this.health.get(connection.server) ?? 'up'
+    const block = this.blocked.get(connection.kind)
     if (health === 'paused' || block === 'hangs') return
-    if (health === 'dead') this.#fail(wire, 'connection refused', false)
-    else if (block) this.#reply(wire, { status: 400, text: 'no' })
-    else if (typeof health === 'object') this.#reply(wire, health)
-    else if (wire.kind === 'other')
-      this.#answer(wire, { members: [...(this.loads ?? [])].map(([url, subscribers]) => ({ url, subscribers })) })
-    else if (!this.#isAdmitted(wire)) this.#reply(wire, errorReply(401, 'unauthorized'))
-    else if (wire.kind === 'publish') this.#store(wire)
-    else if (wire.kind === 'poll') this.#poll(wire)
-    else this.#stream(wire)
+    if (health === 'dead') this.#fail(connection, 'connection refused', false)
+    else if (block) this.#reply(connection, { status: 400, text: 'no' })
+    else if (typeof health === 'object') this.#reply(connection, health)
+    else if (connection.kind === 'other')
+      this.#answer(connection, { members: [...(this.loads ?? [])].map(([url, subscribers]) => ({ url, subscribers })) })
+    else if (!this.#isAdmitted(connection)) this.#reply(connection, errorReply(401, 'unauthorized'))
+    else if (connection.kind === 'publish') this.#store(connection)
+    else if (connection.kind === 'poll') this.#poll(connection)
+    else this.#stream(connection)
   }
 
-  #store(wire: Wire): void {
-    const { messages: given, producer, sequence, settled = sequence } = JSON.parse(wire.body)
+  #store(connection: Wire): void {
+    const { messages: given, producer, sequence, settled = sequence } = JSON.parse(connection.body)
     let number = sequence
     const messages: readonly { channel: string; key: string; message: { n: number } }[] = given.map(
       (each: { key?: string }) => ({ ...each, key: each.key ?? `carillon:${producer}:${number++}` }),
     )
-    if (messages.some(({ channel }) => this.#claimsOf(wire).forbidden.includes(channel))) {
-      this.#reply(wire, errorReply(403, 'forbidden'))
+    if (messages.some(({ channel }) => this.#claimsOf(connection).forbidden.includes(channel))) {
+      this.#reply(connection, errorReply(403, 'forbidden'))
       return
     }
     const indexOf = (key: string): number => this.log.findIndex((stored) => stored.key === key)
     if (settled < sequence && indexOf(`carillon:${producer}:${sequence - 1}`) < 0) {
-      this.#reply(wire, errorReply(503, 'overloaded'))
+      this.#reply(connection, errorReply(503, 'overloaded'))
       return
     }
     const isSettled = ({ key }: { key: string }): boolean => {
@@ -367,7 +367,7 @@ export class World {
       return Number(digits) < (this.#settled.get(id) ?? 0) && indexOf(key) >= 0
     }
     if (messages.some(isSettled)) {
-      this.#reply(wire, errorReply(409, 'key_conflict'))
+      this.#reply(connection, errorReply(409, 'key_conflict'))
       return
     }
     if (producer) this.#settled.set(producer, Math.max(settled, this.#settled.get(producer) ?? 0))
@@ -377,23 +377,23 @@ export class World {
         .filter(({ key }) => indexOf(key) < 0)
         .map(({ channel, key, message: { n } }) => ({ channel, key, n })),
     )
-    this.#answer(wire, { message_ids: messages.map(({ key }) => `c${indexOf(key) + 1}`), copies: 3, duplicates })
+    this.#answer(connection, { message_ids: messages.map(({ key }) => `c${indexOf(key) + 1}`), copies: 3, duplicates })
   }
 
   /** Returns the frames with which a subscription begins. */
-  #begin(wire: Wire, { subscription, channels, from }: Wanted): readonly object[] {
+  #begin(connection: Wire, { subscription, channels, from }: Wanted): readonly object[] {
     const refusal = (code: string) => [{ type: 'error', subscription, error: { code, message: code } }]
-    if (channels.some((channel) => this.#claimsOf(wire).forbidden.includes(channel))) return refusal('forbidden')
+    if (channels.some((channel) => this.#claimsOf(connection).forbidden.includes(channel))) return refusal('forbidden')
     if (channels.includes('full')) return refusal('overloaded')
     const at = from === 'now' ? this.log.length : from === 'earliest' ? this.floor : Number(from.slice(1))
     if (Number.isNaN(at)) return refusal('bad_cursor')
-    wire.positions.set(subscription, { channels, at })
-    return wire.kind === 'poll' ? [] : [{ type: 'subscribed', subscription, cursor: `c${at}` }]
+    connection.positions.set(subscription, { channels, at })
+    return connection.kind === 'poll' ? [] : [{ type: 'subscribed', subscription, cursor: `c${at}` }]
   }
 
   /** Returns the frames of all new messages, and moves the positions. */
-  #read(wire: Wire): readonly object[] {
-    return [...wire.positions].flatMap(([subscription, position]) => {
+  #read(connection: Wire): readonly object[] {
+    return [...connection.positions].flatMap(([subscription, position]) => {
       const { channels, at } = position
       const isWanted = ({ channel }: Stored): boolean => channels.includes(channel)
       const from = Math.max(at, this.floor)
@@ -411,61 +411,61 @@ export class World {
     })
   }
 
-  #heartbeats(wire: Wire): readonly object[] {
-    return [...wire.positions].map(([subscription, { at }]) => ({ type: 'heartbeat', subscription, cursor: `c${at}` }))
+  #heartbeats(connection: Wire): readonly object[] {
+    return [...connection.positions].map(([subscription, { at }]) => ({ type: 'heartbeat', subscription, cursor: `c${at}` }))
   }
 
-  #isServing(wire: Wire): boolean {
-    return wire.isServed && this.open.get(wire.io) === wire && this.health.get(wire.server) !== 'paused'
+  #isServing(connection: Wire): boolean {
+    return connection.isServed && this.open.get(connection.io) === connection && this.health.get(connection.server) !== 'paused'
   }
 
-  #push(wire: Wire): void {
-    if (!this.#isServing(wire)) return
+  #push(connection: Wire): void {
+    if (!this.#isServing(connection)) return
     // A connection that has lost bytes delivers no later ones.
-    if (this.health.get(wire.server) === 'mute') wire.isServed = false
-    const frames = this.#read(wire)
-    if (wire.kind !== 'poll') this.#send(wire, frames)
-    else if (frames.length > 0) this.#answer(wire, { frames: [...frames, ...this.#heartbeats(wire)] })
+    if (this.health.get(connection.server) === 'mute') connection.isServed = false
+    const frames = this.#read(connection)
+    if (connection.kind !== 'poll') this.#send(connection, frames)
+    else if (frames.length > 0) this.#answer(connection, { frames: [...frames, ...this.#heartbeats(connection)] })
   }
 
-  #poll(wire: Wire): void {
-    const { subscriptions, timeout }: { subscriptions: readonly Wanted[]; timeout: number } = JSON.parse(wire.body)
-    const first = [...subscriptions.flatMap((wanted) => this.#begin(wire, wanted)), ...this.#read(wire)]
-    const end = (): void => this.#answer(wire, { frames: [...first, ...this.#read(wire), ...this.#heartbeats(wire)] })
-    wire.isServed = true
+  #poll(connection: Wire): void {
+    const { subscriptions, timeout }: { subscriptions: readonly Wanted[]; timeout: number } = JSON.parse(connection.body)
+    const first = [...subscriptions.flatMap((wanted) => this.#begin(connection, wanted)), ...this.#read(connection)]
+    const end = (): void => this.#answer(connection, { frames: [...first, ...this.#read(connection), ...this.#heartbeats(connection)] })
+    connection.isServed = true
     if (first.length > 0) end()
     else
       this.after(
-        Math.min(timeout * 1000, this.#claimsOf(wire).exp * 1000 - this.ms),
-        () => this.#isServing(wire) && end(),
+        Math.min(timeout * 1000, this.#claimsOf(connection).exp * 1000 - this.ms),
+        () => this.#isServing(connection) && end(),
       )
   }
 
-  #stream(wire: Wire): void {
-    wire.isServed = this.health.get(wire.server) !== 'mute'
-    if (wire.kind === 'ws') this.#tell(wire, { type: 'opened', io: wire.io })
+  #stream(connection: Wire): void {
+    connection.isServed = this.health.get(connection.server) !== 'mute'
+    if (connection.kind === 'ws') this.#tell(connection, { type: 'opened', io: connection.io })
     else
-      for (const wanted of JSON.parse(wire.body).subscriptions) this.#received(wire, { type: 'subscribe', ...wanted })
+      for (const wanted of JSON.parse(connection.body).subscriptions) this.#received(connection, { type: 'subscribe', ...wanted })
     const check = (seconds: number): void => {
-      if (!wire.isServed || this.open.get(wire.io) !== wire) return
+      if (!connection.isServed || this.open.get(connection.io) !== connection) return
       this.after(1000, () => check(seconds + 1))
-      this.#push(wire)
-      if (!this.#isServing(wire)) return
-      if (!this.#isAdmitted(wire)) {
-        this.#send(wire, [{ error: { code: 'unauthorized', message: 'the token has expired' } }])
-        this.#fail(wire, 'the stream ended')
-      } else if (seconds % 25 === 0) this.#send(wire, this.#heartbeats(wire))
+      this.#push(connection)
+      if (!this.#isServing(connection)) return
+      if (!this.#isAdmitted(connection)) {
+        this.#send(connection, [{ error: { code: 'unauthorized', message: 'the token has expired' } }])
+        this.#fail(connection, 'the stream ended')
+      } else if (seconds % 25 === 0) this.#send(connection, this.#heartbeats(connection))
     }
     check(1)
   }
 
-  #received(wire: Wire, frame: Wanted & { readonly type: string; readonly token: string }): void {
-    this.#push(wire)
+  #received(connection: Wire, frame: Wanted & { readonly type: string; readonly token: string }): void {
+    this.#push(connection)
     // A node that was paused has lost nothing. For simplicity, this one gives the connection up.
-    if (!this.#isServing(wire)) wire.isServed = false
-    else if (frame.type === 'subscribe') this.#send(wire, [...this.#begin(wire, frame), ...this.#read(wire)])
-    else if (frame.type === 'unsubscribe') wire.positions.delete(frame.subscription)
-    else if (this.#isAdmitted({ ...wire, token: frame.token })) wire.token = frame.token
-    else this.#send(wire, [{ type: 'error', id: 0, error: { code: 'unauthorized', message: 'refused' } }])
+    if (!this.#isServing(connection)) connection.isServed = false
+    else if (frame.type === 'subscribe') this.#send(connection, [...this.#begin(connection, frame), ...this.#read(connection)])
+    else if (frame.type === 'unsubscribe') connection.positions.delete(frame.subscription)
+    else if (this.#isAdmitted({ ...connection, token: frame.token })) connection.token = frame.token
+    else this.#send(connection, [{ type: 'error', id: 0, error: { code: 'unauthorized', message: 'refused' } }])
   }
 }

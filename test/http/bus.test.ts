@@ -12,41 +12,41 @@ const shown = (message: string, more: Partial<DeliveredMessage> = {}): Delivered
 const one: Answer = { messages: [shown('{"message_id":ID,"n":1.0}')], cursor: 'c-1' }
 
 /** Resolves when the request waits in the core. */
-const waiting = (stage: TestServer, count: number): Promise<unknown> =>
-  until(`${count} waiting`, () => stage.bus.waiting.size === count)
+const waiting = (server: TestServer, count: number): Promise<unknown> =>
+  until(`${count} waiting`, () => server.bus.waiting.size === count)
 
 test('a Tryton client is given one message, byte by byte as it was published', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
-  wire.send('POST', '/tryton/bus', '{"channels":["client:é"],"last_message":null}')
-  await waiting(stage, 1)
-  stage.bus.answer({ messages: [shown('{"b":"é","message_id":ID,"a": 1E2}', { channel: 'client:é' })], cursor: 'c' })
-  const reply = await wire.reply()
+  const server = await TestServer.set(t)
+  const connection = await server.open()
+  connection.send('POST', '/tryton/bus', '{"channels":["client:é"],"last_message":null}')
+  await waiting(server, 1)
+  server.bus.answer({ messages: [shown('{"b":"é","message_id":ID,"a": 1E2}', { channel: 'client:é' })], cursor: 'c' })
+  const reply = await connection.reply()
   t.equal(reply.status, 200)
   t.equal(reply.headers.get('content-type'), 'application/json')
   t.equal(reply.body, '{"channel":"client:é","message":{"b":"é","message_id":"id-1","a": 1E2}}')
-  t.match(stage.bus.polls[0], { database: 'tryton', channels: ['client:é'], from: { recentMs: 5000 } })
+  t.match(server.bus.polls[0], { database: 'tryton', channels: ['client:é'], from: { recentMs: 5000 } })
 })
 
 test('headers that stay in memory while a poll waits count as its own', async (t) => {
-  const stage = await TestServer.set(t, { fastPath: false })
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus/poll', '{"channels":["a"]}')
-  await waiting(stage, 1)
-  const [subscriber] = stage.bus.waiting
+  const server = await TestServer.set(t, { fastPath: false })
+  const connection = await server.open()
+  connection.send('POST', '/main/bus/poll', '{"channels":["a"]}')
+  await waiting(server, 1)
+  const [subscriber] = server.bus.waiting
   t.ok((subscriber?.headBytes ?? 0) > '/main/bus/poll'.length)
-  stage.bus.answer(one)
-  await wire.reply()
+  server.bus.answer(one)
+  await connection.reply()
 })
 
 test('a Tryton client gets an empty answer, and a gap', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
+  const server = await TestServer.set(t)
+  const connection = await server.open()
   const ask = async (answer: Answer): Promise<string> => {
-    wire.send('POST', '/main/bus', '{"channels":["a"],"last_message":"x"}')
-    await waiting(stage, 1)
-    stage.bus.answer(answer)
-    return (await wire.reply()).body
+    connection.send('POST', '/main/bus', '{"channels":["a"],"last_message":"x"}')
+    await waiting(server, 1)
+    server.bus.answer(answer)
+    return (await connection.reply()).body
   }
   t.equal(await ask({ messages: [], cursor: 'c' }), '{"channel":null,"message":null}')
   t.equal(
@@ -56,13 +56,13 @@ test('a Tryton client gets an empty answer, and a gap', async (t) => {
 })
 
 test('a page of messages with gap and late marks', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
+  const server = await TestServer.set(t)
+  const connection = await server.open()
   const ask = async (answer: Answer): Promise<string> => {
-    wire.send('POST', '/main/bus/poll', '{"channels":["a"],"cursor":"x"}')
-    await waiting(stage, 1)
-    stage.bus.answer(answer)
-    return (await wire.reply()).body
+    connection.send('POST', '/main/bus/poll', '{"channels":["a"],"cursor":"x"}')
+    await waiting(server, 1)
+    server.bus.answer(answer)
+    return (await connection.reply()).body
   }
   t.equal(await ask({ messages: [], cursor: 'c' }), '{"messages":[],"cursor":"c"}')
   t.equal(
@@ -84,81 +84,81 @@ test('a page of messages with gap and late marks', async (t) => {
 })
 
 test('many subscribers, of both kinds, share one answer', async (t) => {
-  const stage = await TestServer.set(t)
-  const wires = await Promise.all(Array.from({ length: 20 }, () => stage.open()))
-  wires.forEach((wire, i) => {
-    wire.send('POST', i % 2 === 0 ? '/main/bus' : '/main/bus/poll', '{"channels":["a"]}')
+  const server = await TestServer.set(t)
+  const wires = await Promise.all(Array.from({ length: 20 }, () => server.open()))
+  wires.forEach((connection, i) => {
+    connection.send('POST', i % 2 === 0 ? '/main/bus' : '/main/bus/poll', '{"channels":["a"]}')
   })
-  await waiting(stage, 20)
+  await waiting(server, 20)
   const large = shown(`{"message_id":ID,"d":"${'é'.repeat(20_000)}"}`)
-  stage.bus.answer({ messages: [large], cursor: 'c' })
-  const bodies = await Promise.all(wires.map((wire) => wire.reply()))
+  server.bus.answer({ messages: [large], cursor: 'c' })
+  const bodies = await Promise.all(wires.map((connection) => connection.reply()))
   for (const [i, { body }] of bodies.entries()) t.equal(body, bodies[i % 2]?.body)
   t.equal(JSON.parse(bodies[0]?.body ?? '').message.d.length, 20_000)
   t.equal(JSON.parse(bodies[1]?.body ?? '').messages[0].message.d.length, 20_000)
 })
 
 test('a publish is answered with id and copies', async (t) => {
-  const stage = await TestServer.set(t)
-  const reply = await stage.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['Idempotency-Key: k'])
+  const server = await TestServer.set(t)
+  const reply = await server.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['Idempotency-Key: k'])
   t.equal(reply.status, 200)
   t.equal(reply.body, '{"message_id":"id-0","copies":3}')
-  t.match(stage.bus.publishes[0], {
+  t.match(server.bus.publishes[0], {
     messages: [{ database: 'main', channel: 'a', claim: { key: 'k' } }],
     ack: 'all',
     minCopies: 1,
   })
-  stage.bus.outcome = () => ({ ok: true, ids: ['first'], copies: 2, duplicates: [true] })
-  const again = await stage.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['idempotency-key: k'])
+  server.bus.outcome = () => ({ ok: true, ids: ['first'], copies: 2, duplicates: [true] })
+  const again = await server.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['idempotency-key: k'])
   t.equal(again.body, '{"message_id":"first","copies":2,"duplicate":true}')
-  const notify = await stage.post('/main/bus/notify', '{"title":"t","user":1}')
+  const notify = await server.post('/main/bus/notify', '{"title":"t","user":1}')
   t.equal(notify.body, '{"message_id":"first","copies":2,"duplicate":true}')
 })
 
 test('a batch is answered with ids', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const items = '{"channel":"a","message":{}},{"channel":"b","message":{}}'
-  const reply = await stage.post('/d%2Fb/bus/publish', `{"messages":[${items}],"min_copies":2}`)
+  const reply = await server.post('/d%2Fb/bus/publish', `{"messages":[${items}],"min_copies":2}`)
   t.equal(reply.body, '{"message_ids":["id-0","id-1"],"copies":3}')
-  t.match(stage.bus.publishes[0], { messages: [{ database: 'd/b' }, { channel: 'b' }], minCopies: 2 })
-  stage.bus.outcome = () => ({ ok: true, ids: ['new', 'old'], copies: 2, duplicates: [false, true] })
-  const again = await stage.post('/main/bus/publish', `{"messages":[${items}]}`)
+  t.match(server.bus.publishes[0], { messages: [{ database: 'd/b' }, { channel: 'b' }], minCopies: 2 })
+  server.bus.outcome = () => ({ ok: true, ids: ['new', 'old'], copies: 2, duplicates: [false, true] })
+  const again = await server.post('/main/bus/publish', `{"messages":[${items}]}`)
   t.equal(again.body, '{"message_ids":["new","old"],"copies":2,"duplicates":[1]}')
 })
 
 test('a body in pieces is the same as a body in one', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
+  const server = await TestServer.set(t)
+  const connection = await server.open()
   const body = `{"channel":"a","message":{"d":"${'é'.repeat(3000)}"}}`
   const chunks = [...Buffer.from(body)].map((byte) => `1\r\n${String.fromCharCode(byte)}\r\n`)
-  wire.write('POST /main/bus/publish HTTP/1.1\r\nHost: h\r\nContent-Type: application/json; charset=utf-8\r\n')
-  wire.write('Transfer-Encoding: chunked\r\n\r\n')
-  wire.write(Buffer.from(`${chunks.join('')}0\r\n\r\n`, 'latin1'))
-  t.equal((await wire.reply()).status, 200)
-  const message = stage.bus.publishes[0]?.messages[0]
+  connection.write('POST /main/bus/publish HTTP/1.1\r\nHost: h\r\nContent-Type: application/json; charset=utf-8\r\n')
+  connection.write('Transfer-Encoding: chunked\r\n\r\n')
+  connection.write(Buffer.from(`${chunks.join('')}0\r\n\r\n`, 'latin1'))
+  t.equal((await connection.reply()).status, 200)
+  const message = server.bus.publishes[0]?.messages[0]
   t.equal(Buffer.from(String(message?.tail), 'latin1').toString(), `"d":"${'é'.repeat(3000)}"}`)
 })
 
 test('a request that is cut at any byte is the same as one in a piece', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
+  const server = await TestServer.set(t)
+  const connection = await server.open()
   const body = '{"channel":"\\u0061","message":{"é":[1.50,"\\ud83d\\ude00"]}}'
   const head = 'POST /main/bus/publish HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nIdempotency-Key: é\r\n'
   const bytes = Buffer.from(`${head}Content-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`)
   for (let i = 1; i < bytes.length; i++) {
-    wire.write(bytes.subarray(0, i))
+    connection.write(bytes.subarray(0, i))
     // The server has read the bytes by now, since it served another connection meanwhile.
-    if (i % 16 === 0) await stage.ask('GET', '/livez')
-    t.equal((await wire.write(bytes.subarray(i)).reply()).status, 200)
+    if (i % 16 === 0) await server.ask('GET', '/livez')
+    t.equal((await connection.write(bytes.subarray(i)).reply()).status, 200)
   }
-  const [first, ...others] = stage.bus.publishes.map(({ messages }) => messages[0])
+  const [first, ...others] = server.bus.publishes.map(({ messages }) => messages[0])
   t.equal(others.length, bytes.length - 2)
   t.match(first, { channel: 'a', claim: { key: String } })
   for (const other of others) t.same(other, first)
 })
 
 test('errors of the core have a status and a Retry-After', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const codes = [
     ['key_conflict', 409, undefined],
     ['too_few_copies', 503, '1'],
@@ -166,27 +166,27 @@ test('errors of the core have a status and a Retry-After', async (t) => {
     ['draining', 503, '1'],
   ] as const
   for (const [code, status, retryAfter] of codes) {
-    stage.bus.outcome = () => ({ ok: false, code, reason: 'why', unknown: false })
-    const reply = await stage.post('/main/bus/publish', '{"channel":"a","message":{}}')
+    server.bus.outcome = () => ({ ok: false, code, reason: 'why', unknown: false })
+    const reply = await server.post('/main/bus/publish', '{"channel":"a","message":{}}')
     t.equal(reply.status, status)
     t.equal(reply.headers.get('retry-after'), retryAfter)
     t.equal(reply.body, `{"error":{"code":"${code}","message":"why"}}`)
   }
-  stage.bus.outcome = () => ({ ok: false, code: 'outcome_unknown', reason: 'late', unknown: true })
-  const unknown = await stage.post('/main/bus/publish', '{"channel":"a","message":{}}')
+  server.bus.outcome = () => ({ ok: false, code: 'outcome_unknown', reason: 'late', unknown: true })
+  const unknown = await server.post('/main/bus/publish', '{"channel":"a","message":{}}')
   t.equal(unknown.status, 503)
   t.same(jsonOf(unknown), { error: { code: 'outcome_unknown', message: 'late' }, outcome: 'unknown' })
-  stage.bus.onStep = (input) => {
-    if (input.type === 'poll') stage.bus.refuse('bad_cursor')
+  server.bus.onStep = (input) => {
+    if (input.type === 'poll') server.bus.refuse('bad_cursor')
   }
-  const poll = await stage.post('/main/bus/poll', '{"channels":["a"],"cursor":"%"}')
+  const poll = await server.post('/main/bus/poll', '{"channels":["a"],"cursor":"%"}')
   t.equal(poll.status, 400)
   t.equal(codeOf(poll), 'bad_cursor')
 })
 
 test('the core gets no request while the node is not ready', async (t) => {
-  const stage = await TestServer.set(t)
-  stage.bus.ready = false
+  const server = await TestServer.set(t)
+  server.bus.ready = false
   const bodies = [
     ['/main/bus', '{"channels":["a"]}'],
     ['/main/bus/poll', '{"channels":["a"]}'],
@@ -194,39 +194,39 @@ test('the core gets no request while the node is not ready', async (t) => {
     ['/main/bus/notify', '{"title":"t","user":1}'],
   ] as const
   for (const [target, body] of bodies) {
-    const reply = await stage.post(target, body)
+    const reply = await server.post(target, body)
     t.equal(reply.status, 503)
     t.equal(codeOf(reply), 'not_ready')
     t.equal(reply.headers.get('retry-after'), '1')
   }
-  stage.bus.draining = true
-  const reply = await stage.post('/main/bus', '{"channels":["a"]}')
+  server.bus.draining = true
+  const reply = await server.post('/main/bus', '{"channels":["a"]}')
   t.equal(codeOf(reply), 'draining')
   t.equal(reply.headers.get('connection'), 'close')
-  t.equal(stage.bus.inputs.length, 0)
+  t.equal(server.bus.inputs.length, 0)
 })
 
 test('a poll ends when its connection closes', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const poll = '{"channels":["a"]}'
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus', poll).send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 1)
-  wire.close()
-  await until('it is gone', () => stage.server.counters().http_connections === 0)
-  t.equal(stage.bus.waiting.size, 0)
-  stage.bus.answer(one)
-  t.equal(stage.bus.reports.length, 0)
+  const connection = await server.open()
+  connection.send('POST', '/main/bus', poll).send('POST', '/main/bus/poll', poll)
+  await waiting(server, 1)
+  connection.close()
+  await until('it is gone', () => server.server.counters().http_connections === 0)
+  t.equal(server.bus.waiting.size, 0)
+  server.bus.answer(one)
+  t.equal(server.bus.reports.length, 0)
 })
 
 test('an internal error gives 500, and other requests are served', async (t) => {
-  const stage = await TestServer.set(t)
-  stage.bus.onStep = ({ type }) => {
+  const server = await TestServer.set(t)
+  server.bus.onStep = ({ type }) => {
     if (type === 'poll') throw new Error('a bug')
   }
-  const reply = await stage.post('/main/bus/poll', '{"channels":["a"]}')
+  const reply = await server.post('/main/bus/poll', '{"channels":["a"]}')
   t.equal(reply.status, 500)
   t.equal(codeOf(reply), 'internal')
-  t.match(stage.bus.reports, [{ event: 'http_internal_error', detail: { error: /a bug/ } }])
-  t.equal((await stage.ask('GET', '/livez')).status, 200)
+  t.match(server.bus.reports, [{ event: 'http_internal_error', detail: { error: /a bug/ } }])
+  t.equal((await server.ask('GET', '/livez')).status, 200)
 })

@@ -22,9 +22,9 @@ export const post = (target: string, body: string, ...headers: string[]): string
 const inTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Both ends live in this process. After two turns of the event loop, the other end has read what was written. */
-const say = async (wire: RawConnection, pieces: readonly Buffer[]): Promise<void> => {
+const say = async (connection: RawConnection, pieces: readonly Buffer[]): Promise<void> => {
   for (const piece of pieces) {
-    if (piece.length > 0 && wire.socket.writable) await new Promise((resolve) => wire.socket.write(piece, resolve))
+    if (piece.length > 0 && connection.socket.writable) await new Promise((resolve) => connection.socket.write(piece, resolve))
     await inTurn()
     await inTurn()
   }
@@ -36,20 +36,20 @@ export interface Made {
 }
 
 /** All bytes that a server writes until the connection closes, and all calls of the bus. */
-export const madeOf = async (stage: TestServer, pieces: readonly Buffer[]): Promise<Made> => {
-  const wire = await stage.open()
-  const from = stage.bus.inputs.length
-  await say(wire, pieces)
-  wire.socket.end()
+export const madeOf = async (server: TestServer, pieces: readonly Buffer[]): Promise<Made> => {
+  const connection = await server.open()
+  const from = server.bus.inputs.length
+  await say(connection, pieces)
+  connection.socket.end()
   // The server stops reading behind a waiting poll, so it can't notice that the client closes.
-  const patience = setInterval(() => stage.bus.answer(empty), 500)
-  await wire.closed.finally(() => clearInterval(patience))
-  await until('nobody waits', () => stage.bus.waiting.size === 0)
-  const inputs = stage.bus.inputs.slice(from).flatMap((input) => {
+  const patience = setInterval(() => server.bus.answer(empty), 500)
+  await connection.closed.finally(() => clearInterval(patience))
+  await until('nobody waits', () => server.bus.waiting.size === 0)
+  const inputs = server.bus.inputs.slice(from).flatMap((input) => {
     if (input.type === 'poll') return { ...input, subscriber: 'subscriber' }
     return input.type === 'publish' ? { ...input, publisher: 'publisher' } : []
   })
-  return { answers: wire.rest.replace(/^Date: .*\r\n/gm, ''), inputs: JSON.stringify(inputs) }
+  return { answers: connection.rest.replace(/^Date: .*\r\n/gm, ''), inputs: JSON.stringify(inputs) }
 }
 
 const answerAtOnce = ({ bus }: TestServer): void => {
@@ -58,7 +58,7 @@ const answerAtOnce = ({ bus }: TestServer): void => {
   }
 }
 
-export const fastPathCount = (stage: TestServer): number => stage.server.counters().http_fast_path ?? 0
+export const fastPathCount = (server: TestServer): number => server.server.counters().http_fast_path ?? 0
 
 const same = (made: Made, expected: Made, bytes: Buffer): void => {
   const isSame = made.answers === expected.answers && made.inputs === expected.inputs
@@ -93,7 +93,7 @@ export const pair = async (
     await TestServer.set(t, { ...evenTurns, ...options, fastPath: true }),
     await TestServer.set(t, { ...evenTurns, ...options, fastPath: false }),
   ] as const
-  for (const stage of stages) answerAtOnce(stage)
+  for (const server of stages) answerAtOnce(server)
   return stages
 }
 

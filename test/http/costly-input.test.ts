@@ -109,9 +109,9 @@ Error.stackTraceLimit = 50
 for (const fastPath of [true, false])
   test(`large bodies wait for their turn, and keep their order (fast path: ${fastPath})`, async (t) => {
     const { server, seen } = await recordPublishes(t, fastPath)
-    const wire = await server.open()
-    for (const body of [large, small]) wire.send('POST', '/main/bus/publish', JSON.stringify(body))
-    t.same([(await wire.reply()).status, (await wire.reply()).status], [200, 200])
+    const connection = await server.open()
+    for (const body of [large, small]) connection.send('POST', '/main/bus/publish', JSON.stringify(body))
+    t.same([(await connection.reply()).status, (await connection.reply()).status], [200, 200])
     t.match(seen, ['large waited', /^small/])
   })
 
@@ -129,16 +129,16 @@ test('a body that becomes complete does not pass one that waits after its authen
     true,
     authenticatorOf(() => (admit ? anonymous : first())),
   )
-  const wire = await server.open()
+  const connection = await server.open()
   const text = [large, small]
     .map((body) => JSON.stringify(body))
     .map((body) => headOf(body.length) + body)
     .join('')
-  wire.write(text.slice(0, -10))
+  connection.write(text.slice(0, -10))
   await until('the token is checked', () => admit !== undefined)
   await server.ask('GET', '/livez')
   await new Promise(setImmediate)
-  wire.write(text.slice(-10))
+  connection.write(text.slice(-10))
   admit?.(anonymous)
   await until('both are published', () => seen.length === 2)
   t.match(seen, [/^large/, /^small/])
@@ -155,9 +155,9 @@ test('incomplete bodies without a token leave inbound bytes to clients with one'
     authenticator,
   )
   for (let i = 0; i < 60; i++) {
-    const wire = await RawConnection.open(server.port, `127.0.0.${1 + (i % 4)}`)
-    t.teardown(() => wire.close())
-    wire.write(headOf(9000) + ' '.repeat(2000))
+    const connection = await RawConnection.open(server.port, `127.0.0.${1 + (i % 4)}`)
+    t.teardown(() => connection.close())
+    connection.write(headOf(9000) + ' '.repeat(2000))
   }
   await server.ask('GET', '/livez')
   const body = JSON.stringify({ channel: 'a', message: { text: 'x'.repeat(4000) } })

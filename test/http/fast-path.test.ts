@@ -83,18 +83,18 @@ test('long messages, in one piece or in many, one behind the other or behind oth
 })
 
 test('the words of the last poll are not all that has come, if more stands behind them', async (t) => {
-  const [stage] = await pair(t)
+  const [server] = await pair(t)
   const poll = (room: number): string =>
     post('/main/bus/poll', `{"channels":["a"],"timeout":0${' '.repeat(room)}}`, 'User-Agent: a poll')
   // The number of bytes that the server looks at on a publishing connection.
   const maxHeadLength = textMax + '\r\n\r\n'.length
   const last = poll(1000 + maxHeadLength - poll(1000).length)
   t.equal(last.length, maxHeadLength)
-  const wire = await stage.open()
-  for (const text of [last, publishing]) t.equal((await wire.write(text).reply()).status, 200)
-  wire.write(last + publishing.repeat(20))
-  for (let i = 0; i < 21; i++) t.equal((await wire.reply()).status, 200)
-  t.match([stage.bus.polls.length, stage.bus.publishes.length], [2, 21])
+  const connection = await server.open()
+  for (const text of [last, publishing]) t.equal((await connection.write(text).reply()).status, 200)
+  connection.write(last + publishing.repeat(20))
+  for (let i = 0; i < 21; i++) t.equal((await connection.reply()).status, 200)
+  t.match([server.bus.polls.length, server.bus.publishes.length], [2, 21])
 })
 
 test('whatever is asked, and in whatever pieces', async (t) => {
@@ -124,31 +124,31 @@ test('whatever is asked, and in whatever pieces', async (t) => {
 })
 
 test('a poll ends when its connection closes', async (t) => {
-  const stage = await TestServer.set(t)
-  for (const end of [(wire: RawConnection) => wire.close(), (wire: RawConnection) => wire.socket.end()]) {
-    const wire = await stage.open()
-    wire.send('POST', '/main/bus/poll', waits)
-    await until('waiting', () => stage.bus.waiting.size === 1)
-    end(wire)
-    await until('freed', () => stage.bus.waiting.size === 0)
-    await until('gone', () => stage.server.counters().http_connections === 0)
+  const server = await TestServer.set(t)
+  for (const end of [(connection: RawConnection) => connection.close(), (connection: RawConnection) => connection.socket.end()]) {
+    const connection = await server.open()
+    connection.send('POST', '/main/bus/poll', waits)
+    await until('waiting', () => server.bus.waiting.size === 1)
+    end(connection)
+    await until('freed', () => server.bus.waiting.size === 0)
+    await until('gone', () => server.server.counters().http_connections === 0)
   }
 })
 
 test('an idle connection is closed, a waiting one is not', async (t) => {
-  const stage = await TestServer.set(t, { keepAliveMs: 20, checkMs: 5 })
-  const [waiting, resting] = [await stage.open(), await stage.open()]
+  const server = await TestServer.set(t, { keepAliveMs: 20, checkMs: 5 })
+  const [waiting, resting] = [await server.open(), await server.open()]
   waiting.send('POST', '/main/bus/poll', waits)
-  await until('waiting', () => stage.bus.waiting.size === 1)
+  await until('waiting', () => server.bus.waiting.size === 1)
   t.equal((await resting.send('POST', '/main/bus/publish', message).reply()).status, 200)
   await resting.closed
   t.equal(resting.rest, '')
-  stage.bus.answer({ messages: [], cursor: '1.b' })
+  server.bus.answer({ messages: [], cursor: '1.b' })
   t.equal((await waiting.reply()).status, 200)
 })
 
 test('many requests in one piece are done in turns', async (t) => {
-  const stage = await TestServer.set(t, { turnMs: 0 })
+  const server = await TestServer.set(t, { turnMs: 0 })
   let turn = 0
   const turns: number[] = []
   const count = (): void => {
@@ -156,23 +156,23 @@ test('many requests in one piece are done in turns', async (t) => {
     if (turns.length < 100) setImmediate(count)
   }
   setImmediate(count)
-  stage.bus.onStep = () => turns.push(turn)
-  const wire = await stage.open()
-  wire.write(publishing.repeat(100))
-  for (let i = 0; i < 100; i++) t.equal((await wire.reply()).status, 200)
+  server.bus.onStep = () => turns.push(turn)
+  const connection = await server.open()
+  connection.write(publishing.repeat(100))
+  for (let i = 0; i < 100; i++) t.equal((await connection.reply()).status, 200)
   const most = Math.max(...turns.map((each) => turns.filter((other) => other === each).length))
   t.ok(most <= 32, `${most} at a stretch`)
 })
 
 test('the server stops reading while a client is slow to read', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
-  stage.bus.onStep = (input) => {
-    if (input.type === 'poll') stage.bus.answer({ messages: [], cursor: 'c'.repeat(2 ** 18) })
+  const server = await TestServer.set(t)
+  const connection = await server.open()
+  server.bus.onStep = (input) => {
+    if (input.type === 'poll') server.bus.answer({ messages: [], cursor: 'c'.repeat(2 ** 18) })
   }
-  for (let i = 0; i < 100; i++) wire.send('POST', '/main/bus/poll', waits)
-  for (let i = 0; i < 100; i++) t.equal((await wire.reply()).status, 200)
-  t.equal(stage.server.counters().http_cut, 0)
+  for (let i = 0; i < 100; i++) connection.send('POST', '/main/bus/poll', waits)
+  for (let i = 0; i < 100; i++) t.equal((await connection.reply()).status, 200)
+  t.equal(server.server.counters().http_cut, 0)
 })
 
 test('the head that opens a WebSocket is answered alike', async (t) => {

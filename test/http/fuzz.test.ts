@@ -188,9 +188,9 @@ const checkAnswers = (text: string, bytes: Buffer): void => {
 }
 
 const serves = async (port: number): Promise<boolean> => {
-  const wire = await RawConnection.open(port)
-  const reply = await wire.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":0}').reply()
-  wire.close()
+  const connection = await RawConnection.open(port)
+  const reply = await connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":0}').reply()
+  connection.close()
   return reply.status === 200 && jsonOf(reply).cursor !== undefined
 }
 
@@ -230,14 +230,14 @@ test('a node answers any input, and frees the connection', async (t) => {
   const port = Number(new URL(node.url).port)
   await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
     const bytes = bytesOf(prng)
-    const wire = await RawConnection.open(port)
+    const connection = await RawConnection.open(port)
     for (const piece of pieces(bytes, prng)) {
-      if (piece.length > 0 && wire.socket.writable) wire.write(piece)
+      if (piece.length > 0 && connection.socket.writable) connection.write(piece)
       await new Promise(setImmediate)
     }
-    wire.socket.end()
-    await wire.closed
-    checkAnswers(wire.rest, bytes)
+    connection.socket.end()
+    await connection.closed
+    checkAnswers(connection.rest, bytes)
     if (n % 20 > 0) return
     must(await serves(port), 'others are not served')
     const { subscribers, streams, publishing } = node.status().gauges

@@ -23,33 +23,33 @@ const get = (target: string, ...headers: string[]): string =>
   `${[`GET ${target} HTTP/1.1`, 'Host: h', ...headers].join('\r\n')}\r\n\r\n`
 
 /** Another client, connected before. Its polls must still be answered. */
-const serves = async (wire: RawConnection): Promise<boolean> =>
-  (await wire.send('POST', '/main/bus/poll', poll).reply()).status === 200
+const serves = async (connection: RawConnection): Promise<boolean> =>
+  (await connection.send('POST', '/main/bus/poll', poll).reply()).status === 200
 
 const isError = (reply: Reply): boolean =>
   reply.headers.get('content-type') === 'application/json' && (codeOf(reply) ?? '') !== ''
 
 const run = (title: string, rows: readonly Row[], options: Partial<HttpOptions> = {}): void => {
   test(title, async (t) => {
-    const stage = await TestServer.set(t, options)
-    const other = await stage.open()
+    const server = await TestServer.set(t, options)
+    const other = await server.open()
     for (const [name, bytes, status, code, state] of rows) {
-      const wire = (await stage.open()).write(bytes)
-      const reply = await wire.reply()
+      const connection = (await server.open()).write(bytes)
+      const reply = await connection.reply()
       t.equal(reply.status, status, `${name}: ${reply.body}`)
       t.equal(codeOf(reply), code, name)
       t.ok(isError(reply), `${name}: JSON`)
-      if (state === 'open') t.ok(await serves(wire), `${name}: goes on`)
+      if (state === 'open') t.ok(await serves(connection), `${name}: goes on`)
       else {
         t.equal(reply.headers.get('connection'), 'close', `${name}: says that it closes`)
-        wire.socket.end()
-        await wire.closed
-        t.equal(wire.rest, '', `${name}: nothing more comes`)
+        connection.socket.end()
+        await connection.closed
+        t.equal(connection.rest, '', `${name}: nothing more comes`)
       }
       t.ok(await serves(other), `${name}: others are served`)
     }
-    t.equal(stage.bus.publishes.length, 0, 'nothing was published')
-    t.equal(stage.bus.waiting.size, 0, 'nobody waits')
+    t.equal(server.bus.publishes.length, 0, 'nothing was published')
+    t.equal(server.bus.waiting.size, 0, 'nobody waits')
   })
 }
 
@@ -258,26 +258,26 @@ run(
 )
 
 test('only an accepted request gets 100-continue', async (t) => {
-  const stage = await TestServer.set(t)
-  const wire = await stage.open()
+  const server = await TestServer.set(t)
+  const connection = await server.open()
   const head = post('/main/bus/poll', '', 'Expect: 100-continue', `Content-Length: ${poll.length}`)
-  wire.write(head)
-  t.equal((await wire.reply()).status, 100)
-  t.equal((await wire.write(poll).reply()).status, 200)
+  connection.write(head)
+  t.equal((await connection.reply()).status, 100)
+  t.equal((await connection.write(poll).reply()).status, 200)
 })
 
 test('errors of a client are logged once in a while with its address', async (t) => {
-  const stage = await TestServer.set(t)
-  for (let i = 0; i < 3; i++) await stage.ask('GET', '/nowhere')
-  t.same(stage.bus.reports, [
+  const server = await TestServer.set(t)
+  for (let i = 0; i < 3; i++) await server.ask('GET', '/nowhere')
+  t.same(server.bus.reports, [
     { event: 'http_client_error', detail: { address: '127.0.0.1', what: 'not_found', unreported: 0 } },
   ])
-  t.match(stage.server.counters(), { http_requests: 3, http_refused: 3 })
+  t.match(server.server.counters(), { http_requests: 3, http_refused: 3 })
 })
 
 test('whatever bytes come, none is a mistake of ours', async (t) => {
-  const stage = await TestServer.set(t, { reportMs: 0 })
-  const other = await stage.open()
+  const server = await TestServer.set(t, { reportMs: 0 })
+  const other = await server.open()
   const requests = [
     post('/main/bus/poll', poll, 'Prefer: wait=1'),
     post('/main/bus', '{"channels":["a","b"],"last_message":"1.x"}', 'Origin: http://a'),
@@ -300,17 +300,17 @@ test('whatever bytes come, none is a mistake of ours', async (t) => {
     })
   await fc.assert(
     fc.asyncProperty(mutated, async (bytes) => {
-      const wire = await stage.open()
-      wire.write(bytes).socket.end()
-      await wire.closed
-      for (const [, status] of wire.rest.matchAll(/^HTTP\/1\.1 (\d+)/gm)) t.ok(Number(status) < 500, `${status}`)
+      const connection = await server.open()
+      connection.write(bytes).socket.end()
+      await connection.closed
+      for (const [, status] of connection.rest.matchAll(/^HTTP\/1\.1 (\d+)/gm)) t.ok(Number(status) < 500, `${status}`)
       t.ok(await serves(other))
     }),
     { numRuns: 300 },
   )
-  await until('nobody waits', () => stage.bus.waiting.size === 0)
+  await until('nobody waits', () => server.bus.waiting.size === 0)
   t.same(
-    stage.bus.reports.filter(({ event }) => event === 'http_internal_error'),
+    server.bus.reports.filter(({ event }) => event === 'http_internal_error'),
     [],
   )
 })

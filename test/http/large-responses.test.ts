@@ -10,19 +10,19 @@ const poll = '{"channels":["a"],"timeout":1}'
 
 for (const fastPath of [true, false]) {
   test(`large answers take turns, ${fastPath ? 'recognised' : 'by node:http'}`, async (t) => {
-    const stage = await TestServer.set(t, { fastPath })
-    stage.bus.onStep = (input) => {
-      if (input.type === 'poll') stage.bus.answer(large)
+    const server = await TestServer.set(t, { fastPath })
+    server.bus.onStep = (input) => {
+      if (input.type === 'poll') server.bus.answer(large)
     }
-    const wires = await Promise.all(Array.from({ length: 8 }, () => stage.open()))
-    for (const wire of wires) wire.send('POST', '/main/bus/poll', poll)
-    for (const wire of wires) t.ok((await wire.reply()).body.endsWith(`${tail}}],"cursor":"i"}`))
+    const wires = await Promise.all(Array.from({ length: 8 }, () => server.open()))
+    for (const connection of wires) connection.send('POST', '/main/bus/poll', poll)
+    for (const connection of wires) t.ok((await connection.reply()).body.endsWith(`${tail}}],"cursor":"i"}`))
   })
 }
 
 test('a busy node refuses the poll of a client that leaves too much unread, and of no other', async (t) => {
-  const stage = await TestServer.set(t)
-  const { connections, context } = stage.server.server
+  const server = await TestServer.set(t)
+  const { connections, context } = server.server.server
   let isOver = false
   const keepBusy = (): void => void (isOver || context.workQueue.defer(keepBusy))
   keepBusy()
@@ -30,19 +30,19 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
     isOver = true
   })
   connections.unsent.add('another client', context.options.outboundTotalBytes / 2)
-  t.equal((await stage.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200)
+  t.equal((await server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200)
   connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes / 2)
-  t.match(await stage.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
-  t.equal(stage.bus.polls.length, 1)
+  t.match(await server.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
+  t.equal(server.bus.polls.length, 1)
 })
 
 test('a stream waits while its client leaves too much unread elsewhere, and then gets every message', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const { connections, context } = stage.node.http.server
-  const socket = stage.socket('?channel=a')
+  const server = await StreamingNode.set(t)
+  const { connections, context } = server.node.http.server
+  const socket = server.socket('?channel=a')
   await socket.frames.nth(0)
   connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes)
-  for (const n of [1, 2]) await stage.publish('a', { n })
+  for (const n of [1, 2]) await server.publish('a', { n })
   socket.ws.ping()
   await once(socket.ws, 'pong')
   t.equal(socket.frames.items.length, 1, 'nothing was written before the pong')

@@ -6,11 +6,11 @@ import { until } from '../support/until.js'
 const poll = '{"channels":["a"]}'
 const now = '{"channels":["a"],"timeout":0}'
 
-const serves = async (wire: RawConnection): Promise<boolean> =>
-  (await wire.send('POST', '/main/bus/poll', now).reply()).status === 200
+const serves = async (connection: RawConnection): Promise<boolean> =>
+  (await connection.send('POST', '/main/bus/poll', now).reply()).status === 200
 
-const waiting = (stage: TestServer, count: number): Promise<unknown> =>
-  until(`${count} waiting`, () => stage.bus.waiting.size === count)
+const waiting = (server: TestServer, count: number): Promise<unknown> =>
+  until(`${count} waiting`, () => server.bus.waiting.size === count)
 
 const large = (bytes: number): { messages: []; cursor: string } => ({ messages: [], cursor: 'c'.repeat(bytes) })
 
@@ -18,20 +18,20 @@ const large = (bytes: number): { messages: []; cursor: string } => ({ messages: 
 const impatient = { headerTimeoutMs: 50, bodyTimeoutMs: 100, checkMs: 10, lingerMs: 50 }
 
 test('headers and bodies that never end', async (t) => {
-  const stage = await TestServer.set(t, impatient)
-  const silent = await stage.open()
+  const server = await TestServer.set(t, impatient)
+  const silent = await server.open()
   t.equal(codeOf(await silent.reply()), 'timeout', 'not a byte')
-  const slow = (await stage.open()).write('GET /livez HTTP/1.1\r\nHost: h\r\nX: ')
+  const slow = (await server.open()).write('GET /livez HTTP/1.1\r\nHost: h\r\nX: ')
   const headers = await slow.reply()
   t.equal(headers.status, 408)
   t.equal(headers.headers.get('connection'), 'close')
-  const body = await (await stage.open())
+  const body = await (await server.open())
     .send('POST', '/main/bus/poll', undefined, ['Content-Type: application/json', 'Content-Length: 10'])
     .write('{')
     .reply()
   t.equal(body.status, 408)
   t.equal(codeOf(body), 'timeout')
-  const chunked = await stage.open()
+  const chunked = await server.open()
   chunked.send('POST', '/main/bus/poll', undefined, ['Content-Type: application/json', 'Transfer-Encoding: chunked'])
   t.equal((await chunked.write('1\r\n{\r\n').reply()).status, 408)
   await chunked.closed
@@ -39,85 +39,85 @@ test('headers and bodies that never end', async (t) => {
 })
 
 test('a request with too many channels is refused with the limit and the remedy', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const rows = [
     [300, /^the target is longer than 8192 bytes \(--max-url-bytes\).*POST .*\/bus\/poll/],
     [1000, /^the request line and the headers are longer than 16384 bytes \(--max-header-bytes\).*POST .*\/bus\/poll/],
   ] as const
   for (const [count, message] of rows) {
     const channels = Array.from({ length: count }, (_, i) => `channel=a-name-of-24-bytes-${i + 1000}`)
-    const reply = await stage.ask('GET', `/main/bus/events?${channels.join('&')}`)
+    const reply = await server.ask('GET', `/main/bus/events?${channels.join('&')}`)
     t.equal(reply.status, 431)
     t.match(jsonOf(reply).error, { code: 'headers_too_large', message })
   }
 })
 
 test('the request timeout does not apply to a waiting poll', async (t) => {
-  const stage = await TestServer.set(t, impatient)
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 1)
-  const silent = await stage.open()
+  const server = await TestServer.set(t, impatient)
+  const connection = await server.open()
+  connection.send('POST', '/main/bus/poll', poll)
+  await waiting(server, 1)
+  const silent = await server.open()
   await silent.closed
-  stage.bus.answer(large(1))
-  t.equal((await wire.reply()).status, 200)
+  server.bus.answer(large(1))
+  t.equal((await connection.reply()).status, 200)
 })
 
 test('idle connections are closed', async (t) => {
-  const stage = await TestServer.set(t, { keepAliveMs: 1, checkMs: 10 })
-  const wire = await stage.open()
-  t.equal((await wire.send('GET', '/livez').reply()).status, 200)
-  await wire.closed
-  t.equal(stage.server.counters().http_cut, 0)
+  const server = await TestServer.set(t, { keepAliveMs: 1, checkMs: 10 })
+  const connection = await server.open()
+  t.equal((await connection.send('GET', '/livez').reply()).status, 200)
+  await connection.closed
+  t.equal(server.server.counters().http_cut, 0)
 })
 
 test('connections, all together', async (t) => {
-  const stage = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1, checkMs: 10, lingerMs: 60_000 })
-  const wires = [await stage.open(), await stage.open()] as const
+  const server = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1, checkMs: 10, lingerMs: 60_000 })
+  const wires = [await server.open(), await server.open()] as const
   t.ok((await serves(wires[0])) && (await serves(wires[1])))
-  const third = await stage.open()
+  const third = await server.open()
   const refusal = await third.reply()
   t.equal(refusal.status, 503)
   t.equal(codeOf(refusal), 'overloaded')
   t.equal(refusal.headers.get('retry-after'), '1')
-  const fourth = await stage.open()
+  const fourth = await server.open()
   await fourth.closed
   t.pass('while one more lingers, the next is closed at once')
   t.ok(await serves(wires[0]))
   wires[1].close()
-  await until('room', () => stage.server.counters().http_connections === 1)
-  t.ok(await serves(await stage.open()), 'there is room again')
+  await until('room', () => server.server.counters().http_connections === 1)
+  t.ok(await serves(await server.open()), 'there is room again')
 })
 
 test('connections of one address', async (t) => {
-  const stage = await TestServer.set(t, { connectionsPerAddressMax: 1 })
-  const wire = await stage.open()
-  t.ok(await serves(wire))
-  const refusal = await (await stage.open()).reply()
+  const server = await TestServer.set(t, { connectionsPerAddressMax: 1 })
+  const connection = await server.open()
+  t.ok(await serves(connection))
+  const refusal = await (await server.open()).reply()
   t.equal(refusal.status, 503)
   t.match(jsonOf(refusal), { error: { limit: 'connections_per_address' } }, 'the response names the limit')
-  t.match(stage.bus.reports, [{ detail: { what: 'connections_per_address' } }], 'the log, too')
-  t.ok(await serves(wire))
-  wire.close()
-  await until('room', () => stage.server.counters().http_connections === 0)
-  t.ok(await serves(await stage.open()))
+  t.match(server.bus.reports, [{ detail: { what: 'connections_per_address' } }], 'the log, too')
+  t.ok(await serves(connection))
+  connection.close()
+  await until('room', () => server.server.counters().http_connections === 0)
+  t.ok(await serves(await server.open()))
 })
 
 test('bodies of all connections together', async (t) => {
-  const stage = await TestServer.set(t, { inboundBytes: 1000 })
+  const server = await TestServer.set(t, { inboundBytes: 1000 })
   const head = ['Content-Type: application/json', 'Content-Length: 800']
-  const other = await stage.open()
+  const other = await server.open()
   /** Sends a part of a body, and returns once the server has it. */
   const begin = async (): Promise<RawConnection> => {
-    const wire = (await stage.open()).send('POST', '/main/bus/publish', undefined, head).write('x'.repeat(700))
+    const connection = (await server.open()).send('POST', '/main/bus/publish', undefined, head).write('x'.repeat(700))
     t.ok(await serves(other))
-    return wire
+    return connection
   }
   const first = await begin()
   const refusal = await (await begin()).reply()
   t.equal(refusal.status, 503)
   t.equal(codeOf(refusal), 'overloaded')
-  t.equal((await stage.post('/main/bus/publish', 'x'.repeat(900))).status, 400, 'a body in one piece needs no room')
+  t.equal((await server.post('/main/bus/publish', 'x'.repeat(900))).status, 400, 'a body in one piece needs no room')
   t.equal((await first.write('x'.repeat(100)).reply()).status, 400)
   const second = await begin()
   second.close()
@@ -128,67 +128,67 @@ test('bodies of all connections together', async (t) => {
 })
 
 test('a client that does not read is disconnected', async (t) => {
-  const stage = await TestServer.set(t, { writeTimeoutMs: 1, writeBytesPerSecond: 2 ** 40, checkMs: 10 })
-  const other = await stage.open()
-  const [deaf, willing] = [await stage.open(), await stage.open()]
+  const server = await TestServer.set(t, { writeTimeoutMs: 1, writeBytesPerSecond: 2 ** 40, checkMs: 10 })
+  const other = await server.open()
+  const [deaf, willing] = [await server.open(), await server.open()]
   deaf.socket.pause()
   deaf.send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 1)
-  stage.bus.answer(large(32 * 2 ** 20))
-  await until('cut', () => stage.server.counters().http_cut === 1)
-  t.match(stage.bus.reports, [{ event: 'http_client_error', detail: { what: 'slow_subscriber' } }])
+  await waiting(server, 1)
+  server.bus.answer(large(32 * 2 ** 20))
+  await until('cut', () => server.server.counters().http_cut === 1)
+  t.match(server.bus.reports, [{ event: 'http_client_error', detail: { what: 'slow_subscriber' } }])
   t.ok(await serves(other))
   t.ok(await serves(willing))
 })
 
 test('a client that reads slowly is not disconnected', async (t) => {
-  const stage = await TestServer.set(t, { checkMs: 10 })
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus/poll', poll)
-  await waiting(stage, 1)
-  stage.bus.answer(large(32 * 2 ** 20))
-  t.equal(String(jsonOf(await wire.reply()).cursor).length, 32 * 2 ** 20)
-  t.ok(await serves(wire))
-  t.equal(stage.server.counters().http_cut, 0)
+  const server = await TestServer.set(t, { checkMs: 10 })
+  const connection = await server.open()
+  connection.send('POST', '/main/bus/poll', poll)
+  await waiting(server, 1)
+  server.bus.answer(large(32 * 2 ** 20))
+  t.equal(String(jsonOf(await connection.reply()).cursor).length, 32 * 2 ** 20)
+  t.ok(await serves(connection))
+  t.equal(server.server.counters().http_cut, 0)
 })
 
 test('unread responses of all connections together', async (t) => {
-  const stage = await TestServer.set(t, { outboundTotalBytes: 50 * 2 ** 20 })
-  const wires = await Promise.all([1, 2, 3].map(() => stage.open()))
-  for (const wire of wires) {
-    wire.socket.pause()
-    wire.send('POST', '/main/bus/poll', poll)
+  const server = await TestServer.set(t, { outboundTotalBytes: 50 * 2 ** 20 })
+  const wires = await Promise.all([1, 2, 3].map(() => server.open()))
+  for (const connection of wires) {
+    connection.socket.pause()
+    connection.send('POST', '/main/bus/poll', poll)
   }
-  await waiting(stage, 3)
-  stage.bus.answer(large(16 * 2 ** 20))
-  t.equal(stage.server.counters().http_cut, 1)
-  t.ok(await serves(await stage.open()))
+  await waiting(server, 3)
+  server.bus.answer(large(16 * 2 ** 20))
+  t.equal(server.server.counters().http_cut, 1)
+  t.ok(await serves(await server.open()))
 })
 
 test('a refusal arrives though the client is still sending', async (t) => {
-  const stage = await TestServer.set(t, { bodyBytes: 1000, lingerMs: 60_000 })
-  const wire = await stage.open()
-  wire.send('POST', '/main/bus', 'x'.repeat(2 ** 20))
-  t.equal((await wire.reply()).status, 413)
-  wire.write('x'.repeat(2 ** 20))
-  wire.socket.end()
-  await wire.closed
-  t.equal(wire.rest, '')
-  t.equal(wire.error, undefined)
+  const server = await TestServer.set(t, { bodyBytes: 1000, lingerMs: 60_000 })
+  const connection = await server.open()
+  connection.send('POST', '/main/bus', 'x'.repeat(2 ** 20))
+  t.equal((await connection.reply()).status, 413)
+  connection.write('x'.repeat(2 ** 20))
+  connection.socket.end()
+  await connection.closed
+  t.equal(connection.rest, '')
+  t.equal(connection.error, undefined)
 })
 
 test('a refusal is the last answer, even if the request’s body arrives late', async (t) => {
-  const stage = await TestServer.set(t, { lingerMs: 60_000 })
+  const server = await TestServer.set(t, { lingerMs: 60_000 })
   const ask = async (headers: readonly string[]): Promise<void> => {
-    const wire = await stage.open()
-    const reply = await wire.send('POST', '/nowhere', undefined, ['Content-Length: 10', ...headers]).reply()
+    const connection = await server.open()
+    const reply = await connection.send('POST', '/nowhere', undefined, ['Content-Length: 10', ...headers]).reply()
     t.equal(reply.status, 404)
     t.equal(reply.headers.get('connection'), 'close')
-    wire.write('x'.repeat(10)).socket.end()
-    await wire.closed
-    t.equal(wire.error, undefined)
+    connection.write('x'.repeat(10)).socket.end()
+    await connection.closed
+    t.equal(connection.error, undefined)
   }
   await ask(['Connection: close'])
-  stage.bus.draining = true
+  server.bus.draining = true
   await ask([])
 })

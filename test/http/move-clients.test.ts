@@ -9,41 +9,41 @@ import { until } from '../support/until.js'
 const eventSource = 'Accept: text/event-stream'
 
 test('a poll that is moved gets an early response, and its connection closes', async (t) => {
-  const stage = await TestServer.set(t)
-  const [older, newer] = [await stage.open(), await stage.open()]
+  const server = await TestServer.set(t)
+  const [older, newer] = [await server.open(), await server.open()]
   for (const connection of [older, newer]) connection.send('POST', '/main/bus/poll', '{"channels":["a"]}')
-  await until('both polls wait', () => stage.bus.waiting.size === 2)
-  stage.bus.waiting.delete([...stage.bus.waiting][1] ?? {})
-  stage.server.server.move(1)
+  await until('both polls wait', () => server.bus.waiting.size === 2)
+  server.bus.waiting.delete([...server.bus.waiting][1] ?? {})
+  server.server.server.move(1)
   const { status, headers } = await older.reply()
   t.same([status, headers.get('connection')], [200, 'close'])
   await older.closed
 })
 
 test('the oldest event stream ends with the code moved, and the others stay', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const older = stage.events('channel=a', [eventSource])
+  const server = await StreamingNode.set(t)
+  const older = server.events('channel=a', [eventSource])
   await older.events.first(1)
-  const newer = stage.events('channel=a', [eventSource])
+  const newer = server.events('channel=a', [eventSource])
   await newer.events.first(1)
-  stage.node.http.server.move(1)
+  server.node.http.server.move(1)
   t.equal(JSON.parse((await older.events.nth(1)).data).error.code, 'moved')
-  await stage.publish('a', { n: 1 })
+  await server.publish('a', { n: 1 })
   t.equal((await newer.events.nth(1)).type, 'message')
-  t.match(stage.node.http.counters(), { moved: 1, http_refused: 0 })
+  t.match(server.node.http.counters(), { moved: 1, http_refused: 0 })
 })
 
 test('clients that could not resume are never moved', async (t) => {
-  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
-  const { server } = stage.node.http
+  const testServer = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const { server } = testServer.node.http
   const token = await mint({ subscribe: ['a'] })
-  const { ticket } = JSON.parse((await askAnew(stage.port, '/main/bus/ticket', {}, token)).text)
-  stage.events(`channel=a&ticket=${ticket}`, [eventSource])
-  stage.socket(`?channel=a&resumes=1&ticket=${ticket}`)
-  stage.events('channel=a', [bearer(token)])
-  stage.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
+  const { ticket } = JSON.parse((await askAnew(testServer.port, '/main/bus/ticket', {}, token)).text)
+  testServer.events(`channel=a&ticket=${ticket}`, [eventSource])
+  testServer.socket(`?channel=a&resumes=1&ticket=${ticket}`)
+  testServer.events('channel=a', [bearer(token)])
+  testServer.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
   for (const id of [null, 'an id of trytond'])
-    void askAnew(stage.port, '/main/bus', { channels: ['a'], last_message: id }, token)
+    void askAnew(testServer.port, '/main/bus', { channels: ['a'], last_message: id }, token)
   await until('all are connected', () => server.subscribers === 6)
   server.move(6)
   t.equal(server.moved, 0)
@@ -51,9 +51,9 @@ test('clients that could not resume are never moved', async (t) => {
 
 for (const transport of ['ws', 'sse', 'poll'] as const)
   test(`the library continues after a move without a word to the program: ${transport}`, async (t) => {
-    const stage = await StreamingNode.set(t, { presenceGrace: 0.5 })
-    const { server } = stage.node.http
-    const bus = connect({ servers: [stage.url], transport, discover: false, backoff: { firstMs: 1, maxMs: 1 } })
+    const testServer = await StreamingNode.set(t, { presenceGrace: 0.5 })
+    const { server } = testServer.node.http
+    const bus = connect({ servers: [testServer.url], transport, discover: false, backoff: { firstMs: 1, maxMs: 1 } })
     t.teardown(() => bus.close())
     const [seen, statuses]: [unknown[], string[]] = [[], []]
     const onStatus = ({ type }: { readonly type: string }): number => statuses.push(type)
@@ -63,7 +63,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
         server.move(1)
         return server.moved >= n
       })
-      await stage.publish('a', { n })
+      await testServer.publish('a', { n })
       await until('it has the message', () => seen.length === n)
     }
     t.same(seen, [1, 2, 3])
@@ -71,14 +71,14 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
   })
 
 test('a moved member stays in its room, although it takes longer than the grace to return', async (t) => {
-  const stage = await StreamingNode.set(t, { presenceGrace: 0.5 })
-  const lists = stage.events('channel=presence:r')
-  const members = ['ann', 'bo'].map((member) => stage.events(`channel=presence:r&member=${member}`, [eventSource]))
+  const server = await StreamingNode.set(t, { presenceGrace: 0.5 })
+  const lists = server.events('channel=presence:r')
+  const members = ['ann', 'bo'].map((member) => server.events(`channel=presence:r&member=${member}`, [eventSource]))
   await lists.events.find(({ data }) => data.includes('"count":2'))
-  stage.node.http.server.move(2)
+  server.node.http.server.move(2)
   await Promise.all(members.map(({ closed }) => closed))
   // A later member that closes its connection does leave, so the grace of the other two has passed by then.
-  const later = stage.events('channel=presence:r&member=cy')
+  const later = server.events('channel=presence:r&member=cy')
   await lists.events.find(({ data }) => data.includes('"joined":["cy"]'))
   later.close()
   const { data } = await lists.events.find((event) => /"left":\["/.test(event.data))

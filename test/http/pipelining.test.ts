@@ -28,16 +28,16 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
   const way = JSON.stringify(options)
 
   test(`requests are handled one after the other, and none is dropped: ${way}`, async (t) => {
-    const stage = await TestServer.set(t, options)
-    const wire = await stage.open()
-    wire.write(poll + publish + get('/livez') + poll + chunked + post('/main/bus/publish', '{}') + publish)
-    await until('a poll waits', () => stage.bus.waiting.size === 1)
-    await stage.ask('GET', '/livez')
-    t.equal(stage.bus.publishes.length, 0, 'a publish does not pass the poll before it')
-    await answerPoll(stage, 'first')
-    await answerPoll(stage, 'second')
+    const server = await TestServer.set(t, options)
+    const connection = await server.open()
+    connection.write(poll + publish + get('/livez') + poll + chunked + post('/main/bus/publish', '{}') + publish)
+    await until('a poll waits', () => server.bus.waiting.size === 1)
+    await server.ask('GET', '/livez')
+    t.equal(server.bus.publishes.length, 0, 'a publish does not pass the poll before it')
+    await answerPoll(server, 'first')
+    await answerPoll(server, 'second')
     const bodies = []
-    for (let i = 0; i < 7; i++) bodies.push(jsonOf(await wire.reply()))
+    for (let i = 0; i < 7; i++) bodies.push(jsonOf(await connection.reply()))
     const published = { message_id: 'id-0' }
     const refused = { error: { code: 'bad_request' } }
     t.match(bodies, [
@@ -52,51 +52,51 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
   })
 
   test(`a client that closes its sending side gets all responses, and its polls end at once: ${way}`, async (t) => {
-    const wire = await (await TestServer.set(t, options)).open()
-    wire.write(poll + publish + poll + pollOfMany + chunked).socket.end()
-    for (let i = 0; i < 5; i++) t.equal((await wire.reply()).status, 200)
-    await wire.closed
+    const connection = await (await TestServer.set(t, options)).open()
+    connection.write(poll + publish + poll + pollOfMany + chunked).socket.end()
+    for (let i = 0; i < 5; i++) t.equal((await connection.reply()).status, 200)
+    await connection.closed
   })
 
   test(`thousands of requests in one write are all answered: ${way}`, async (t) => {
-    const stage = await TestServer.set(t, options)
-    const wire = (await stage.open()).write((publish + chunked + get('/nowhere')).repeat(700))
+    const server = await TestServer.set(t, options)
+    const connection = (await server.open()).write((publish + chunked + get('/nowhere')).repeat(700))
     const statuses = []
-    for (let i = 0; i < 2100; i++) statuses.push((await wire.reply()).status)
+    for (let i = 0; i < 2100; i++) statuses.push((await connection.reply()).status)
     t.equal(statuses.join(''), '200200404'.repeat(700))
   })
 
   test(`requests behind a waiting poll stay with their sender, and are not parsed: ${way}`, async (t) => {
-    const stage = await TestServer.set(t, options)
-    const wire = (await stage.open()).write(poll)
-    await until('a poll waits', () => stage.bus.waiting.size === 1)
+    const server = await TestServer.set(t, options)
+    const connection = (await server.open()).write(poll)
+    await until('a poll waits', () => server.bus.waiting.size === 1)
     const parsed = (): boolean => t.fail('node:http has parsed a request')
     subscribe('http.server.request.start', parsed)
     const much = Buffer.from(get('/livez').repeat(1_000_000))
-    wire.write(much)
+    connection.write(much)
     for (let turn = 0; turn < 1500; turn++) await new Promise(setImmediate)
     unsubscribe('http.server.request.start', parsed)
-    t.ok(wire.socket.writableLength > much.length / 2)
-    t.equal(stage.server.counters().http_refused, 0)
+    t.ok(connection.socket.writableLength > much.length / 2)
+    t.equal(server.server.counters().http_refused, 0)
   })
 }
 
 test('a bad request behind a waiting poll is refused after that poll has its response', async (t) => {
-  const stage = await TestServer.set(t, { bodyBytes: 100, dropBytes: 10 })
+  const server = await TestServer.set(t, { bodyBytes: 100, dropBytes: 10 })
   for (const [bad, code] of [
     ['garbage\r\n\r\n', 'bad_request'],
     [post('/main/bus/poll', 'x'.repeat(101)), 'too_large'],
   ]) {
-    const wire = (await stage.open()).write(poll + bad)
-    await answerPoll(stage, 'first')
-    t.equal((await wire.reply()).status, 200)
-    t.equal(codeOf(await wire.reply()), code)
-    await wire.closed
+    const connection = (await server.open()).write(poll + bad)
+    await answerPoll(server, 'first')
+    t.equal((await connection.reply()).status, 200)
+    t.equal(codeOf(await connection.reply()), code)
+    await connection.closed
   }
 })
 
 test('a stream behind a poll begins when that poll has its response', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   const request = JSON.stringify({ type: 'publish', id: 7, channel: 'b', message: {} })
   const socket = upgrade(['Sec-WebSocket-Version: 13'], 'GET /main/bus/socket?channel=a HTTP/1.1')
   const rows = [
@@ -104,72 +104,72 @@ test('a stream behind a poll begins when that poll has its response', async (t) 
     [Buffer.concat([Buffer.from(socket), frame(9, 'PING'), frame(1, request)]), 101, '"published"'],
   ] as const
   for (const [opening, status, sign] of rows) {
-    const wire = await RawConnection.open(stage.port)
-    t.teardown(() => wire.close())
-    wire.write(Buffer.concat([Buffer.from(poll), opening]))
-    await until('a poll waits', async () => (await stage.count('subscribers')) === 1)
-    await stage.publish('a', { n: 1 })
-    t.match(jsonOf(await wire.reply()), { messages: [{ message: { n: 1 } }] })
-    t.equal((await wire.reply()).status, status)
-    await until('it has begun', () => wire.rest.includes(sign))
-    await stage.publish('a', { n: 2 })
-    await until('it gets the message', () => wire.rest.includes('"n":2'))
-    t.notMatch(wire.rest, /HTTP/)
+    const connection = await RawConnection.open(server.port)
+    t.teardown(() => connection.close())
+    connection.write(Buffer.concat([Buffer.from(poll), opening]))
+    await until('a poll waits', async () => (await server.count('subscribers')) === 1)
+    await server.publish('a', { n: 1 })
+    t.match(jsonOf(await connection.reply()), { messages: [{ message: { n: 1 } }] })
+    t.equal((await connection.reply()).status, status)
+    await until('it has begun', () => connection.rest.includes(sign))
+    await server.publish('a', { n: 2 })
+    await until('it gets the message', () => connection.rest.includes('"n":2'))
+    t.notMatch(connection.rest, /HTTP/)
   }
 })
 
 test('chunked is the only transfer coding, so a request cannot end at two places', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const empty = 'Transfer-Encoding: '
   for (const text of [
     post('/main/bus/publish', message, empty, empty, `Content-Length: ${message.length}`),
     post('/main/bus/publish', message, empty, `Content-Length: ${message.length}`),
     chunked.replace('chunked', 'gzip, chunked'),
   ]) {
-    const wire = (await stage.open()).write(text + publish)
-    t.match(await wire.reply(), { status: 400, body: /bad_request/ })
-    await until('it is closed', () => wire.socket.closed)
-    t.equal(wire.rest, '')
+    const connection = (await server.open()).write(text + publish)
+    t.match(await connection.reply(), { status: 400, body: /bad_request/ })
+    await until('it is closed', () => connection.socket.closed)
+    t.equal(connection.rest, '')
   }
-  t.equal(stage.bus.publishes.length, 0)
+  t.equal(server.bus.publishes.length, 0)
 })
 
 test('a response that closes the connection arrives whole, although more requests are on their way', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
-  stage.bus.onStep = ({ type }) => {
+  server.bus.onStep = ({ type }) => {
     const messages = [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }]
-    if (type === 'poll') stage.bus.answer({ messages, cursor: 'i' })
+    if (type === 'poll') server.bus.answer({ messages, cursor: 'i' })
   }
-  const wire = await stage.open()
-  await wire.write(get('/livez')).reply()
-  stage.server.server.stopListening()
-  const reply = await wire.write(poll + publish.repeat(1000)).reply()
+  const connection = await server.open()
+  await connection.write(get('/livez')).reply()
+  server.server.server.stopListening()
+  const reply = await connection.write(poll + publish.repeat(1000)).reply()
   t.equal(reply.headers.get('connection'), 'close')
-  await wire.closed
-  t.equal(wire.error, undefined)
+  await connection.closed
+  t.equal(connection.error, undefined)
 })
 
 test('a stopping server closes a connection as soon as it becomes idle', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   const refused = post('/nowhere', message)
-  const wire = (await stage.open()).write(refused.slice(0, -1))
-  t.equal((await wire.reply()).status, 404)
-  const closing = stage.server.close(60_000)
-  wire.write(refused.slice(-1))
-  await until('it is closed', () => wire.socket.closed)
+  const connection = (await server.open()).write(refused.slice(0, -1))
+  t.equal((await connection.reply()).status, 404)
+  const closing = server.server.close(60_000)
+  connection.write(refused.slice(-1))
+  await until('it is closed', () => connection.socket.closed)
   await closing
 })
 
 test('a body in chunks has a limit of empty lines', async (t) => {
-  const stage = await TestServer.set(t)
+  const server = await TestServer.set(t)
   for (const [count, status] of [
     [emptyLinesMax - 10, 200],
     [emptyLinesMax + 10, 413],
   ] as const) {
     const body = `${'\n'.repeat(count)}${message}`
     const head = chunked.slice(0, chunked.indexOf('\r\n\r\n'))
-    const wire = (await stage.open()).write(`${head}\r\n\r\n${body.length.toString(16)}\r\n${body}\r\n0\r\n\r\n`)
-    t.match(await wire.reply(), { status })
+    const connection = (await server.open()).write(`${head}\r\n\r\n${body.length.toString(16)}\r\n${body}\r\n0\r\n\r\n`)
+    t.match(await connection.reply(), { status })
   }
 })

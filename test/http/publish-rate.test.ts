@@ -125,27 +125,27 @@ test('the limit applies to all routes, and a refused publish changes nothing', a
     ['a notification', 'notify', '{"title":"t","user":1}', []],
   ]
   for (const [what, path, body, headers] of routes) {
-    const stage = await TestServer.set(t, { ...tight, publishBurst: 1 })
-    t.equal((await stage.post(`/main/bus/${path}`, body, headers)).status, 200, what)
-    isTooFast(t, await stage.post(`/main/bus/${path}`, body, headers))
-    isTooFast(t, await stage.post('/other/bus/publish', one))
-    t.equal(stage.bus.publishes.length, 1)
-    t.equal((await stage.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200, 'reading is free')
-    t.equal((await stage.post('/main/bus/publish', '{')).status, 400, 'what is wrong is told first')
-    t.match(stage.server.counters(), { limit_publish_rate: 2, http_refused: 3 })
+    const server = await TestServer.set(t, { ...tight, publishBurst: 1 })
+    t.equal((await server.post(`/main/bus/${path}`, body, headers)).status, 200, what)
+    isTooFast(t, await server.post(`/main/bus/${path}`, body, headers))
+    isTooFast(t, await server.post('/other/bus/publish', one))
+    t.equal(server.bus.publishes.length, 1)
+    t.equal((await server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200, 'reading is free')
+    t.equal((await server.post('/main/bus/publish', '{')).status, 400, 'what is wrong is told first')
+    t.match(server.server.counters(), { limit_publish_rate: 2, http_refused: 3 })
   }
 })
 
 test('without a limit, clients are not tracked', async (t) => {
-  const stage = await TestServer.set(t, { publishBurst: 1 })
-  for (let n = 0; n < 20; n++) t.equal((await stage.post('/main/bus/publish', three)).status, 200)
-  t.equal(stage.server.counters().limit_publish_rate, undefined)
+  const server = await TestServer.set(t, { publishBurst: 1 })
+  for (let n = 0; n < 20; n++) t.equal((await server.post('/main/bus/publish', three)).status, 200)
+  t.equal(server.server.counters().limit_publish_rate, undefined)
 })
 
 test('a subject has one bucket, wherever it publishes from; the operator has none', async (t) => {
-  const { stage } = await startAuthServer(t, { http: tight, tokens: ['the-token-of-a-server'] })
+  const { server } = await startAuthServer(t, { http: tight, tokens: ['the-token-of-a-server'] })
   const publishes = async (headers: readonly string[]): Promise<number> =>
-    (await stage.post('/main/bus/publish', one, headers)).status
+    (await server.post('/main/bus/publish', one, headers)).status
   const of = async (sub: string, more = {}): Promise<readonly string[]> => [
     bearer(await mint({ sub, publish: ['*'], ...more })),
   ]
@@ -157,9 +157,9 @@ test('a subject has one bucket, wherever it publishes from; the operator has non
 
 test('behind a proxy that is trusted everyone has a bucket; a header of one’s own gives none', async (t) => {
   const options = { ...tight, trustedProxies: ['127.0.0.0/8'] }
-  const stage = await TestServer.set(t, options)
+  const server = await TestServer.set(t, options)
   const by = async (forwarded: string): Promise<number> =>
-    (await stage.post('/main/bus/publish', one, [`X-Forwarded-For: ${forwarded}`])).status
+    (await server.post('/main/bus/publish', one, [`X-Forwarded-For: ${forwarded}`])).status
   t.same([await by('192.0.2.1'), await by('192.0.2.1'), await by('192.0.2.1')], [200, 200, 429])
   t.equal(await by('192.0.2.2'), 200)
   t.equal(await by('198.51.100.7, 192.0.2.1'), 429, 'made up by the client')
@@ -172,42 +172,42 @@ test('behind a proxy that is trusted everyone has a bucket; a header of one’s 
 
 test('a refused client that goes on is not read for a while, and others are served', async (t) => {
   const pauseMs = 50
-  const stage = await TestServer.set(t, { ...tight, publishBurst: 1, publishPauseMs: pauseMs })
-  const other = await stage.open()
-  t.equal((await stage.post('/main/bus/publish', one)).status, 200)
+  const server = await TestServer.set(t, { ...tight, publishBurst: 1, publishPauseMs: pauseMs })
+  const other = await server.open()
+  t.equal((await server.post('/main/bus/publish', one)).status, 200)
   for (const headers of [[], ['X-Odd: 1']]) {
-    const wire = await stage.open()
+    const connection = await server.open()
     const since = performance.now()
-    for (let n = 0; n < 3; n++) wire.send('POST', '/main/bus/publish', one, headers)
-    isTooFast(t, await wire.reply())
+    for (let n = 0; n < 3; n++) connection.send('POST', '/main/bus/publish', one, headers)
+    isTooFast(t, await connection.reply())
     t.equal((await other.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":0}').reply()).status, 200)
-    isTooFast(t, await wire.reply())
+    isTooFast(t, await connection.reply())
     t.ok(performance.now() - since > pauseMs - 10, 'not before')
   }
-  t.equal(stage.bus.publishes.length, 1)
+  t.equal(server.bus.publishes.length, 1)
   const proxied = await TestServer.set(t, {
     ...tight,
     publishBurst: 1,
     publishPauseMs: 60_000,
     trustedProxies: ['127.0.0.1'],
   })
-  const wire = await proxied.open()
-  for (let n = 0; n < 3; n++) wire.send('POST', '/main/bus/publish', one)
-  t.same([(await wire.reply()).status, (await wire.reply()).status, (await wire.reply()).status], [200, 429, 429])
+  const connection = await proxied.open()
+  for (let n = 0; n < 3; n++) connection.send('POST', '/main/bus/publish', one)
+  t.same([(await connection.reply()).status, (await connection.reply()).status, (await connection.reply()).status], [200, 429, 429])
 })
 
 test('a socket is not read for a while after a refusal', async (t) => {
-  const stage = await StreamingNode.set(t, {
+  const server = await StreamingNode.set(t, {
     publishRate: 1,
     publishBurst: 1,
     limits: { http: { publishPauseMs: 60_000 } },
   })
-  const socket = stage.socket()
+  const socket = server.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
   await socket.send({ type: 'publish', id: 0, messages })
   for (let id = 1; id <= 8; id++) await socket.send({ type: 'publish', id, channel: 'a', message: {} })
   await socket.frames.first(2)
-  t.equal(await stage.count('limit_publish_rate'), 1)
+  t.equal(await server.count('limit_publish_rate'), 1)
   t.same(
     socket.frames.items.map(({ type, id }) => `${type} ${id}`),
     ['published 0', 'error 1'],
@@ -216,8 +216,8 @@ test('a socket is not read for a while after a refusal', async (t) => {
 
 test('sockets and requests share one rate, and refusals are counted', async (t) => {
   const burst = { publishRate: 1, publishBurst: 1, limits: { http: { publishPauseMs: 0 } } }
-  const stage = await StreamingNode.set(t, burst)
-  const socket = stage.socket()
+  const server = await StreamingNode.set(t, burst)
+  const socket = server.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
   socket.send({ type: 'publish', id: 1, messages })
   socket.send({ type: 'publish', id: 2, channel: 'a', message: {} })
@@ -225,8 +225,8 @@ test('sockets and requests share one rate, and refusals are counted', async (t) 
   t.match(first, { type: 'published', id: 1 })
   t.match(second, { type: 'error', id: 2, error: { code: 'too_many_requests' } })
   t.ok(Number(second?.retry_after) > 600, 'it is a thousand messages ahead')
-  t.equal((await stage.post('publish', one)).status, 429, 'one bucket for all ways')
-  t.equal(await stage.count('limit_publish_rate'), 2)
-  const metrics = await (await fetch(`${stage.node.url}/metrics`)).text()
+  t.equal((await server.post('publish', one)).status, 429, 'one bucket for all ways')
+  t.equal(await server.count('limit_publish_rate'), 2)
+  const metrics = await (await fetch(`${server.node.url}/metrics`)).text()
   t.match(metrics, /^carillon_limits_reached_total\{limit="publish_rate"\} 2$/m)
 })

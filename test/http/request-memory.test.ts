@@ -22,64 +22,64 @@ const held = {
 
 for (const [name, bytes] of Object.entries(held))
   test(`${name} are refused by name, and their memory returns`, async (t) => {
-    const stage = await TestServer.set(t, limits)
-    const wires = await Promise.all(Array.from({ length: 6 }, () => stage.open()))
-    for (const wire of wires) wire.write(bytes)
-    await until('one is refused', () => refusals(stage) > 0)
-    t.equal((await stage.ask('GET', '/livez')).status, 200, 'others are served')
-    for (const wire of wires) wire.close()
-    await until('all have closed', () => stage.server.counters().http_connections === 0)
-    const wire = (await stage.open()).write(get('/livez', large).repeat(2))
-    t.same([(await wire.reply()).status, (await wire.reply()).status], [200, 200])
+    const server = await TestServer.set(t, limits)
+    const wires = await Promise.all(Array.from({ length: 6 }, () => server.open()))
+    for (const connection of wires) connection.write(bytes)
+    await until('one is refused', () => refusals(server) > 0)
+    t.equal((await server.ask('GET', '/livez')).status, 200, 'others are served')
+    for (const connection of wires) connection.close()
+    await until('all have closed', () => server.server.counters().http_connections === 0)
+    const connection = (await server.open()).write(get('/livez', large).repeat(2))
+    t.same([(await connection.reply()).status, (await connection.reply()).status], [200, 200])
   })
 
 test('a refused head does not wait for its body if there is no room', async (t) => {
-  const stage = await TestServer.set(t, { requestMemoryBytes: 10_000 })
-  const wire = (await stage.open()).write(post('/nowhere', '{}', large).slice(0, -1))
-  t.equal((await wire.reply()).status, 404)
-  await wire.closed
+  const server = await TestServer.set(t, { requestMemoryBytes: 10_000 })
+  const connection = (await server.open()).write(post('/nowhere', '{}', large).slice(0, -1))
+  t.equal((await connection.reply()).status, 404)
+  await connection.closed
 })
 
 test('answered requests no longer count', async (t) => {
-  const stage = await TestServer.set(t, limits)
+  const server = await TestServer.set(t, limits)
   for (const request of [publish, get('/livez'), post('/nowhere', '{}', `Cookie: ${'x'.repeat(5000)}`)]) {
-    const wire = await stage.open()
+    const connection = await server.open()
     for (let round = 0; round < 50; round++) {
-      wire.write(request.repeat(3))
-      for (let i = 0; i < 3; i++) await wire.reply()
+      connection.write(request.repeat(3))
+      for (let i = 0; i < 3; i++) await connection.reply()
     }
   }
-  t.equal(refusals(stage), 0)
+  t.equal(refusals(server), 0)
 })
 
 test('a large head without room gets 503, and an EventSource is told to try again', async (t) => {
-  const stage = await TestServer.set(t, { requestMemoryBytes: 12_000 })
-  t.equal((await stage.ask('GET', '/livez', undefined, [large])).status, 503)
-  await until('it has closed', () => stage.server.counters().http_connections === 0)
-  const wire = await stage.open()
-  await wire.send('GET', '/main/bus/events?channel=a', undefined, [large, 'Accept: text/event-stream']).closed
-  t.match(wire.rest, /^HTTP\/1.1 200 .*memory for requests/s)
+  const server = await TestServer.set(t, { requestMemoryBytes: 12_000 })
+  t.equal((await server.ask('GET', '/livez', undefined, [large])).status, 503)
+  await until('it has closed', () => server.server.counters().http_connections === 0)
+  const connection = await server.open()
+  await connection.send('GET', '/main/bus/events?channel=a', undefined, [large, 'Accept: text/event-stream']).closed
+  t.match(connection.rest, /^HTTP\/1.1 200 .*memory for requests/s)
 })
 
 test('one address leaves room for the others', async (t) => {
-  const stage = await TestServer.set(t, { requestMemoryBytes: 200_000 })
-  while (refusals(stage) === 0) {
-    ;(await stage.open()).write(held['large heads without their body'])
-    await stage.ask('GET', '/livez')
+  const server = await TestServer.set(t, { requestMemoryBytes: 200_000 })
+  while (refusals(server) === 0) {
+    ;(await server.open()).write(held['large heads without their body'])
+    await server.ask('GET', '/livez')
   }
-  const other = await RawConnection.open(stage.port, '127.0.0.2')
+  const other = await RawConnection.open(server.port, '127.0.0.2')
   t.teardown(() => other.close())
   t.equal((await other.write(get('/livez', large)).reply()).status, 200)
 })
 
 test('requests after the last response are not parsed', async (t) => {
-  const stage = await TestServer.set(t, { dropBytes: 1 })
+  const server = await TestServer.set(t, { dropBytes: 1 })
   let parsed = 0
   const count = (): number => parsed++
   subscribe('http.server.request.start', count)
   t.teardown(() => unsubscribe('http.server.request.start', count))
-  const wire = (await stage.open()).write(post('/nowhere', '{}') + get('/livez').repeat(100))
-  t.equal((await wire.reply()).status, 404)
-  await until('it has closed', () => stage.server.counters().http_connections === 0)
+  const connection = (await server.open()).write(post('/nowhere', '{}') + get('/livez').repeat(100))
+  t.equal((await connection.reply()).status, 404)
+  await until('it has closed', () => server.server.counters().http_connections === 0)
   t.equal(parsed, 1)
 })

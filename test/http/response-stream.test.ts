@@ -30,21 +30,21 @@ const linesRoute = (streams: Streams): Route => ({
 })
 
 test('a route and a format make a front end, with access control', async (t) => {
-  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
-  const { context, streams } = stage.node.http.server
+  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const { context, streams } = server.node.http.server
   context.router.add([linesRoute(streams)])
   const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 3 })
-  const wire = await RawConnection.open(stage.port)
-  t.teardown(() => wire.close())
-  t.equal((await wire.send('GET', '/main/lines?channel=b', undefined, [bearer(token)]).reply()).status, 403)
-  wire.send('GET', '/main/lines?channel=a', undefined, [bearer(token)])
-  await until('it has started', () => wire.rest.endsWith('started\n'))
-  const response = await fetch(`${stage.url}/main/bus/publish`, {
+  const connection = await RawConnection.open(server.port)
+  t.teardown(() => connection.close())
+  t.equal((await connection.send('GET', '/main/lines?channel=b', undefined, [bearer(token)]).reply()).status, 403)
+  connection.send('GET', '/main/lines?channel=a', undefined, [bearer(token)])
+  await until('it has started', () => connection.rest.endsWith('started\n'))
+  const response = await fetch(`${server.url}/main/bus/publish`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` },
     body: '{"channel":"a","message":{}}',
   })
   const { message_id: id } = (await response.json()) as { message_id: string }
-  await wire.closed
-  t.equal(wire.rest.split('\r\n\r\n')[1], `started\nmessage ${id}\nend unauthorized\n`)
+  await connection.closed
+  t.equal(connection.rest.split('\r\n\r\n')[1], `started\nmessage ${id}\nend unauthorized\n`)
 })

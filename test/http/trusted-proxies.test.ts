@@ -79,12 +79,12 @@ const message = '{"channel":"a","message":{}}'
 test('the rate limit and the log know a client behind a proxy that writes ports', async (t) => {
   const options = { publishRate: 0.001, publishBurst: 1, publishPauseMs: 0, trustedProxies: ['127.0.0.1'] }
   for (const odd of [[], ['X-Odd: 1']]) {
-    const stage = await TestServer.set(t, options)
-    const from = (entry: string) => stage.post('/main/bus/publish', message, [`X-Forwarded-For: ${entry}`, ...odd])
+    const server = await TestServer.set(t, options)
+    const from = (entry: string) => server.post('/main/bus/publish', message, [`X-Forwarded-For: ${entry}`, ...odd])
     t.equal((await from('203.0.113.2:4001')).status, 200)
     t.equal(codeOf(await from('203.0.113.2:4002')), 'too_many_requests')
     t.equal((await from('203.0.113.3:4001')).status, 200)
-    await until('it is reported', () => stage.bus.reports.length > 0)
-    t.match(stage.bus.reports[0], { event: 'http_client_error', detail: { address: '203.0.113.2' } })
+    await until('it is reported', () => server.bus.reports.length > 0)
+    t.match(server.bus.reports[0], { event: 'http_client_error', detail: { address: '203.0.113.2' } })
   }
 })

@@ -45,19 +45,19 @@ const requests: readonly ((headers: readonly string[]) => string)[] = [
 const withoutId = ({ body }: Reply): string => body.replace(/id-\d+/, '')
 
 const staged = async (t: Test, fastPath: boolean): Promise<TestServer> => {
-  const stage = await TestServer.set(t, { fastPath })
-  stage.bus.onStep = (input) => {
-    if (input.type === 'poll') stage.bus.answer({ messages: [], cursor: '1.b' })
+  const server = await TestServer.set(t, { fastPath })
+  server.bus.onStep = (input) => {
+    if (input.type === 'poll') server.bus.answer({ messages: [], cursor: '1.b' })
   }
-  return stage
+  return server
 }
 
 for (const fastPath of [true, false]) {
   test(`an offered protocol changes no answer, ${fastPath ? 'with' : 'without'} the fast path`, async (t) => {
-    const stage = await staged(t, fastPath)
+    const server = await staged(t, fastPath)
     for (const request of requests) {
-      const plain = await stage.open()
-      const offering = await stage.open()
+      const plain = await server.open()
+      const offering = await server.open()
       for (const headers of offers) {
         const expected = await plain.write(request([])).reply()
         const answer = await offering.write(request(headers)).reply()
@@ -71,24 +71,24 @@ for (const fastPath of [true, false]) {
 }
 
 test('it changes no answer behind another request, nor in pieces', async (t) => {
-  const stage = await staged(t, true)
+  const server = await staged(t, true)
   const [offer = []] = offers
-  const wire = await stage.open()
+  const connection = await server.open()
   const request = post('/main/bus/publish', message, ...offer)
-  wire.write(post('/main/bus/publish', message) + request)
-  for (let i = 0; i < 2; i++) t.equal((await wire.reply()).status, 200)
-  for (const byte of Buffer.from(request)) wire.write(Buffer.of(byte))
-  t.equal((await wire.reply()).status, 200)
+  connection.write(post('/main/bus/publish', message) + request)
+  for (let i = 0; i < 2; i++) t.equal((await connection.reply()).status, 200)
+  for (const byte of Buffer.from(request)) connection.write(Buffer.of(byte))
+  t.equal((await connection.reply()).status, 200)
 })
 
 test('a WebSocket may be one protocol of a list', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   for (const upgrade of ['WebSocket', 'h2c, websocket', 'websocket ,h2c']) {
-    const wire = await RawConnection.open(stage.port)
-    t.teardown(() => wire.close())
+    const connection = await RawConnection.open(server.port)
+    t.teardown(() => connection.close())
     const key = ['Sec-WebSocket-Version: 13', 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==']
-    wire.write(get('/main/bus/socket?channel=a', ['Connection: Upgrade', `Upgrade: ${upgrade}`, ...key]))
-    t.equal((await wire.reply()).status, 101, upgrade)
-    await until('it is subscribed', () => wire.rest.includes('"subscribed"'))
+    connection.write(get('/main/bus/socket?channel=a', ['Connection: Upgrade', `Upgrade: ${upgrade}`, ...key]))
+    t.equal((await connection.reply()).status, 101, upgrade)
+    await until('it is subscribed', () => connection.rest.includes('"subscribed"'))
   }
 })

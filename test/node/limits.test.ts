@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap'
 import type { Limit } from '../../src/core/errors.js'
-import type { Status } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { freePort, host } from '../support/free-port.js'
 import { codeOf, RawConnection } from '../support/raw-connection.js'
@@ -14,14 +14,14 @@ const mib = 2 ** 20
 const portOf = ({ url }: NodeRuntime): number => Number(new URL(url).port)
 
 const wireTo = async (t: Test, node: NodeRuntime): Promise<RawConnection> => {
-  const wire = await RawConnection.open(portOf(node))
-  t.teardown(() => wire.close())
-  return wire
+  const connection = await RawConnection.open(portOf(node))
+  t.teardown(() => connection.close())
+  return connection
 }
 
 /** Sends the request that is over the limit. Its refusal must be the last answer. */
-const refusedOn = async (t: Test, wire: RawConnection, status: 429 | 503): Promise<void> => {
-  const reply = await wire.reply()
+const refusedOn = async (t: Test, connection: RawConnection, status: 429 | 503): Promise<void> => {
+  const reply = await connection.reply()
   t.equal(reply.status, status)
   t.equal(codeOf(reply), status === 429 ? 'too_many_requests' : 'overloaded')
   t.match(reply.headers.get('retry-after'), /^[1-9]\d*$/)
@@ -56,8 +56,8 @@ const cases: readonly Case[] = [
     limit: 'connections_per_address',
     options: { maxConnectionsPerAddress: 1 },
     reach: async (t, node) => {
-      const wire = await wireTo(t, node)
-      t.equal((await wire.send('GET', '/livez').reply()).status, 200)
+      const connection = await wireTo(t, node)
+      t.equal((await connection.send('GET', '/livez').reply()).status, 200)
       await refusedOn(t, await wireTo(t, node), 503)
     },
   },

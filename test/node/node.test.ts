@@ -84,18 +84,18 @@ test('long messages are returned unchanged after the read buffer was reused', as
   const node = await startNode(t)
   const wires = await Promise.all([1, 2, 3].map(() => RawConnection.open(Number(new URL(node.url).port))))
   t.teardown(() => {
-    for (const wire of wires) wire.close()
+    for (const connection of wires) connection.close()
   })
   const sizes = [10, 500, 600, 2000, 4100, 16_384, 70_000, 262_144, 300_000]
   const sent: object[] = []
   for (const [round, size] of [...sizes, ...sizes].entries())
-    for (const [i, wire] of wires.entries()) {
+    for (const [i, connection] of wires.entries()) {
       const message = { i, round, text: `${'é\\"'.repeat(i)}${String.fromCharCode(97 + round + i).repeat(size)}` }
       sent.push(message)
-      wire.send('POST', '/main/bus/publish', JSON.stringify({ channel: `c${i}`, message }))
-      if (round % 2 === 0) t.equal((await wire.reply()).status, 200)
+      connection.send('POST', '/main/bus/publish', JSON.stringify({ channel: `c${i}`, message }))
+      if (round % 2 === 0) t.equal((await connection.reply()).status, 200)
     }
-  for (const wire of wires) for (let n = 0; n < sizes.length; n++) t.equal((await wire.reply()).status, 200)
+  for (const connection of wires) for (let n = 0; n < sizes.length; n++) t.equal((await connection.reply()).status, 200)
   const got: object[] = []
   for (const channel of ['c0', 'c1', 'c2']) {
     let cursor = 'earliest'

@@ -37,20 +37,20 @@ test('node:http parses what the fast path does not know', async (t) => {
 })
 
 test('a TLS connection counts before its handshake, and a client beyond the limit is told so', async (t) => {
-  const stage = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1 })
-  const silent = [1, 2].map(() => connect(stage.port, '127.0.0.1'))
+  const server = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1 })
+  const silent = [1, 2].map(() => connect(server.port, '127.0.0.1'))
   t.teardown(() => {
     for (const socket of silent) socket.destroy()
   })
   await Promise.all(silent.map((socket) => once(socket, 'connect')))
-  const refused = await stage.open()
+  const refused = await server.open()
   const reply = await refused.reply()
   t.equal(reply.status, 503)
   t.equal(codeOf(reply), 'overloaded')
   await refused.closed
   for (const socket of silent) socket.destroy()
   const isServed = (): Promise<boolean> =>
-    stage.ask('GET', '/livez').then(
+    server.ask('GET', '/livez').then(
       ({ status }) => status === 200,
       () => false,
     )
@@ -69,40 +69,40 @@ test('requests that wait for deferred work are served after the client has close
 })
 
 test('node:http gets pipelined requests in several turns, and answers all', async (t) => {
-  const stage = await TestServer.set(t, { turnMs: 0, pipelineMax: 2000 })
-  const wire = await stage.open()
-  const handled = (): number => stage.server.counters().http_requests ?? 0
-  wire.write(livez.repeat(1000))
+  const server = await TestServer.set(t, { turnMs: 0, pipelineMax: 2000 })
+  const connection = await server.open()
+  const handled = (): number => server.server.counters().http_requests ?? 0
+  connection.write(livez.repeat(1000))
   while (handled() === 0) await new Promise(setImmediate)
   t.ok(handled() < 400, 'one TLS record holds 512 of them')
   const statuses = new Set<number>()
-  for (let i = 0; i < 1000; i++) statuses.add((await wire.reply()).status)
+  for (let i = 0; i < 1000; i++) statuses.add((await connection.reply()).status)
   t.same([...statuses], [200])
 })
 
 test('a server that stops does not wait for handshakes', async (t) => {
-  const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
-  const [silent, begun] = [connect(stage.port, '127.0.0.1'), connect(stage.port, '127.0.0.1')]
+  const server = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
+  const [silent, begun] = [connect(server.port, '127.0.0.1'), connect(server.port, '127.0.0.1')]
   const closed = [silent, begun].map((socket) => new Promise((done) => socket.on('error', done).on('close', done)))
   // The first byte of every handshake.
   begun.write(Buffer.from([22]))
-  await stage.ask('GET', '/livez')
-  await t.resolves(Promise.all([stage.server.close(50), ...closed]))
+  await server.ask('GET', '/livez')
+  await t.resolves(Promise.all([server.server.close(50), ...closed]))
 })
 
 test('a connection closes when its client leaves the handshake', async (t) => {
-  const stage = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
-  const socket = connect(stage.port, '127.0.0.1').resume()
+  const server = await TestServer.set(t, { headerTimeoutMs: 3_600_000, bodyTimeoutMs: 3_600_000 })
+  const socket = connect(server.port, '127.0.0.1').resume()
   const closed = new Promise((done) => socket.on('error', done).on('close', done))
   socket.write(Buffer.from([22]))
-  await stage.ask('GET', '/livez')
+  await server.ask('GET', '/livez')
   socket.end()
   await t.resolves(closed)
 })
 
 test('a TLS error closes the connection: here, one renegotiation too many', async (t) => {
-  const stage = await TestServer.set(t)
-  const socket = connectTls({ port: stage.port, host: '127.0.0.1', ca: authority.pem, maxVersion: 'TLSv1.2' })
+  const server = await TestServer.set(t)
+  const socket = connectTls({ port: server.port, host: '127.0.0.1', ca: authority.pem, maxVersion: 'TLSv1.2' })
   t.teardown(() => socket.destroy())
   await once(socket.on('error', () => {}).resume(), 'secureConnect')
   let count = 0

@@ -42,8 +42,8 @@ interface Batch {
 }
 
 const keptAt = async (node: TestProcess): Promise<readonly string[]> => {
-  const wish = { channels: ['a'], cursor: 'earliest', limit: 1000, timeout: 0 }
-  const batch: Batch = JSON.parse((await ask(node.url, 'POST', '/main/bus/poll', wish)).text)
+  const request = { channels: ['a'], cursor: 'earliest', limit: 1000, timeout: 0 }
+  const batch: Batch = JSON.parse((await ask(node.url, 'POST', '/main/bus/poll', request)).text)
   return batch.messages.map(({ message }) => `${message.n} ${message.message_id}`)
 }
 

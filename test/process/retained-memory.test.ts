@@ -101,23 +101,23 @@ test('a channel keeps nothing of the request that made it alive', (t) => {
 })
 
 test('an unsent answer keeps nothing else in memory', (t) => {
-  const lone = new SingleNode()
+  const node = new SingleNode()
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
-    lone.poll('now', ['c'])
-    lone.publish(readNewMessage(Buffer.from(bodies.tail?.(n) ?? ''), 'main', httpDefaults))
+    node.poll('now', ['c'])
+    node.publish(readNewMessage(Buffer.from(bodies.tail?.(n) ?? ''), 'main', httpDefaults))
   }
-  t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
+  t.equal(node.effects.filter(({ type }) => type === 'answer').length, count)
   t.ok(heapUsed() - before < (count * space.length) / 10)
   t.end()
 })
 
 test('readers of one step share one copy of a long message', (t) => {
-  const lone = new SingleNode({ stepWorkMax: Number.POSITIVE_INFINITY })
-  for (let n = 0; n < count; n++) lone.poll('now', ['all'], { waitMs: 1000, limit: n + 1 })
+  const node = new SingleNode({ stepWorkMax: Number.POSITIVE_INFINITY })
+  for (let n = 0; n < count; n++) node.poll('now', ['all'], { waitMs: 1000, limit: n + 1 })
   const before = heapUsed()
-  lone.publish(message('all', space))
-  t.equal(lone.effects.filter(({ type }) => type === 'answer').length, count)
+  node.publish(message('all', space))
+  t.equal(node.effects.filter(({ type }) => type === 'answer').length, count)
   t.ok(heapUsed() - before < (count * space.length) / 10)
   t.end()
 })

@@ -37,8 +37,8 @@ const readAll = async (url: string): Promise<readonly number[]> => {
   const read: number[] = []
   let cursor = 'earliest'
   while (read.length < messageCount) {
-    const wish = { channels: ['a'], cursor, timeout: 1 }
-    const reply = await ask(url, 'POST', '/main/bus/poll', wish).catch(() => undefined)
+    const request = { channels: ['a'], cursor, timeout: 1 }
+    const reply = await ask(url, 'POST', '/main/bus/poll', request).catch(() => undefined)
     if (reply?.status !== 200) continue
     const page: Page = JSON.parse(reply.text)
     read.push(...page.messages.map(({ message }) => message.n))

@@ -12,8 +12,8 @@ const publishing = (text: string): string => {
   return `${head.join('\r\n')}\r\nContent-Length: ${body.length}\r\n\r\n${body}`
 }
 
-const allGood = async (wire: RawConnection, count: number): Promise<boolean> => {
-  for (let i = 0; i < count; i++) if ((await wire.reply()).status !== 200) return false
+const allGood = async (connection: RawConnection, count: number): Promise<boolean> => {
+  for (let i = 0; i < count; i++) if ((await connection.reply()).status !== 200) return false
   return true
 }
 
@@ -165,7 +165,7 @@ test('all tasks share one time budget', async (t) => {
 })
 
 test('many pipelined requests for node:http are deferred and keep their order', async (t) => {
-  const stage = await TestServer.set(t, { turnMs: 0 })
+  const server = await TestServer.set(t, { turnMs: 0 })
   let turn = 0
   const turns: number[] = []
   const texts: string[] = []
@@ -174,16 +174,16 @@ test('many pipelined requests for node:http are deferred and keep their order', 
     if (turns.length < 200) setImmediate(count)
   }
   setImmediate(count)
-  stage.bus.onStep = (input) => {
+  server.bus.onStep = (input) => {
     turns.push(turn)
     if (input.type === 'publish') texts.push(...input.messages.map((message) => JSON.stringify(message)))
   }
-  const wire = await stage.open()
-  wire.write(Array.from({ length: 200 }, (_, n) => publishing(`number ${n}.`)).join(''))
-  t.ok(await allGood(wire, 200))
+  const connection = await server.open()
+  connection.write(Array.from({ length: 200 }, (_, n) => publishing(`number ${n}.`)).join(''))
+  t.ok(await allGood(connection, 200))
   const most = Math.max(...turns.map((each) => turns.filter((other) => other === each).length))
   t.ok(most <= 16, `${most} at a stretch`)
-  t.equal(stage.server.counters().http_fast_path, 0)
+  t.equal(server.server.counters().http_fast_path, 0)
   t.same(
     texts.map((text) => /number (\d+)\./.exec(text)?.[1]),
     Array.from({ length: 200 }, (_, n) => String(n)),
@@ -191,26 +191,26 @@ test('many pipelined requests for node:http are deferred and keep their order', 
 })
 
 test('a body in many chunks is complete', async (t) => {
-  const stage = await TestServer.set(t, { turnMs: 0 })
-  const wire = await stage.open()
+  const server = await TestServer.set(t, { turnMs: 0 })
+  const connection = await server.open()
   const text = 'x'.repeat(900_000)
   let length = 0
-  stage.bus.onStep = (input) => {
+  server.bus.onStep = (input) => {
     if (input.type === 'publish') length = Math.max(length, JSON.stringify(input.messages).length)
   }
-  wire.write(publishing(text) + publishing('small'))
-  t.equal((await wire.reply()).status, 200)
+  connection.write(publishing(text) + publishing('small'))
+  t.equal((await connection.reply()).status, 200)
   t.ok(length > text.length)
-  t.equal((await wire.reply()).status, 200)
+  t.equal((await connection.reply()).status, 200)
 })
 
 test('many requests that time out are answered in turns', async (t) => {
-  const stage = await TestServer.set(t, { turnMs: 0, headerTimeoutMs: 50, checkMs: 10, lingerMs: 10 })
-  const wires = await Promise.all(Array.from({ length: 20 }, () => stage.open()))
-  for (const [i, wire] of wires.entries()) if (i % 2 === 0) wire.write('GET /livez HTTP/1.1\r\nX: ')
-  for (const wire of wires) {
-    t.equal(codeOf(await wire.reply()), 'timeout')
-    await wire.closed
+  const server = await TestServer.set(t, { turnMs: 0, headerTimeoutMs: 50, checkMs: 10, lingerMs: 10 })
+  const wires = await Promise.all(Array.from({ length: 20 }, () => server.open()))
+  for (const [i, connection] of wires.entries()) if (i % 2 === 0) connection.write('GET /livez HTTP/1.1\r\nX: ')
+  for (const connection of wires) {
+    t.equal(codeOf(await connection.reply()), 'timeout')
+    await connection.closed
   }
-  t.equal(stage.server.counters().http_refused, 20)
+  t.equal(server.server.counters().http_refused, 20)
 })

@@ -1,4 +1,4 @@
-import { noInfo } from '../../src/core/step.js'
+import { noInfo } from '../../src/core/status.js'
 import type { Fault } from './faults.js'
 import { faultText } from './faults.js'
 import type { Host, Life } from './life.js'

@@ -178,14 +178,14 @@ const greedyDatabase = ({ port }: Target): Assault =>
 
 /** Publishes this often what other attackers wait for. */
 const feeder = ({ port }: Target, channel: string, text: string, everyMs: number): Assault => {
-  const wire = connect({ port, host: '127.0.0.1', localAddress: '127.0.0.9' })
-  wire.on('error', () => {}).resume()
+  const connection = connect({ port, host: '127.0.0.1', localAddress: '127.0.0.9' })
+  connection.on('error', () => {}).resume()
   const bytes = kept(post('/main/bus/publish', JSON.stringify({ channel, message: { text } })))
-  const timer = setInterval(() => wire.write(bytes), everyMs)
+  const timer = setInterval(() => connection.write(bytes), everyMs)
   return {
     stop: () => {
       clearInterval(timer)
-      wire.destroy()
+      connection.destroy()
     },
   }
 }

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectNats } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { encodeBatch } from '../../src/backend/jetstream/codec.js'
-import { subjectOf } from '../../src/backend/jetstream/streams.js'
+import { formatSubject } from '../../src/backend/jetstream/streams.js'
 import { connect } from '../../src/client/index.js'
 import { startNats } from '../interop/jetstream/nats.js'
 import { message } from '../support/single-node.js'
@@ -27,7 +27,7 @@ const fill = async (url: string, batchSize: number): Promise<void> => {
   let number = 0
   const store = async (channels: readonly string[], text: unknown): Promise<void> => {
     const messages = channels.map((channel) => message(channel, text, { claim, number: ++number }))
-    const subject = subjectOf('carillon', 'main', channels.length === 1 ? channels[0] : undefined)
+    const subject = formatSubject('carillon', 'main', channels.length === 1 ? channels[0] : undefined)
     const data = encodeBatch({ token: `fill${++seq}`, seen: Math.max(0, seq - 20), messages })
     if (seq % Math.ceil(500 / batchSize) === 0) await nats.request(subject, data, { timeout: 60_000 })
     else nats.publish(subject, data)

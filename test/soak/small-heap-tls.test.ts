@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import tap, { type Test, test } from 'tap'
-import type { Status } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
@@ -47,9 +47,9 @@ const headersOf = async (sub: string): Promise<readonly string[]> => [
 const [greedy, modest] = [await headersOf('greedy'), await headersOf('modest')]
 
 const ask = async (path: string, body?: object, from = host): Promise<Reply> => {
-  const wire = await RawConnection.open(port, from)
-  wire.send(body ? 'POST' : 'GET', path, body && JSON.stringify(body), modest)
-  return wire.reply().finally(() => wire.close())
+  const connection = await RawConnection.open(port, from)
+  connection.send(body ? 'POST' : 'GET', path, body && JSON.stringify(body), modest)
+  return connection.reply().finally(() => connection.close())
 }
 
 const count = async (name: string): Promise<number> => {
@@ -66,7 +66,7 @@ const open = (length: number): Promise<RawConnection[]> =>
   Promise.all(Array.from({ length }, () => RawConnection.open(port, '127.0.0.2')))
 
 const leave = async (wires: readonly RawConnection[]): Promise<void> => {
-  for (const wire of wires) wire.close()
+  for (const connection of wires) connection.close()
   await eventually('the memory returns', async () => (await count('memory_bytes')) + (await count('streams')) === 0)
 }
 
@@ -87,7 +87,7 @@ test('connections count before their handshake', async (t) => {
 
 test('one subject leaves polls to others in its database', async (t) => {
   const wires = await open(100)
-  for (const wire of wires) wire.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
+  for (const connection of wires) connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
   await eventually(
     'all are taken or refused',
     async () => (await count('subscribers')) + (await count('limit_subscribers')) === 100,
@@ -101,7 +101,7 @@ test('one subject leaves streams to others in its database, and gets its share b
   for (let round = 0; round < 2; round++) {
     const wires = await open(20)
     const replies = await Promise.all(
-      wires.map((wire) => wire.send('GET', '/main/bus/events?channel=a', undefined, greedy).reply()),
+      wires.map((connection) => connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).reply()),
     )
     t.equal(replies.filter(({ status }) => status === 200).length, 17)
     t.equal((await ask('/main/bus/events?channel=a')).status, 200)
@@ -113,8 +113,8 @@ test('one subject leaves streams to others in its database, and gets its share b
 test('what comes behind a stream or behind the last response is not kept', async (t) => {
   const more = Buffer.alloc(8 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
   const [streams, refused] = [await open(4), await open(4)]
-  for (const wire of streams) wire.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
-  for (const wire of refused) wire.send('POST', '/nowhere', 'x'.repeat(70_000)).write(more)
+  for (const connection of streams) connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
+  for (const connection of refused) connection.send('POST', '/nowhere', 'x'.repeat(70_000)).write(more)
   await Promise.all(refused.map(({ closed }) => closed))
   await eventually('the streams are open', async () => (await count('streams')) === streams.length)
   await serves(t)

@@ -1,5 +1,5 @@
 import tap, { type Test, test } from 'tap'
-import type { Status } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
 import { RawConnection } from '../support/raw-connection.js'
@@ -47,7 +47,7 @@ const serves = async (t: Test): Promise<void> => {
 const open = async (t: Test, count: number): Promise<RawConnection[]> => {
   const wires: RawConnection[] = []
   t.teardown(() => {
-    for (const wire of wires) wire.close()
+    for (const connection of wires) connection.close()
   })
   while (wires.length < count)
     wires.push(await RawConnection.open(port, `127.0.0.${2 + Math.floor(wires.length / 1000)}`))
@@ -58,24 +58,24 @@ const pollOf = (channels: readonly string[], timeout = 60): string => JSON.strin
 const names = (count: number, of = ''): readonly string[] => Array.from({ length: count }, (_, i) => `${of} ${i}`)
 
 test('what comes behind an event stream is not kept', async (t) => {
-  const wire = await RawConnection.open(port)
-  wire.send('GET', '/main/bus/events?channel=behind')
-  await eventually('it begins', async () => wire.rest.includes('position'))
+  const connection = await RawConnection.open(port)
+  connection.send('GET', '/main/bus/events?channel=behind')
+  await eventually('it begins', async () => connection.rest.includes('position'))
   const requests = Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
   const before = await gauge('resident_bytes')
-  for (let i = 0; i < 32; i++) await new Promise((written) => wire.socket.write(requests, written))
+  for (let i = 0; i < 32; i++) await new Promise((written) => connection.socket.write(requests, written))
   t.ok((await gauge('resident_bytes')) < before + 8 * requests.length)
   await serves(t)
   t.equal((await send('/main/bus/publish', { channel: 'behind', message: { comes: 'afterwards' } })).status, 200)
-  await eventually('the stream goes on', async () => wire.rest.includes('afterwards'))
-  wire.close()
+  await eventually('the stream goes on', async () => connection.rest.includes('afterwards'))
+  connection.close()
   await eventually('it is gone', async () => (await gauge('streams')) === 0)
 })
 
 test('subscriptions: polls on many channels are refused, and a message to all of them costs little', async (t) => {
   const wires = await open(t, 125)
-  for (const [i, wire] of wires.entries())
-    wire.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, `${i % 25}`)]))
+  for (const [i, connection] of wires.entries())
+    connection.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, `${i % 25}`)]))
   const taken = async (): Promise<number> => (await gauge('subscribers')) + (await refusals('subscriptions'))
   await eventually('all are taken or refused', async () => (await taken()) === wires.length)
   t.ok((await refusals('subscriptions')) > 0)
@@ -89,12 +89,12 @@ test('subscriptions: polls on many channels are refused, and a message to all of
 test('a batch for subscribers with different channels keeps nobody else waiting', async (t) => {
   const wires = await open(t, 90)
   const all = names(1000)
-  for (const [i, wire] of wires.entries()) wire.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
+  for (const [i, connection] of wires.entries()) connection.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
   await eventually('all wait', async () => (await gauge('subscribers')) === 90)
   const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
   await serves(t)
   t.equal((await batch).status, 200)
-  const replies = await Promise.all(wires.map((wire) => wire.reply()))
+  const replies = await Promise.all(wires.map((connection) => connection.reply()))
   for (const { body } of replies) t.equal(JSON.parse(body).messages.length, 100, 'as many as it asked for')
   await eventually('none waits', async () => (await gauge('subscribers')) === 0)
 })
@@ -106,13 +106,13 @@ test('polls that end in the same moment are taken up to a limit, and all are ans
   // On a slow machine, the moment may come before the limit is reached. The next round then has more time.
   for (let ms = 2000; (await refusals('subscriptions')) === refused; ms *= 2) {
     const endMs = performance.now() + ms
-    for (const wire of wires) {
+    for (const connection of wires) {
       const poll = pollOf(channels, Math.max(0, Math.round(endMs - performance.now())) / 1000)
-      wire.send('POST', '/crowd/bus/poll', poll)
+      connection.send('POST', '/crowd/bus/poll', poll)
     }
     await serves(t)
     await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('subscribers')) === 0)
-    for (const wire of wires) await wire.reply()
+    for (const connection of wires) await connection.reply()
   }
   await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
 })
@@ -133,7 +133,7 @@ test('memory: subscribers and channels are refused before the heap is full, and 
   const wires = await open(t, 15_000)
   // A subscriber keeps its head. With this one, the memory is full before the connections are used up.
   const cookie = `Cookie: a=${'x'.repeat(3500)}`
-  for (const wire of wires) wire.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
+  for (const connection of wires) connection.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
   await eventually('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
   t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have room')
@@ -142,7 +142,7 @@ test('memory: subscribers and channels are refused before the heap is full, and 
   t.match(refused, { status: 503, text: /memory/ })
   const keyed = await send('/main/bus/publish', { message: {}, channel: 'others', key: 'first' })
   t.equal(keyed.status, 200, 'keys have a budget of their own')
-  for (const wire of wires) wire.close()
+  for (const connection of wires) connection.close()
   const isTaken = async (): Promise<boolean> =>
     (await send('/main/bus/publish', { channel: 'new', message: {}, key: 'new' })).status === 200
   await eventually('there is room again', isTaken)

@@ -48,7 +48,7 @@ interface Given {
 }
 
 export interface AuthServer {
-  readonly stage: TestServer
+  readonly server: TestServer
   readonly reports: Report[]
 }
 
@@ -62,5 +62,5 @@ export const startAuthServer = async (
   const options = { ...defaults, ...authDefaults, auth: 'jwt', jwtLeeway: 0, ...given.options }
   const secrets = [Buffer.from('a secret of peers')]
   const guard = createAuthenticator(options, { secrets, apiKeys: tokens, jwt }, (report) => reports.push(report))
-  return { stage: await TestServer.set(t, given.http ?? {}, guard), reports }
+  return { server: await TestServer.set(t, given.http ?? {}, guard), reports }
 }

@@ -1,4 +1,4 @@
-import type { Status } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 import { Cli, type Ended } from './cli.js'
 import { freePort, host } from './free-port.js'
 import { ask } from './request.js'

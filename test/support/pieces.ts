@@ -1,6 +1,6 @@
 import { type NewMessage, type OwnedMessage, Piece } from '../../src/core/log/record.js'
 
-const wire = Buffer.alloc(2 ** 20)
+const connection = Buffer.alloc(2 ** 20)
 
 /**
  * The same messages as they come from a connection. The content of every other one is a slice of the read buffer, which
@@ -10,9 +10,9 @@ export const asRead = (messages: readonly OwnedMessage[]): NewMessage[] => {
   let end = 0
   return messages.map((message) => {
     const { tail } = message
-    if (tail.length % 2 === 1 || end + tail.length > wire.length) return message
+    if (tail.length % 2 === 1 || end + tail.length > connection.length) return message
     const from = end
-    end += wire.write(tail, from, 'latin1')
-    return { ...message, tail: new Piece(wire, from, end - from) }
+    end += connection.write(tail, from, 'latin1')
+    return { ...message, tail: new Piece(connection, from, end - from) }
   })
 }

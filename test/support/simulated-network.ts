@@ -5,19 +5,9 @@ import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import type {
-  Answer,
-  Effect,
-  From,
-  Input,
-  Now,
-  Outcome,
-  Poll,
-  Publish,
-  Report,
-  Status,
-  Subscriber,
-} from '../../src/core/step.js'
+import type { Answer, Effect, From, Input, Outcome, Poll, Publish, Report, Subscriber } from '../../src/core/step.js'
+import type { Now } from '../../src/core/log/lamport-order.js'
+import type { Status } from '../../src/core/status.js'
 import { copy } from '../simulation/copy.js'
 import { textsOf } from './single-node.js'
 
@@ -131,17 +121,17 @@ export class SimulatedNetwork {
   }
 
   add(name: string, options: Partial<CoreOptions> = {}, aheadMs = 0): SimulatedNode {
-    const box = new SimulatedNode(this, name, options, aheadMs)
-    this.boxes.push(box)
-    return box
+    const node = new SimulatedNode(this, name, options, aheadMs)
+    this.boxes.push(node)
+    return node
   }
 
   /** Starts an observer that may follow these nodes. */
   observe(name: string, sources: readonly SimulatedNode[], options: Partial<CoreOptions> = {}): SimulatedNode {
-    const box = new SimulatedNode(this, name, options, 0, ObserverLog)
-    this.boxes.push(box)
-    for (const source of sources) this.offer(box, source)
-    return box
+    const node = new SimulatedNode(this, name, options, 0, ObserverLog)
+    this.boxes.push(node)
+    for (const source of sources) this.offer(node, source)
+    return node
   }
 
   /** Links an observer to a node that it may follow. */
@@ -154,8 +144,8 @@ export class SimulatedNetwork {
   start(names: readonly string[], options: Partial<CoreOptions> = {}): SimulatedNode[] {
     const boxes = names.map((name, i) => this.add(name, { founder: i === 0, ...options }))
     const [first] = boxes
-    if (first) for (const box of boxes.slice(1)) this.link(first, box)
-    this.until(() => boxes.every((box) => box.engine.ready && box.view === [...names].sort().join('')))
+    if (first) for (const node of boxes.slice(1)) this.link(first, node)
+    this.until(() => boxes.every((node) => node.engine.ready && node.view === [...names].sort().join('')))
     return boxes
   }
 
@@ -193,23 +183,23 @@ export class SimulatedNetwork {
   }
 
   /** Suspends the machine: it receives nothing, and its monotonic clock stops. */
-  suspend(box: SimulatedNode): void {
-    box.isAsleep = true
-    for (const other of this.boxes) this.cut(box, other)
+  suspend(node: SimulatedNode): void {
+    node.isAsleep = true
+    for (const other of this.boxes) this.cut(node, other)
   }
 
-  wake(box: SimulatedNode): void {
-    box.isAsleep = false
-    for (const other of this.boxes) this.mend(box, other)
+  wake(node: SimulatedNode): void {
+    node.isAsleep = false
+    for (const other of this.boxes) this.mend(node, other)
   }
 
   /** Ends the process: its sockets close, and its port refuses connections. */
-  kill(box: SimulatedNode): void {
-    box.up = false
+  kill(node: SimulatedNode): void {
+    node.up = false
     for (const other of this.boxes) {
-      if (!this.#lines.delete(box.id + other.id)) continue
-      this.#lines.delete(other.id + box.id)
-      this.#refuse(other, box)
+      if (!this.#lines.delete(node.id + other.id)) continue
+      this.#lines.delete(other.id + node.id)
+      this.#refuse(other, node)
     }
   }
 
@@ -217,30 +207,30 @@ export class SimulatedNetwork {
     this.#parcels.push({ atMs: this.ms + delayMs + moreMs, to, input })
   }
 
-  step(box: SimulatedNode, input: Input): void {
-    for (const effect of box.engine.step(input, box.now)) this.#carryOut(box, effect)
+  step(node: SimulatedNode, input: Input): void {
+    for (const effect of node.engine.step(input, node.now)) this.#carryOut(node, effect)
   }
 
-  #carryOut(box: SimulatedNode, effect: Effect): void {
-    if (effect.type === 'send') for (const to of effect.to) this.#post(box, to, copy(effect.message))
-    else if (effect.type === 'dial') this.#dial(box, effect.peer)
-    else if (effect.type === 'published') box.outcomes.set(effect.publisher, effect.outcome)
+  #carryOut(node: SimulatedNode, effect: Effect): void {
+    if (effect.type === 'send') for (const to of effect.to) this.#post(node, to, copy(effect.message))
+    else if (effect.type === 'dial') this.#dial(node, effect.peer)
+    else if (effect.type === 'published') node.outcomes.set(effect.publisher, effect.outcome)
     else if (effect.type === 'answer')
-      for (const subscriber of effect.subscribers) box.answers.set(subscriber, effect.answer)
-    else if (effect.type === 'refuse') box.refusals.set(effect.subscriber, effect.code)
-    else if (effect.type === 'report') box.reports.push(effect.report)
-    else if (effect.type === 'hangup') box.hangups.push(effect)
+      for (const subscriber of effect.subscribers) node.answers.set(subscriber, effect.answer)
+    else if (effect.type === 'refuse') node.refusals.set(effect.subscriber, effect.code)
+    else if (effect.type === 'report') node.reports.push(effect.report)
+    else if (effect.type === 'hangup') node.hangups.push(effect)
   }
 
   #post(from: SimulatedNode, id: NodeId, message: PeerMessage): void {
-    const to = this.boxes.find((box) => box.id === id)
+    const to = this.boxes.find((node) => node.id === id)
     if (to && this.#lines.has(from.id + id) && !this.lose(from, to, message))
       this.#send(to, { type: 'received', from: from.id, message }, this.delay(from, to))
   }
 
-  #dial(box: SimulatedNode, id: NodeId): void {
+  #dial(node: SimulatedNode, id: NodeId): void {
     const other = this.boxes.find((each) => each.id === id)
-    if (other) this.link(box, other)
+    if (other) this.link(node, other)
   }
 
   pass(ms: number): void {
@@ -258,9 +248,9 @@ export class SimulatedNetwork {
     const due = this.#parcels.filter(({ atMs }) => atMs <= this.ms)
     this.#parcels = this.#parcels.filter(({ atMs }) => atMs > this.ms)
     for (const { to, input } of due) if (to.up) this.step(to, input)
-    for (const box of this.boxes) {
-      if (box.isAsleep) box.sleptMs++
-      else if (box.up && box.engine.wakeAt <= box.now.ms) this.step(box, { type: 'tick' })
+    for (const node of this.boxes) {
+      if (node.isAsleep) node.sleptMs++
+      else if (node.up && node.engine.wakeAt <= node.now.ms) this.step(node, { type: 'tick' })
     }
   }
 }

@@ -5,17 +5,8 @@ import { type Entry, type OriginLog, storeRecord } from '../../src/core/log/reco
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import type {
-  Answer,
-  DeliveredMessage,
-  Effect,
-  From,
-  Now,
-  Outcome,
-  Poll,
-  Publish,
-  Subscriber,
-} from '../../src/core/step.js'
+import type { Answer, DeliveredMessage, Effect, From, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
+import type { Now } from '../../src/core/log/lamport-order.js'
 import { toByteString } from '../../src/json/latin1.js'
 import { headText } from '../../src/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
@@ -140,19 +131,19 @@ export class SingleNode {
 /** A poll and its result. */
 export class PollResult {
   constructor(
-    readonly lone: SingleNode,
+    readonly node: SingleNode,
     readonly subscriber: Subscriber,
   ) {}
 
   get answer(): Answer | undefined {
-    const effect = this.lone.effects.find(
+    const effect = this.node.effects.find(
       (each) => each.type === 'answer' && each.subscribers.includes(this.subscriber),
     )
     return effect?.type === 'answer' ? effect.answer : undefined
   }
 
   get refusal(): string | undefined {
-    const effect = this.lone.effects.find((each) => each.type === 'refuse' && each.subscriber === this.subscriber)
+    const effect = this.node.effects.find((each) => each.type === 'refuse' && each.subscriber === this.subscriber)
     return effect?.type === 'refuse' ? effect.code : undefined
   }
 

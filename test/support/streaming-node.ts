@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Status } from '../../src/core/step.js'
+import type { Status } from '../../src/core/status.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { Authority } from './certificates.js'
 import { EventReader, SocketReader } from './stream-clients.js'

@@ -69,8 +69,8 @@ export interface Wish {
   readonly timeout?: number
 }
 
-export const poll = async (node: NodeRuntime, wish: Wish): Promise<Batch> => {
-  const reply = await ask(node.url, 'POST', '/main/bus/poll', wish, 20_000)
+export const poll = async (node: NodeRuntime, request: Wish): Promise<Batch> => {
+  const reply = await ask(node.url, 'POST', '/main/bus/poll', request, 20_000)
   if (reply.status !== 200) throw new Error(`${reply.status} ${reply.text}`)
   return JSON.parse(reply.text)
 }

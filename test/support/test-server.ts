@@ -26,23 +26,23 @@ export class TestServer {
   }
 
   static async set(t: Teardown, options: Partial<HttpOptions> = {}, guard?: Authenticator): Promise<TestServer> {
-    const stage = new TestServer(options, guard)
-    stage.port = (await stage.server.listen(['127.0.0.1'], 0)).port
-    t.teardown(() => stage.strike())
-    return stage
+    const server = new TestServer(options, guard)
+    server.port = (await server.server.listen(['127.0.0.1'], 0)).port
+    t.teardown(() => server.strike())
+    return server
   }
 
   async open(): Promise<RawConnection> {
-    const wire = await RawConnection.open(this.port)
-    this.#wires.push(wire)
-    return wire
+    const connection = await RawConnection.open(this.port)
+    this.#wires.push(connection)
+    return connection
   }
 
   /** One request on a connection of its own. */
   async ask(method: string, target: string, body?: string | Uint8Array, headers?: readonly string[]): Promise<Reply> {
-    const wire = await this.open()
-    const reply = await wire.send(method, target, body, headers).reply()
-    wire.close()
+    const connection = await this.open()
+    const reply = await connection.send(method, target, body, headers).reply()
+    connection.close()
     return reply
   }
 
@@ -51,7 +51,7 @@ export class TestServer {
   }
 
   async strike(): Promise<void> {
-    for (const wire of this.#wires) wire.close()
+    for (const connection of this.#wires) connection.close()
     await this.server.close(0)
   }
 }

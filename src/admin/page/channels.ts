@@ -1,4 +1,4 @@
-import type { ChannelList, ListedChannel } from '../../core/step.js'
+import type { ChannelList, ListedChannel } from '../../core/status.js'
 import { el, elementById, Keyed, setCells, setMessage } from './dom.js'
 import { duration, formatCount, perSecond, visible, whole } from './format.js'
 import { byText } from './model.js'

@@ -1,4 +1,4 @@
-import type { MemberStatus, Status } from '../../core/step.js'
+import type { MemberStatus, Status } from '../../core/status.js'
 
 export const whole = (count: number): string => Math.round(count).toLocaleString('en')
 

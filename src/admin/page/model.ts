@@ -1,4 +1,4 @@
-import type { MemberStatus } from '../../core/step.js'
+import type { MemberStatus } from '../../core/status.js'
 import { describeStanding, type Standing } from './format.js'
 import type { NodeReport, Poller } from './poller.js'
 import type { Point } from './rates.js'

@@ -1,8 +1,8 @@
 // Polls `/cluster` on every node for the status page and the example page. One node at a time is the source of the
 // cluster's state; when it stops responding, another takes over, so the page survives the loss of the node that served
 // it. The browser's functions are passed in, so that tests run without a browser.
-import type { Status } from '../../core/step.js'
-import { type Point, pointOf } from './rates.js'
+import type { Status } from '../../core/status.js'
+import { type Point, computePoint } from './rates.js'
 
 /** The reduced response of `/cluster` that clients without admin rights get. */
 interface NodeDirectory {
@@ -255,7 +255,7 @@ export class Poller {
   #keep(report: NodeReport): void {
     const last = this.#reports.get(report.status.name)
     if (last && report.atMs - last.atMs < rateMs) return
-    this.#reports.set(report.status.name, { ...report, point: last && pointOf(last, report) })
+    this.#reports.set(report.status.name, { ...report, point: last && computePoint(last, report) })
   }
 
   #refused(source: PolledNode, refused: AccessRefusal): void {

@@ -1,4 +1,4 @@
-import type { HistogramData, Status } from '../../core/step.js'
+import type { HistogramData, Status } from '../../core/status.js'
 
 /** What a node did between two of its reports: messages per second, and a latency in milliseconds. */
 export interface Point {
@@ -37,7 +37,7 @@ export const quantile = (share: number, now: HistogramData, before: HistogramDat
  * Computes a node's rates between two reports. Returns undefined if the node restarted in between, because its counters
  * then start at zero.
  */
-export const pointOf = (last: CounterSample, { status, atMs }: CounterSample): Point | undefined => {
+export const computePoint = (last: CounterSample, { status, atMs }: CounterSample): Point | undefined => {
   if (last.status.id !== status.id) return undefined
   const rate = (name: string): number =>
     (Math.max(0, (status.counters[name] ?? 0) - (last.status.counters[name] ?? 0)) * 1000) / (atMs - last.atMs)

@@ -42,7 +42,7 @@ interface ConsumerOptions extends NatsAccess {
 }
 
 /** Returns the start position in the form that NATS expects. */
-export const startOf = (from: StreamStart): Partial<ConsumerConfig> =>
+export const createStartConfig = (from: StreamStart): Partial<ConsumerConfig> =>
   typeof from === 'number'
     ? { deliver_policy: 'by_start_sequence', opt_start_seq: Math.max(1, from) }
     : { deliver_policy: 'by_start_time', opt_start_time: new Date(from.sinceMs).toISOString() }
@@ -79,7 +79,7 @@ export class StreamConsumer {
   async start(): Promise<{ readonly from: number; readonly pending: number; readonly serverMs: number }> {
     const { manager, stream, from } = this.#options
     const info = await manager.consumers.add(stream, {
-      ...startOf(from),
+      ...createStartConfig(from),
       deliver_subject: this.#inbox,
       ack_policy: 'none',
       replay_policy: 'instant',

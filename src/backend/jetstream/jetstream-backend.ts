@@ -26,13 +26,13 @@ import {
 } from './nats.js'
 import { fetchPage } from './pages.js'
 import {
-  announcementsOf,
+  formatAnnouncementSubject,
   type DatabaseResult,
   type NatsStoreRequest,
   openStream,
   store,
   streamFrom,
-  streamOf,
+  formatStreamName,
 } from './streams.js'
 
 /** Pause before the next attempt if the first connection fails. */
@@ -106,7 +106,7 @@ class JetStreamBackend implements Backend {
     const { nats } = this.#dependencies
     this.#connection = connection
     this.#manager = await nats.jetstream.jetstreamManager(connection, { checkAPI: false, timeout: requestMs })
-    connection.subscribe(announcementsOf(this.#prefix), {
+    connection.subscribe(formatAnnouncementSubject(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
         if (announcement) this.#heard({ type: 'heard', announcement })
@@ -175,7 +175,7 @@ class JetStreamBackend implements Backend {
         // Also ask the connection itself, because the NATS client may have closed it without having emitted the event
         // yet.
         if (this.#isConnected && !this.#connection?.isClosed())
-          this.#connection?.publish(announcementsOf(this.#prefix), encodeAnnouncement(request.announcement))
+          this.#connection?.publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
         break
       default:
         request satisfies never
@@ -217,7 +217,7 @@ class JetStreamBackend implements Backend {
     await this.#try(
       database,
       async () => {
-        const stream = streamOf(this.#prefix, database)
+        const stream = formatStreamName(this.#prefix, database)
         const emit = (result: DatabaseResult) => this.#heard({ database, ...result } as LogEvent)
         const consumer = new StreamConsumer({
           ...this.#access,

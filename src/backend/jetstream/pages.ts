@@ -12,9 +12,9 @@ import {
   unseenFrom,
 } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
-import { parseReplySubject, startOf } from './consumer.js'
+import { parseReplySubject, createStartConfig } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
-import { streamFrom, streamOf, subjectOf } from './streams.js'
+import { streamFrom, formatStreamName, formatSubject } from './streams.js'
 
 export const pageLimits = {
   /** The maximum number of stream messages in one scanned page. */
@@ -49,7 +49,7 @@ const lookUp = async (
   channels: readonly string[],
 ): Promise<StreamPage | undefined> => {
   const { manager, prefix, database, until } = options
-  const name = streamOf(prefix, database)
+  const name = formatStreamName(prefix, database)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
   // Only a scan notices messages that were deleted by hand, or that a new leader has not applied yet.
@@ -61,7 +61,7 @@ const lookUp = async (
     return { subject, found, seq: Math.min(found?.seq ?? until + 1, until + 1) }
   }
   const heads = await Promise.all(
-    [undefined, ...channels].map((each) => next(subjectOf(prefix, database, each), start)),
+    [undefined, ...channels].map((each) => next(formatSubject(prefix, database, each), start)),
   )
   const messages: StreamMessage[] = []
   const endMs = performance.now() + pageLimits.lookupMs
@@ -98,9 +98,9 @@ const lookUp = async (
 /** Returns a page with all messages of its part of the stream. */
 const scan = async (options: PageOptions): Promise<StreamPage> => {
   const { manager, prefix, database, from, until, bytes } = options
-  const stream = streamOf(prefix, database)
+  const stream = formatStreamName(prefix, database)
   const { name } = await manager.consumers.add(stream, {
-    ...startOf(from),
+    ...createStartConfig(from),
     ack_policy: 'none',
     replay_policy: 'instant',
     inactive_threshold: 2 * requestMs * nanosPerMs,

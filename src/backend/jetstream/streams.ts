@@ -23,16 +23,16 @@ const encodeToken = (name: string): string => {
   return text.length <= encodedMax ? `_${text}` : `__${createHash('sha256').update(name).digest('base64url')}`
 }
 
-export const streamOf = (prefix: string, database: string): string => `${prefix}_${encodeToken(database)}`
+export const formatStreamName = (prefix: string, database: string): string => `${prefix}_${encodeToken(database)}`
 
 /**
  * Returns the subject of a channel, by which NATS finds its old messages. Without a channel, it returns the subject that
  * all batches for several channels share: a batch is one stream message, so that it is stored as a whole or not at all.
  */
-export const subjectOf = (prefix: string, database: string, channel?: string): string =>
+export const formatSubject = (prefix: string, database: string, channel?: string): string =>
   `${prefix}.db.${encodeToken(database)}.${channel === undefined ? '_' : encodeToken(channel)}`
 
-const subjectsOf = (prefix: string, database: string): string => `${prefix}.db.${encodeToken(database)}.*`
+const formatSubjectFilter = (prefix: string, database: string): string => `${prefix}.db.${encodeToken(database)}.*`
 
 /**
  * Returns the channel of a batch whose messages all have the same one. Leases get none, because nobody looks them up by
@@ -45,7 +45,7 @@ const channelOf = ({ messages }: StreamBatch): string | undefined => {
 }
 
 /** Returns the subject on which nodes announce themselves. */
-export const announcementsOf = (prefix: string): string => `${prefix}.nodes`
+export const formatAnnouncementSubject = (prefix: string): string => `${prefix}.nodes`
 
 /** Returns the id of a stream. It includes the creation time, so a replaced stream has another id. */
 const createStreamId = (name: string, created: string): NodeId => {
@@ -65,8 +65,8 @@ export const openStream = async (
   options: JetStreamOptions,
   { database, creates }: Extract<LogRequest, { type: 'open' }>,
 ): Promise<StreamDescription | undefined> => {
-  const name = streamOf(options.jetstreamPrefix, database)
-  const subjects = subjectsOf(options.jetstreamPrefix, database)
+  const name = formatStreamName(options.jetstreamPrefix, database)
+  const subjects = formatSubjectFilter(options.jetstreamPrefix, database)
   const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, database) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
@@ -111,7 +111,7 @@ const leaseShare = 1 / 8
  * response with a different creation time, from which they would derive a wrong stream id.
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, database: string): Promise<StreamInfo> => {
-  const name = streamOf(options.jetstreamPrefix, database)
+  const name = formatStreamName(options.jetstreamPrefix, database)
   const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
   const maxAgeMs = Math.ceil((isLeaseDatabase(database) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
@@ -119,7 +119,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, database: s
     await access.manager.streams.add({
       name,
       description: `Carillon: ${database}`,
-      subjects: [subjectsOf(options.jetstreamPrefix, database)],
+      subjects: [formatSubjectFilter(options.jetstreamPrefix, database)],
       retention: 'limits',
       discard: 'old',
       storage: options.jetstreamStorage,
@@ -177,7 +177,7 @@ export const store = async (
   request: NatsStoreRequest,
 ): Promise<DatabaseResult> => {
   const { database, ticket, id, batch } = request
-  const subject = subjectOf(prefix, database, channelOf(batch))
+  const subject = formatSubject(prefix, database, channelOf(batch))
   const refused = (reason: string): DatabaseResult => ({
     type: 'store_failed',
     ticket,

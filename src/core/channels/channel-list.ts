@@ -1,5 +1,5 @@
 // Lists a node's channels with their depth and rate, for the route `/channels` and the status page.
-import type { ChannelList, ListedChannel } from '../step.js'
+import type { ChannelList, ListedChannel } from '../status.js'
 import type { Channel } from './channel.js'
 import type { Channels } from './channels.js'
 import { isLeaseDatabase, isPatternName } from './names.js'

@@ -13,7 +13,7 @@
 // 2. When the record is committed, every node looks for a holder with a later Lamport time (`admit`). This depends on
 //    the log alone and not on a node's clock, so all nodes decide alike.
 import { keyConflict, type Refusal, settledNumber } from '../errors.js'
-import { idBefore, idOf } from '../log/cursor.js'
+import { idBefore, formatId } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'
@@ -134,7 +134,7 @@ export class Claims {
   #describe(holder: Entry, claim: Claim, message: NewMessage): Repeat {
     const { database, number = 0 } = message
     if (claim.digest !== undefined)
-      return { id: idOf(holder), conflict: claim.digest === holder.claim?.digest ? undefined : keyConflict }
+      return { id: formatId(holder), conflict: claim.digest === holder.claim?.digest ? undefined : keyConflict }
     const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
     const from = this.#search(cells, number)
     for (const cell of cells.slice(from, from + searchedMax)) {
@@ -148,7 +148,7 @@ export class Claims {
     // valid cursor.
     const settled = this.#entryOrNone(cells.at(-1))?.claim?.settled ?? 0
     return {
-      id: idOf(holder),
+      id: formatId(holder),
       conflict: number < Math.max(settled, holder.claim?.settled ?? 0) ? settledNumber : undefined,
     }
   }

@@ -26,7 +26,9 @@ import type {
   ViewId,
 } from '../peer-messages.js'
 import type { Results } from '../results.js'
-import { type Now, noInfo, type Poll, type Subscriber } from '../step.js'
+import { type Poll, type Subscriber } from '../step.js'
+import { type Now } from '../log/lamport-order.js'
+import { noInfo } from '../status.js'
 import type { FailureDetector } from './failure-detector.js'
 import { Followers } from './followers.js'
 import type { Quorum } from './quorum.js'

@@ -11,8 +11,9 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position, ReplicatedRecord } from '../log/record.js'
 import { type Entry, type OriginLog, sizeOf, storeRecord } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
-import type { FetchRequest, FetchResponse, Floor, LogEnd } from '../peer-messages.js'
-import type { Now } from '../step.js'
+import type { FetchRequest, FetchResponse, Floor } from '../peer-messages.js'
+import type { LogEnd } from '../log/record.js'
+import type { Now } from '../log/lamport-order.js'
 
 /**
  * The most records in one response, and the most floors in one frame. This keeps a response to a few milliseconds, so
@@ -47,7 +48,7 @@ export const serve = (
     return [{ origin: known, after, last, end, time: known.timeAt(end) }]
   })
   const time = Math.min(...ranges.map((range) => range.time))
-  const gone = goneOf(new Set(ranges.map(({ origin }) => origin)), log, held)
+  const gone = collectGone(new Set(ranges.map(({ origin }) => origin)), log, held)
   const frames = ranges.flatMap(({ origin, after, last, end, time: endTime }) => {
     const to = endTime === time ? end : Math.min(last, origin.upTo(time))
     return after < to
@@ -61,7 +62,7 @@ export const serve = (
  * Returns a lookup of what each of these origins has evicted. It includes the fetched floors that still wait for a view
  * to take effect here.
  */
-const goneOf = (
+const collectGone = (
   origins: ReadonlySet<OriginLog>,
   { store }: TransferContext,
   held: readonly HeldFloors[],

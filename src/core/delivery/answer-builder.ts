@@ -6,7 +6,7 @@ import { type Channel, SharedChannels, type WaitingSubscription } from '../chann
 import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
-import { type Cursor, idOf, parseCursor, withReported } from '../log/cursor.js'
+import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -227,7 +227,7 @@ export class AnswerBuilder {
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const first =
       gap && (oldest(countMatches(channels) > options.patternChannelsMax ? [] : listed(channels)) ?? entries[0])
-    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && idOf(first))
+    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && formatId(first))
     if (!reading.hasMore) return answer
     // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
     if (gap || reading.reported || reading.isFresh) reading.reported = lossesAhead(channels, reading)
@@ -290,7 +290,7 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
  * formatting another.
  */
 const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
-  if (entry?.time !== orderedLog.lastTime || idOf(entry) !== id) return false
+  if (entry?.time !== orderedLog.lastTime || formatId(entry) !== id) return false
   const { position } = entry
   return position?.origins === orderedLog.ids && orderedLog.committed.every((seq, slot) => position.seqs[slot] === seq)
 }

@@ -6,12 +6,13 @@
 // never be delivered is reported as a gap exactly once.
 
 import { isPresenceName } from '../channels/names.js'
-import { type Cursor, formatCursor, idOf, type OriginMark, originMarks } from '../log/cursor.js'
+import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import type { GapReason, Now } from '../step.js'
+import type { GapReason } from '../step.js'
+import type { Now } from '../log/lamport-order.js'
 
 const { none, gapReported, gapPending } = originMarks
 
@@ -207,7 +208,7 @@ export class ReadPosition {
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
     const { position } = entry
-    return position && this.merge(position) ? idOf(entry) : this.text()
+    return position && this.merge(position) ? formatId(entry) : this.text()
   }
 
   /**

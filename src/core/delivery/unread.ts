@@ -167,7 +167,7 @@ interface Head {
 }
 
 /** Returns the first unread message in a ring, starting at this index. */
-const headOf = (ring: Ring, from: number, reading: ReadPosition, page: PageBudget): Head | undefined => {
+const findHead = (ring: Ring, from: number, reading: ReadPosition, page: PageBudget): Head | undefined => {
   for (let at = from; at < ring.length && !reading.hasMore; at++) {
     const entry = ring.at(at)
     if (entry && reading.wants(entry, page.step.nowMs)) return { ring, at, entry }
@@ -204,14 +204,14 @@ function* merged(
   reading: ReadPosition,
   page: PageBudget,
 ): Generator<Entry> {
-  const heads = channels.flatMap((channel) => headOf(channel.ring, startOf(channel), reading, page) ?? [])
+  const heads = channels.flatMap((channel) => findHead(channel.ring, startOf(channel), reading, page) ?? [])
   for (let at = heads.length >> 1; at >= 0; at--) siftDown(heads, at)
   let previous: Entry | undefined
   for (let first = heads[0]; first && !reading.hasMore; first = heads[0]) {
     if (previous?.is(first.entry)) pass(reading, page)
     else yield first.entry
     previous = first.entry
-    const next = headOf(first.ring, first.at + 1, reading, page)
+    const next = findHead(first.ring, first.at + 1, reading, page)
     const last = next ?? heads.pop()
     if (last && heads.length > 0) heads[0] = last
     siftDown(heads, 0)

@@ -9,16 +9,9 @@ import type { Announcement, DatabaseEvent, LogEvent, LogRequest, OpenDatabase } 
 import type { NodeId } from '../log/node-id.js'
 import { detachString } from '../log/record-store.js'
 import { shownMs } from '../options.js'
-import {
-  byName,
-  type MemberStatus,
-  type Now,
-  noInfo,
-  ownStatus,
-  type Poll,
-  type Publish,
-  type Subscriber,
-} from '../step.js'
+import { type Poll, type Publish, type Subscriber } from '../step.js'
+import { type Now } from '../log/lamport-order.js'
+import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
 import { StreamDatabase } from './database.js'
 import type { SharedState } from './history.js'
 

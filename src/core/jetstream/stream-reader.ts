@@ -9,7 +9,7 @@ import {
   type LogRequest,
   type StreamDescription,
 } from '../jetstream-messages.js'
-import type { StreamStatus } from '../step.js'
+import type { StreamStatus } from '../status.js'
 import type { DatabaseContext } from './history.js'
 
 /**

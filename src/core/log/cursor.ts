@@ -99,7 +99,7 @@ export const formatPosition = ({ time, origins, seqs }: Position): string => for
  * Returns the id of a message, which is the cursor just after it. Ids are computed on demand instead of stored, because
  * they are rarely needed after delivery.
  */
-export const idOf = (entry: Entry): string => {
+export const formatId = (entry: Entry): string => {
   const { origin, seq, positionSource } = entry
   if (origin.cachedIdSeq === seq) return origin.cachedId
   if (positionSource === undefined) return ''
@@ -113,7 +113,7 @@ export const idOf = (entry: Entry): string => {
 /** Returns the id of the record that was committed `distance` records before this one, in the same run of its origin. */
 export const idBefore = (entry: Entry, distance: number): string => {
   const { position, origin, seq } = entry
-  if (!position || distance === 0) return idOf(entry)
+  if (!position || distance === 0) return formatId(entry)
   return format(
     position,
     position.seqs,

@@ -1,6 +1,11 @@
 // The total order of all records, and the logical clock from which it follows (Lamport, 1978).
-import type { Now } from '../step.js'
 import type { Entry } from './record-store.js'
+
+/** The time of a step, in milliseconds. `ms` is the monotonic clock; `wall` is wall-clock time, which may jump. */
+export interface Now {
+  readonly ms: number
+  readonly wall: number
+}
 
 /**
  * True if record `a` comes before `b` in the total order: by Lamport time, and for equal times by the id of the origin.

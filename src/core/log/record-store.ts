@@ -520,7 +520,7 @@ export class OriginLog {
   forgotten = 0
   /** The Lamport time of this origin's latest record. */
   time = 0
-  /** A cache for `idOf`: the sequence number of the record whose id was formatted last, and that id. */
+  /** A cache for `formatId`: the sequence number of the record whose id was formatted last, and that id. */
   cachedIdSeq = 0
   cachedId = ''
   /** When the latest record of this origin arrived. A dead origin is forgotten a few retention times later. */

@@ -139,3 +139,7 @@ export interface ReplicatedRecord extends Record {
   readonly ageMs: number
   readonly position?: Position
 }
+
+/** An origin, and the last sequence number of its log that a node holds or has committed. */
+export type LogEnd = readonly [origin: NodeId, seq: number]
+

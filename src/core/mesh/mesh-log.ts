@@ -34,7 +34,9 @@ import {
   viewText,
 } from '../peer-messages.js'
 import { ForwardedPublisher } from '../results.js'
-import { byName, flattenInfo, type MemberStatus, type Now, ownStatus, type Publish } from '../step.js'
+import { type Publish } from '../step.js'
+import { type Now } from '../log/lamport-order.js'
+import { byName, flattenInfo, type MemberStatus, ownStatus } from '../status.js'
 import { CatchUp, type Decision } from './catch-up.js'
 import { Clocks, Gossip } from './gossip.js'
 import { adoptFetched, install } from './install-view.js'

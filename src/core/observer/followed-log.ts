@@ -6,7 +6,8 @@ import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../clu
 import type { NodeId } from '../log/node-id.js'
 import type { Record } from '../log/record.js'
 import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
-import type { Committed, FetchResponse, Following, LogEnd } from '../peer-messages.js'
+import type { Committed, FetchResponse, Following } from '../peer-messages.js'
+import type { LogEnd } from '../log/record.js'
 
 /**
  * The records of an observer. It holds only committed records, and its position never goes back unless it drops all of

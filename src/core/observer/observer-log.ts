@@ -25,7 +25,9 @@ import {
   type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
-import { byName, type DialRefusal, flattenInfo, type Now, ownStatus, type Publish } from '../step.js'
+import { type DialRefusal, type Publish } from '../step.js'
+import { type Now } from '../log/lamport-order.js'
+import { byName, flattenInfo, ownStatus } from '../status.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 

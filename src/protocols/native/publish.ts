@@ -15,10 +15,10 @@ import {
   type PublishItem,
   publishedOne,
   readMinCopies,
-  sourceOf,
+  createClaimSource,
   toNewMessage,
 } from '../publishing.js'
-import { checkMember, interestReaders, objectTextOf } from '../subscribing.js'
+import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
 /** Instead of a message, a member may publish its `state` to a presence channel, or `leave` it. */
@@ -26,7 +26,7 @@ const nativeReaders = {
   ...itemReaders,
   member: interestReaders.member,
   session: interestReaders.session,
-  state: (reader: JsonReader) => objectTextOf(reader, 'state'),
+  state: (reader: JsonReader) => readObjectText(reader, 'state'),
   leave: (reader: JsonReader): true => {
     const { at } = reader
     reader.skip()
@@ -109,7 +109,7 @@ export const publish = (
   body: JsonReader,
   headers: IncomingHttpHeaders = request.headers,
 ): void => {
-  const source = sourceOf(request)
+  const source = createClaimSource(request)
   const item = publishFields.readBody(body, source)
   const { messages: items, ack = 'all', min_copies: minCopies = 1, producer, sequence, settled = sequence } = item
   if ((producer === undefined) !== (sequence === undefined)) refuse('producer and sequence belong together')

@@ -9,7 +9,7 @@ import { parseFrom, type Streams } from '../../http/stream.js'
 import { Fields, refuse } from '../../json/fields.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText } from '../subscribing.js'
-import { readQuery } from './poll.js'
+import { readQuery } from './query.js'
 import { Frames, promisesToResume, readSubscriptions, Subscriptions } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g

@@ -14,7 +14,7 @@ import { SessionCheck, type SessionVerdict } from './session-check.js'
 import { type Credentials, readCredentials, type SessionQuestion, Trytond } from './trytond-client.js'
 
 /** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
-export const trytondOf = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
+export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
 
 /** The node's options for checking Tryton sessions. Times are in seconds; `src/config` describes each option. */
 export interface TrytondOptions {
@@ -31,7 +31,7 @@ const reportedProxiesMax = 16
 const checksMax = 16_384
 
 /** Returns a short cache key that contains no secret. */
-const keyOf = ({ database, credentials, address }: SessionQuestion): string => {
+const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {
   const { login, user, key, carrier } = credentials
   return createHash('sha256')
     .update(JSON.stringify([database, login, user, key, carrier, address]))
@@ -123,7 +123,7 @@ export class TrytondAuthenticator implements Authenticator {
     if (right !== 'subscribe' && right !== 'connect')
       throw new BusError('forbidden', 'a session of trytond may only read')
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
-    const key = keyOf(question)
+    const key = createCacheKey(question)
     const known = this.#verdicts.get(key)
     if (known) return this.#identityFor(known, credentials, caller)
     const check = this.#running.get(key) ?? this.#check(key, question)

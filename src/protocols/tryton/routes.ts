@@ -3,19 +3,11 @@ import type { Answer } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
-import {
-  checkChannel,
-  Fields,
-  isNull,
-  readInteger,
-  readString,
-  readStringOrNone,
-  refuse,
-  wrongType,
-} from '../../json/fields.js'
+import { Fields, isNull, readInteger, readString, readStringOrNone, refuse, wrongType } from '../../json/fields.js'
+import { checkChannel } from '../../http/names.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import { headerKey, publishedOne, readMinCopies, sourceOf, toNewMessage } from '../publishing.js'
+import { headerKey, publishedOne, readMinCopies, createClaimSource, toNewMessage } from '../publishing.js'
 import { headText, readChannels, waitWithin } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
@@ -78,7 +70,7 @@ export const notifyFields = new Fields({
 
 /** Handles `POST /{database}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
 export const notify: Route['handle'] = (request, body) => {
-  const source = sourceOf(request)
+  const source = createClaimSource(request)
   const fields = notifyFields.readBody(body, source)
   const { title, body: text = 'null', priority = 1, user, client, min_copies: minCopies = 1 } = fields
   if (title === undefined) return refuse('title is needed')

@@ -45,7 +45,7 @@ const fromHeader = (authorization: string): Credentials | undefined => {
   return text === undefined ? undefined : parse(text, 'header')
 }
 
-const cookieOf = (header: string): string | undefined =>
+const readCookie = (header: string): string | undefined =>
   header
     .split(';')
     .map((each) => each.trim())
@@ -78,7 +78,7 @@ const quoted = (text: string): string => {
  * Reads the session from a request. The cookie has priority over the header, even if it is invalid, as in trytond.
  */
 export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
-  const value = cookie === undefined ? undefined : cookieOf(cookie)
+  const value = cookie === undefined ? undefined : readCookie(cookie)
   if (value !== undefined) return value.length > tokenMax ? undefined : parse(unquoted(value), 'cookie')
   return authorization === undefined ? undefined : fromHeader(authorization)
 }

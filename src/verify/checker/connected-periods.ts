@@ -58,7 +58,7 @@ export class ConnectedPeriods {
   constructor(lines: readonly HistoryRecord[], { nodes, hasMajority }: Start) {
     const views = lines.filter((line) => line.type === 'view')
     this.#whole = connectedSpans(nodes, views)
-    this.faults = this.#faultsOf(lines.filter((line) => line.type === 'fault'))
+    this.faults = this.#buildPeriods(lines.filter((line) => line.type === 'fault'))
     const changes = this.#whole.map(({ to }, i) => ({ from: to, to: this.#whole[i + 1]?.from ?? always.to }))
     this.wipes = changes
       .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
@@ -103,7 +103,7 @@ export class ConnectedPeriods {
     return this.faults.filter(({ begin }) => begin.fault === 'kill' || begin.fault === 'crash')
   }
 
-  #faultsOf(lines: readonly Fault[]): readonly FaultPeriod[] {
+  #buildPeriods(lines: readonly Fault[]): readonly FaultPeriod[] {
     const isEnd = (begin: Fault, line: Fault): boolean =>
       line.phase === 'end' && line.node === begin.node && line.fault === begin.fault && line.at >= begin.at
     return lines

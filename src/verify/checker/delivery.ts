@@ -88,7 +88,7 @@ const isOne = (index: HistoryIndex, { acknowledged, given }: Ids): boolean => {
 
 /** Checks that all clients see the same id for a message, and that no two messages share an id. */
 export const identities = (index: HistoryIndex): Finding => {
-  const ids = idsOf(index)
+  const ids = collectIds(index)
   const owners = new Map<string, string>()
   const violations: Violation[] = []
   const add = (at: number, messages: readonly string[], what: string): void => {
@@ -116,7 +116,7 @@ export const identities = (index: HistoryIndex): Finding => {
  * Collects the ids under which each message was seen. Late deliveries after a split are left out, because their ids
  * also encode what that subscriber had received before.
  */
-const idsOf = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
+const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
   const ids = new Map<string, Ids>()
   const note = (message: string, kind: keyof Ids, id: string, at: number): void => {
     const known = ids.get(message) ?? { acknowledged: new Map<string, number>(), given: new Map<string, number>() }

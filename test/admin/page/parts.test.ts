@@ -15,7 +15,7 @@ import {
 } from '../../../src/admin/page/format.js'
 import { between, layout } from '../../../src/admin/page/layout.js'
 import { shortenLabels } from '../../../src/admin/page/model.js'
-import { type CounterSample, pointOf, quantile } from '../../../src/admin/page/rates.js'
+import { type CounterSample, computePoint, quantile } from '../../../src/admin/page/rates.js'
 import { Histogram } from '../../../src/core/results.js'
 
 const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['data']> => {
@@ -42,10 +42,10 @@ const status = (published: number, id = 'n1'): CounterSample['status'] => ({
 
 test('rates between one report and the next', (t) => {
   const first = { status: status(0), atMs: 0 }
-  const point = pointOf(first, { status: status(10), atMs: 2000 })
+  const point = computePoint(first, { status: status(10), atMs: 2000 })
   t.same(point, { published: 5, committed: 10, delivered: 0, delivery99: 9.95 })
-  t.equal(pointOf(first, { status: status(0), atMs: 2000 })?.delivery99, undefined)
-  t.equal(pointOf(first, { status: status(3, 'n2'), atMs: 2000 }), undefined, 'none across a restart')
+  t.equal(computePoint(first, { status: status(0), atMs: 2000 })?.delivery99, undefined)
+  t.equal(computePoint(first, { status: status(3, 'n2'), atMs: 2000 }), undefined, 'none across a restart')
   t.end()
 })
 

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { createModel, sumTotals } from '../../../src/admin/page/model.js'
 import { Poller } from '../../../src/admin/page/poller.js'
-import type { MemberStatus, Status } from '../../../src/core/step.js'
+import type { MemberStatus, Status } from '../../../src/core/status.js'
 import { until } from '../../support/until.js'
 
 const urlOf = (name: string): string => `http://${name}:1`

@@ -16,7 +16,7 @@ const mesh = (): World => {
   const net = new SimulatedNetwork()
   const boxes = net.start(names, { retentionCount })
   const boxOf = (node: number) => boxes[node] ?? net.add('none')
-  const agreed = () => boxes.every((box) => box.engine.ready && box.view === names.join(''))
+  const agreed = () => boxes.every((node) => node.engine.ready && node.view === names.join(''))
   const restart = async (node: number): Promise<void> => {
     await turn()
     const name = names[node] ?? ''
@@ -30,18 +30,18 @@ const mesh = (): World => {
     keepsHistory: false,
     publish: async (node, database, wishes, minCopies = 1) => {
       await turn()
-      const box = boxOf(node)
-      const publisher = box.publish(toNewMessages(database, wishes), { minCopies })
-      net.until(() => box.outcomes.has(publisher))
-      return publishedOf(box, publisher)
+      const simulated = boxOf(node)
+      const publisher = simulated.publish(toNewMessages(database, wishes), { minCopies })
+      net.until(() => simulated.outcomes.has(publisher))
+      return publishedOf(simulated, publisher)
     },
     poll: async (node, database, channels, from, limit = 1000) => {
       await turn()
-      const box = boxOf(node)
-      const subscriber = box.poll(fromOf(from), channels, { database, limit })
+      const simulated = boxOf(node)
+      const subscriber = simulated.poll(fromOf(from), channels, { database, limit })
       net.pass(1)
-      const answer = box.answers.get(subscriber)
-      return answer ? pageOf(answer) : refused(box.refusals.get(subscriber))
+      const answer = simulated.answers.get(subscriber)
+      return answer ? pageOf(answer) : refused(simulated.refusals.get(subscriber))
     },
     restart,
     lose: () => restart(0),

@@ -2,7 +2,7 @@ import type { Test } from 'tap'
 import { until } from '../../support/until.js'
 import { type Page, type Published, type Refused, retentionCount, type Wish, type World } from './world.js'
 
-const wish = (text: unknown, channel = 'a', key?: string): Wish => (key ? { channel, text, key } : { channel, text })
+const request = (text: unknown, channel = 'a', key?: string): Wish => (key ? { channel, text, key } : { channel, text })
 
 const isDone = (published: Published): published is Exclude<Published, { code: string }> => 'ids' in published
 
@@ -65,7 +65,7 @@ const range = (count: number, from = 0): number[] => Array.from({ length: count 
 const append: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const ids: string[] = []
-  for (let n = 0; n < 6; n++) ids.push(...(await desk.publish(n % nodes, wish(n), wish(`${n}b`, 'b'))))
+  for (let n = 0; n < 6; n++) ids.push(...(await desk.publish(n % nodes, request(n), request(`${n}b`, 'b'))))
   for (let node = 0; node < nodes; node++) {
     const { texts, ids: own } = await desk.chain([node], 'earliest', 12, ['a', 'b'])
     t.same(
@@ -79,7 +79,7 @@ const append: Scenario = async (t, desk) => {
   }
   const now = await desk.poll(0, 'now')
   t.same(now.texts, [])
-  await desk.publish(0, wish('later'))
+  await desk.publish(0, request('later'))
   t.same((await desk.chain([nodes - 1], now.cursor, 1)).texts, ['later'])
 }
 
@@ -87,7 +87,7 @@ const order: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const each = 15
   const publishing = range(nodes).map(async (node) => {
-    for (const n of range(each)) await desk.publish(node, wish(`${node} ${n}`, n % 2 ? 'a' : 'b'))
+    for (const n of range(each)) await desk.publish(node, request(`${node} ${n}`, n % 2 ? 'a' : 'b'))
   })
   await Promise.all(publishing)
   const pages = await Promise.all(range(nodes).map((node) => desk.chain([node], 'earliest', nodes * each, ['a', 'b'])))
@@ -105,23 +105,23 @@ const order: Scenario = async (t, desk) => {
 const keys: Scenario = async (t, desk) => {
   const { world, database } = desk
   const last = world.nodes - 1
-  const [first] = await desk.publish(0, wish(1, 'a', 'k'))
+  const [first] = await desk.publish(0, request(1, 'a', 'k'))
   await desk.chain([last], 'earliest', 1)
-  const again = await world.publish(last, database, [wish(1, 'a', 'k')])
+  const again = await world.publish(last, database, [request(1, 'a', 'k')])
   t.match(again, { ids: [first], duplicates: [true] }, 'again, on another node')
-  t.match(await world.publish(last, database, [wish(2, 'a', 'k')]), { code: 'key_conflict', unknown: false })
-  t.match(await world.publish(0, database, [wish(1, 'b', 'k')]), { code: 'key_conflict' }, 'another channel')
-  const mixed = await world.publish(last, database, [wish(3), wish(1, 'a', 'k'), wish(4, 'a', 'l'), wish(4, 'a', 'l')])
+  t.match(await world.publish(last, database, [request(2, 'a', 'k')]), { code: 'key_conflict', unknown: false })
+  t.match(await world.publish(0, database, [request(1, 'b', 'k')]), { code: 'key_conflict' }, 'another channel')
+  const mixed = await world.publish(last, database, [request(3), request(1, 'a', 'k'), request(4, 'a', 'l'), request(4, 'a', 'l')])
   t.match(mixed, { duplicates: [false, true, false, true] }, 'among others')
   if (isDone(mixed)) t.equal(mixed.ids[3], mixed.ids[2])
   // Publishes on all nodes at once. The first one in the order wins.
   const racing = await Promise.all(
-    range(world.nodes * 3).map((n) => world.publish(n % world.nodes, database, [wish('r', 'a', 'race')])),
+    range(world.nodes * 3).map((n) => world.publish(n % world.nodes, database, [request('r', 'a', 'race')])),
   )
   const ids = new Set(racing.flatMap((published) => (isDone(published) ? published.ids : [published.code])))
   t.equal(ids.size, 1, `one message, by one id: ${[...ids]}`)
   t.equal(racing.filter((published) => isDone(published) && !published.duplicates[0]).length, 1)
-  await desk.publish(0, wish('end'))
+  await desk.publish(0, request('end'))
   for (const node of range(world.nodes))
     t.same((await desk.chain([node], 'earliest', 5)).texts, [1, 3, 4, 'r', 'end'], `node ${node}`)
 }
@@ -129,9 +129,9 @@ const keys: Scenario = async (t, desk) => {
 const bounds: Scenario = async (t, desk) => {
   const { world } = desk
   const total = 3 * Math.ceil(retentionCount / 2)
-  const [first = ''] = await desk.publish(0, wish(0))
-  const [quiet = ''] = await desk.publish(0, wish('quiet', 'b'))
-  for (let n = 1; n <= total; n += 3) await desk.publish(n % world.nodes, ...range(3, n).map((text) => wish(text)))
+  const [first = ''] = await desk.publish(0, request(0))
+  const [quiet = ''] = await desk.publish(0, request('quiet', 'b'))
+  for (let n = 1; n <= total; n += 3) await desk.publish(n % world.nodes, ...range(3, n).map((text) => request(text)))
   const last = world.nodes - 1
   if (world.keepsHistory) {
     t.same((await desk.chain([0, last], first, total)).texts, range(total, 1), 'what rings do not keep, the log does')
@@ -150,25 +150,25 @@ const bounds: Scenario = async (t, desk) => {
 const gaps: Scenario = async (t, desk) => {
   const { world } = desk
   const last = world.nodes - 1
-  const [first = ''] = await desk.publish(0, wish(0))
+  const [first = ''] = await desk.publish(0, request(0))
   if (world.forget) {
-    for (const n of range(3, 1)) await desk.publish(0, wish(n))
+    for (const n of range(3, 1)) await desk.publish(0, request(n))
     await world.forget(desk.database)
-    await desk.insist(0, wish('after'))
+    await desk.insist(0, request('after'))
     const page = await until('the gap is told', async () => {
       const told = await desk.poll(last, first)
       return told.gap !== undefined && told
     })
     t.equal(page.gap, 'evicted')
     const { cursor } = page
-    await desk.publish(0, wish('next'))
+    await desk.publish(0, request('next'))
     t.equal((await desk.chain([0], cursor, 1)).texts.at(-1), 'next', 'and it is told once')
   }
   const { cursor: foreign, reason } = world.foreign
   const told = await desk.poll(0, foreign)
   t.match(told, { gap: reason }, 'a cursor of another log')
   t.ok(told.texts.length > 0, 'from the oldest')
-  const [next = ''] = await desk.publish(last, wish('foreign'))
+  const [next = ''] = await desk.publish(last, request('foreign'))
   t.same((await desk.chain([last, 0], told.cursor, 1)).ids, [next], 'and goes on, wherever')
   t.match(await world.poll(0, desk.database, ['a'], `${next}x`), { code: 'bad_cursor' })
 }
@@ -176,16 +176,16 @@ const gaps: Scenario = async (t, desk) => {
 const restart: Scenario = async (t, desk) => {
   const { nodes } = desk.world
   const before: string[] = []
-  for (const n of range(5)) before.push(...(await desk.publish(n % nodes, wish(n, 'a', `key ${n}`))))
+  for (const n of range(5)) before.push(...(await desk.publish(n % nodes, request(n, 'a', `key ${n}`))))
   await desk.chain(range(nodes), 'earliest', 5)
   for (const node of range(nodes)) {
     await desk.world.restart(node)
     const page = await desk.chain([node], before[0] ?? '', 4 + node)
     t.same(page.texts.slice(0, 4), [1, 2, 3, 4], `node ${node} goes on where it was, in another life`)
     t.same(page.ids.slice(0, 4), before.slice(1))
-    const again = await desk.world.publish(node, desk.database, [wish(2, 'a', 'key 2')])
+    const again = await desk.world.publish(node, desk.database, [request(2, 'a', 'key 2')])
     t.match(again, { ids: [before[2]], duplicates: [true] }, 'and knows the keys')
-    await desk.publish(node, wish(`after ${node}`))
+    await desk.publish(node, request(`after ${node}`))
   }
 }
 
@@ -197,7 +197,7 @@ const loss: Scenario = async (t, desk) => {
   const publishing = (async () => {
     while (going) {
       n++
-      taken.push(await desk.insist(n % nodes, wish(n, 'a', `key ${n}`)))
+      taken.push(await desk.insist(n % nodes, request(n, 'a', `key ${n}`)))
       // Few enough that the first ones are not evicted.
       await new Promise((resolve) => setTimeout(resolve, 20))
     }
@@ -222,7 +222,7 @@ const hopping: Scenario = async (t, desk) => {
   const total = 60
   const publishing = range(nodes).map(async (node) => {
     // The servers may not have noticed the killed one yet.
-    for (let n = node; n < total; n += nodes) await desk.insist(node, wish(n, 'a', `key ${n}`))
+    for (let n = node; n < total; n += nodes) await desk.insist(node, request(n, 'a', `key ${n}`))
   })
   const subscribers = [range(nodes), range(nodes).reverse(), [0]].map((way, i) =>
     desk.chain(way, 'earliest', total, ['a'], i + 1),
@@ -237,11 +237,11 @@ const hopping: Scenario = async (t, desk) => {
 
 const copies: Scenario = async (t, desk) => {
   const { world, database } = desk
-  t.match(await world.publish(0, database, [wish(1)], 99), { code: 'too_few_copies', unknown: false })
-  const published = await world.publish(0, database, [wish(2)])
+  t.match(await world.publish(0, database, [request(1)], 99), { code: 'too_few_copies', unknown: false })
+  const published = await world.publish(0, database, [request(2)])
   const sure = isDone(published) ? published.copies : 0
-  t.match(await world.publish(0, database, [wish(3)], sure), { copies: sure })
-  t.match(await world.publish(0, database, [wish(4)], sure + 1), { code: 'too_few_copies' })
+  t.match(await world.publish(0, database, [request(3)], sure), { copies: sure })
+  t.match(await world.publish(0, database, [request(4)], sure + 1), { code: 'too_few_copies' })
   t.same((await desk.chain([0], 'earliest', 2)).texts, [2, 3], 'what was refused is not there')
 }
 

@@ -125,14 +125,14 @@ test('changed frames between nodes make none of them fail', async (t) => {
     }
     net.lose = () => false
     bad += [a, b, c].reduce((sum, { hangups }) => sum + hangups.length, 0)
-    for (const box of net.boxes) {
-      const kept = box.gauge('unacknowledged_bytes') + box.gauge('staged_bytes') + box.gauge('queued_bytes')
+    for (const node of net.boxes) {
+      const kept = node.gauge('unacknowledged_bytes') + node.gauge('staged_bytes') + node.gauge('queued_bytes')
       must(kept < 2 ** 20, 'too much is kept', kept)
-      must(box.engine.audit().length === 0, 'broken', box.engine.audit())
-      const asked = box.poll('earliest', ['a'])
+      must(node.engine.audit().length === 0, 'broken', node.engine.audit())
+      const asked = node.poll('earliest', ['a'])
       // A peer that claims this node's name makes it leave (R1), which it reports.
-      const hasSteppedAside = box.refusals.get(asked) === 'draining'
-      must(box.answers.has(asked) || hasSteppedAside, 'it does not answer')
+      const hasSteppedAside = node.refusals.get(asked) === 'draining'
+      must(node.answers.has(asked) || hasSteppedAside, 'it does not answer')
     }
   })
   t.ok(bad > 0, 'some was noticed')

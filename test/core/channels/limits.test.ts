@@ -11,73 +11,73 @@ const failure = (outcome: ReturnType<SingleNode['publish']>): string | undefined
   outcome && !outcome.ok ? `${outcome.code} ${outcome.unknown}` : undefined
 
 test('retentionCount evicts the oldest messages, and subscribers that missed them get a gap', (t) => {
-  const lone = new SingleNode({ retentionCount: 3 })
-  const start = lone.poll('now', ['a'], { waitMs: 0 }).cursor
-  for (let i = 1; i <= 5; i++) lone.publish(message('a', i))
-  const asked = lone.poll({ cursor: start }, ['a'], { waitMs: 0 })
+  const node = new SingleNode({ retentionCount: 3 })
+  const start = node.poll('now', ['a'], { waitMs: 0 }).cursor
+  for (let i = 1; i <= 5; i++) node.publish(message('a', i))
+  const asked = node.poll({ cursor: start }, ['a'], { waitMs: 0 })
   t.same(asked.texts, [3, 4, 5])
   t.equal(asked.answer?.gap?.reason, 'evicted')
   t.equal(asked.answer?.gap?.oldest, asked.answer?.messages[0]?.id)
-  t.equal(lone.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).answer?.gap, undefined)
-  t.equal(lone.gauge('retained_messages'), 3)
+  t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).answer?.gap, undefined)
+  t.equal(node.gauge('retained_messages'), 3)
   t.end()
 })
 
 test('retentionMs evicts old messages', (t) => {
-  const lone = new SingleNode({ retentionMs: 1000 })
-  const start = lone.poll('now', ['a'], { waitMs: 0 }).cursor
-  lone.publish(message('a', 1))
-  lone.pass(1500)
-  t.equal(lone.gauge('retained_messages'), 0)
-  t.equal(lone.gauge('retained_bytes'), 0)
-  const asked = lone.poll({ cursor: start }, ['a'])
+  const node = new SingleNode({ retentionMs: 1000 })
+  const start = node.poll('now', ['a'], { waitMs: 0 }).cursor
+  node.publish(message('a', 1))
+  node.pass(1500)
+  t.equal(node.gauge('retained_messages'), 0)
+  t.equal(node.gauge('retained_bytes'), 0)
+  const asked = node.poll({ cursor: start }, ['a'])
   t.equal(asked.answer?.gap?.reason, 'evicted', 'told at once, also with nothing to read')
   t.equal(asked.answer?.gap?.oldest, undefined)
-  lone.pass(10_000)
-  t.equal(lone.gauge('channels'), 0, 'and the channel with it')
-  t.equal(lone.poll({ cursor: start }, ['a'], { waitMs: 0 }).answer?.gap?.reason, 'evicted', 'which is still told')
+  node.pass(10_000)
+  t.equal(node.gauge('channels'), 0, 'and the channel with it')
+  t.equal(node.poll({ cursor: start }, ['a'], { waitMs: 0 }).answer?.gap?.reason, 'evicted', 'which is still told')
   t.end()
 })
 
 test('retentionBytes: the oldest of all channels go', (t) => {
   const each = sizeOf(message('a', 1))
-  const lone = new SingleNode({ retentionBytes: 4 * each })
-  for (let i = 1; i <= 6; i++) lone.publish(message(i % 2 ? 'a' : 'b', i))
-  t.same(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [3, 4, 5, 6])
-  t.ok(lone.gauge('retained_bytes') <= 4 * each)
+  const node = new SingleNode({ retentionBytes: 4 * each })
+  for (let i = 1; i <= 6; i++) node.publish(message(i % 2 ? 'a' : 'b', i))
+  t.same(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [3, 4, 5, 6])
+  t.ok(node.gauge('retained_bytes') <= 4 * each)
   t.end()
 })
 
 test('a node on its own never has unconfirmed messages', (t) => {
-  const lone = new SingleNode({ unacknowledgedBytes: 100 })
-  t.equal(failure(lone.publish(message('a', 1))), 'overloaded false')
-  t.equal(limitOf(lone.publish(message('a', 1))), 'unacknowledged_bytes')
-  t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
+  const node = new SingleNode({ unacknowledgedBytes: 100 })
+  t.equal(failure(node.publish(message('a', 1))), 'overloaded false')
+  t.equal(limitOf(node.publish(message('a', 1))), 'unacknowledged_bytes')
+  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
 
 test('subscribersMax', (t) => {
-  const lone = new SingleNode({ subscribersMax: 2 })
-  const first = lone.poll('now', ['a'])
-  lone.poll('now', ['b'])
-  t.equal(lone.poll('now', ['a']).refusal, 'overloaded')
-  t.equal(lone.poll('now', ['a'], { waitMs: 0 }).refusal, undefined, 'who does not wait is answered')
-  lone.step({ type: 'cancel', subscriber: first.subscriber })
-  t.equal(lone.poll('now', ['a']).refusal, undefined)
+  const node = new SingleNode({ subscribersMax: 2 })
+  const first = node.poll('now', ['a'])
+  node.poll('now', ['b'])
+  t.equal(node.poll('now', ['a']).refusal, 'overloaded')
+  t.equal(node.poll('now', ['a'], { waitMs: 0 }).refusal, undefined, 'who does not wait is answered')
+  node.step({ type: 'cancel', subscriber: first.subscriber })
+  t.equal(node.poll('now', ['a']).refusal, undefined)
   t.end()
 })
 
 test('subscriptionsMax: each subscriber counts once for each of its channels', (t) => {
-  const lone = new SingleNode({ subscriptionsMax: 4 })
-  const poll = lone.poll('now', ['a', 'b'])
-  const stream = lone.poll('now', ['a', 'c'], { isStream: true })
-  t.equal(lone.gauge('subscriptions'), 4)
+  const node = new SingleNode({ subscriptionsMax: 4 })
+  const poll = node.poll('now', ['a', 'b'])
+  const stream = node.poll('now', ['a', 'c'], { isStream: true })
+  t.equal(node.gauge('subscriptions'), 4)
   for (const more of [{}, { isStream: true }] as const) {
-    const refused = lone.poll('now', ['a'], more).subscriber
-    t.match(lone.effects.at(-1), { type: 'refuse', subscriber: refused, code: 'overloaded', limit: 'subscriptions' })
+    const refused = node.poll('now', ['a'], more).subscriber
+    t.match(node.effects.at(-1), { type: 'refuse', subscriber: refused, code: 'overloaded', limit: 'subscriptions' })
   }
-  for (const { subscriber } of [poll, stream]) lone.step({ type: 'cancel', subscriber })
-  t.equal(lone.gauge('subscriptions'), 0)
+  for (const { subscriber } of [poll, stream]) node.step({ type: 'cancel', subscriber })
+  t.equal(node.gauge('subscriptions'), 0)
   t.end()
 })
 
@@ -86,23 +86,23 @@ test('a subscriber that returns to an idle channel and opens new ones hears of a
     ['a', 'b', 'c', 'd'],
     ['d', 'c', 'b', 'a'],
   ]) {
-    const lone = new SingleNode()
-    const idle = lone.poll('now', ['a', 'b'])
-    lone.step({ type: 'cancel', subscriber: idle.subscriber })
-    const polls = [lone.poll('now', names), lone.poll('now', names, { isStream: true })]
-    for (const name of names) lone.publish(message(name, name))
+    const node = new SingleNode()
+    const idle = node.poll('now', ['a', 'b'])
+    node.step({ type: 'cancel', subscriber: idle.subscriber })
+    const polls = [node.poll('now', names), node.poll('now', names, { isStream: true })]
+    for (const name of names) node.publish(message(name, name))
     t.same(polls[0]?.texts, [names[0]])
-    const pushed = lone.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.answer) : []))
+    const pushed = node.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.answer) : []))
     t.same(pushed, names)
   }
   t.end()
 })
 
 test('databaseShare: one database always leaves room for the next', (t) => {
-  const lone = new SingleNode({ channelsMax: 100, subscriptionsMax: 100, subscribersMax: 100, databaseShare: 90 })
+  const node = new SingleNode({ channelsMax: 100, subscriptionsMax: 100, subscribersMax: 100, databaseShare: 90 })
   const publish = (database: string, i: number): boolean =>
-    lone.publish({ ...message(`c${i}`, i), database })?.ok === true
-  const poll = (database: string, i: number): boolean => lone.poll('now', [`w${i}`], { database }).refusal === undefined
+    node.publish({ ...message(`c${i}`, i), database })?.ok === true
+  const poll = (database: string, i: number): boolean => node.poll('now', [`w${i}`], { database }).refusal === undefined
   const taken = (database: string, take: (database: string, i: number) => boolean): number =>
     Array.from({ length: 100 }, (_, i) => take(database, i)).filter(Boolean).length
   for (const take of [publish, poll]) {
@@ -114,11 +114,11 @@ test('databaseShare: one database always leaves room for the next', (t) => {
 })
 
 test('subjectShare: one subject leaves room for others on the same database', (t) => {
-  const lone = new SingleNode({ subscriptionsMax: 10, subjectShare: 50 })
+  const node = new SingleNode({ subscriptionsMax: 10, subjectShare: 50 })
   const poll = (subject: string): string | undefined => {
     const subscriber = { payer: subject }
     const terms = { database: 'main', channels: ['a', 'b', 'c'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = lone.step({ type: 'poll', subscriber, ...terms })
+    const [effect] = node.step({ type: 'poll', subscriber, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   t.same(['one', 'one', 'two'].map(poll), [undefined, 'subscriptions', undefined])
@@ -126,38 +126,38 @@ test('subjectShare: one subject leaves room for others on the same database', (t
 })
 
 test('memoryBytes: channels and subscribers are refused by name, and all of it comes back', (t) => {
-  const lone = new SingleNode({ memoryBytes: 200_000, retentionMs: 1000 })
+  const node = new SingleNode({ memoryBytes: 200_000, retentionMs: 1000 })
   const takers = [
-    (i: number) => lone.publish(message(`c${i}`, i)),
-    (i: number) => lone.poll('now', [`r${i}`]),
-    (i: number) => lone.poll('now', [`s${i}`], { isStream: true }),
+    (i: number) => node.publish(message(`c${i}`, i)),
+    (i: number) => node.poll('now', [`r${i}`]),
+    (i: number) => node.poll('now', [`s${i}`], { isStream: true }),
   ]
-  lone.publish(message('a', 1))
+  node.publish(message('a', 1))
   for (const take of takers) {
     for (let i = 0; i < 1000; i++) take(i)
-    t.equal(limitOf(lone.publish(message('new', 1))), 'memory')
-    const waiting = lone.poll('earliest', ['a'], { waitMs: 0 }).texts.length
-    t.equal(limitOf(lone.publish(message('a', 1))), undefined, 'what is there goes on')
-    t.equal(lone.poll('earliest', ['a'], { waitMs: 0 }).texts.length, Math.min(100, waiting + 1))
-    for (const effect of lone.effects)
-      if ('subscriber' in effect) lone.step({ type: 'cancel', subscriber: effect.subscriber })
-    lone.effects = []
-    lone.pass(120_000)
-    t.equal(lone.gauge('memory_bytes'), 0)
-    lone.publish(message('a', 1))
+    t.equal(limitOf(node.publish(message('new', 1))), 'memory')
+    const waiting = node.poll('earliest', ['a'], { waitMs: 0 }).texts.length
+    t.equal(limitOf(node.publish(message('a', 1))), undefined, 'what is there goes on')
+    t.equal(node.poll('earliest', ['a'], { waitMs: 0 }).texts.length, Math.min(100, waiting + 1))
+    for (const effect of node.effects)
+      if ('subscriber' in effect) node.step({ type: 'cancel', subscriber: effect.subscriber })
+    node.effects = []
+    node.pass(120_000)
+    t.equal(node.gauge('memory_bytes'), 0)
+    node.publish(message('a', 1))
   }
   t.end()
 })
 
 test('memoryBytes: one database, and one subject, leave memory to others', (t) => {
-  const lone = new SingleNode({ memoryBytes: 2_000_000 })
-  for (let i = 0; i < 2000; i++) lone.publish({ ...message(`c${i}`, i), database: 'greedy' })
-  const publish = (database: string): string | undefined => limitOf(lone.publish({ ...message('new', 1), database }))
+  const node = new SingleNode({ memoryBytes: 2_000_000 })
+  for (let i = 0; i < 2000; i++) node.publish({ ...message(`c${i}`, i), database: 'greedy' })
+  const publish = (database: string): string | undefined => limitOf(node.publish({ ...message('new', 1), database }))
   t.same(['greedy', 'modest'].map(publish), ['memory', undefined])
-  lone.pass(2_000_000)
+  node.pass(2_000_000)
   const poll = (subject: string): string | undefined => {
     const terms = { database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = lone.step({ type: 'poll', subscriber: { payer: subject }, ...terms })
+    const [effect] = node.step({ type: 'poll', subscriber: { payer: subject }, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   while (poll('greedy') === undefined);
@@ -166,55 +166,55 @@ test('memoryBytes: one database, and one subject, leave memory to others', (t) =
 })
 
 test('memoryBytes: cursors and request heads of waiting subscribers count', (t) => {
-  const lone = new SingleNode({ memoryBytes: 100_000 })
+  const node = new SingleNode({ memoryBytes: 100_000 })
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(i))
   const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
-  const polls = Array.from({ length: 10 }, () => lone.poll({ cursor }, ['a']))
+  const polls = Array.from({ length: 10 }, () => node.poll({ cursor }, ['a']))
   t.equal(polls.filter(({ refusal }) => refusal === undefined).length, 3)
-  for (const { subscriber } of polls) lone.step({ type: 'cancel', subscriber })
+  for (const { subscriber } of polls) node.step({ type: 'cancel', subscriber })
   const subscriber = { headBytes: 16_000 }
-  lone.step({ type: 'poll', subscriber, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
-  t.ok(lone.gauge('memory_bytes') > 16_000)
-  lone.pass(120_000)
-  t.equal(lone.gauge('memory_bytes'), 0)
+  node.step({ type: 'poll', subscriber, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
+  t.ok(node.gauge('memory_bytes') > 16_000)
+  node.pass(120_000)
+  t.equal(node.gauge('memory_bytes'), 0)
   t.end()
 })
 
 test('databaseShare: a batch takes no more channels than single messages', (t) => {
-  const lone = new SingleNode({ channelsMax: 100, databaseShare: 90 })
+  const node = new SingleNode({ channelsMax: 100, databaseShare: 90 })
   const batch = (count: number): string | undefined =>
-    limitOf(lone.publish(Array.from({ length: count }, (_, i) => message(`c${i}`, i))))
+    limitOf(node.publish(Array.from({ length: count }, (_, i) => message(`c${i}`, i))))
   t.same([91, 90].map(batch), ['channels', undefined])
   t.equal(
-    limitOf(lone.publish(Array.from({ length: 20 }, (_, i) => ({ ...message('new', i), database: 'b' })))),
+    limitOf(node.publish(Array.from({ length: 20 }, (_, i) => ({ ...message('new', i), database: 'b' })))),
     undefined,
   )
   t.end()
 })
 
 test('channelsMax', (t) => {
-  const lone = new SingleNode({ channelsMax: 2 })
-  lone.publish([message('a', 1), message('b', 2)])
-  t.equal(failure(lone.publish(message('c', 3))), 'overloaded false')
-  t.equal(limitOf(lone.publish(message('c', 3))), 'channels')
-  t.equal(failure(lone.publish(message('a', 3))), undefined)
-  const subscriber = lone.poll('now', ['c', 'd'])
+  const node = new SingleNode({ channelsMax: 2 })
+  node.publish([message('a', 1), message('b', 2)])
+  t.equal(failure(node.publish(message('c', 3))), 'overloaded false')
+  t.equal(limitOf(node.publish(message('c', 3))), 'channels')
+  t.equal(failure(node.publish(message('a', 3))), undefined)
+  const subscriber = node.poll('now', ['c', 'd'])
   t.equal(subscriber.refusal, undefined, 'to wait takes no channel from those who publish')
-  t.equal(lone.gauge('channels'), 2)
-  t.equal(limitOf(lone.publish(message('c', 3))), 'channels')
+  t.equal(node.gauge('channels'), 2)
+  t.equal(limitOf(node.publish(message('c', 3))), 'channels')
   t.end()
 })
 
 test('cursorOriginsMax', (t) => {
-  const lone = new SingleNode({ cursorOriginsMax: 1 })
-  lone.publish(message('a', 1))
+  const node = new SingleNode({ cursorOriginsMax: 1 })
+  node.publish(message('a', 1))
   const of = (count: number): string => {
     const origins = [1, 2].slice(0, count).map(nodeId)
     return formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: [] })
   }
-  t.equal(lone.poll({ cursor: of(1) }, ['a'], { waitMs: 0 }).refusal, undefined)
-  t.equal(lone.poll({ cursor: of(2) }, ['a'], { waitMs: 0 }).refusal, 'bad_cursor')
-  const tryton = lone.poll({ cursor: of(2) }, ['a'], { waitMs: 0, lenientMs: 5000 })
+  t.equal(node.poll({ cursor: of(1) }, ['a'], { waitMs: 0 }).refusal, undefined)
+  t.equal(node.poll({ cursor: of(2) }, ['a'], { waitMs: 0 }).refusal, 'bad_cursor')
+  const tryton = node.poll({ cursor: of(2) }, ['a'], { waitMs: 0, lenientMs: 5000 })
   t.same(tryton.texts, [1], 'Tryton clients start anew instead')
   t.end()
 })
@@ -222,9 +222,9 @@ test('cursorOriginsMax', (t) => {
 test('a subscriber that has seen many clusters come and go does not carry all of them', (t) => {
   let cursor = ''
   for (let i = 0; i < 40; i++) {
-    const lone = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
-    lone.publish(message('a', i))
-    const asked = lone.poll(cursor === '' ? 'earliest' : { cursor }, ['a'], { waitMs: 0 })
+    const node = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
+    node.publish(message('a', i))
+    const asked = node.poll(cursor === '' ? 'earliest' : { cursor }, ['a'], { waitMs: 0 })
     t.same(asked.texts, [i])
     cursor = asked.cursor
   }
@@ -233,14 +233,14 @@ test('a subscriber that has seen many clusters come and go does not carry all of
 })
 
 test('a cursor with too many unknown origins gets one gap, and then continues', (t) => {
-  const lone = new SingleNode({ cursorOriginsMax: 2 })
-  lone.publish(message('a', 1))
+  const node = new SingleNode({ cursorOriginsMax: 2 })
+  node.publish(message('a', 1))
   const news = [5, 6].map((number) => nodeId(number))
   const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
-  const asked = lone.poll({ cursor }, ['a'], { waitMs: 0 })
+  const asked = node.poll({ cursor }, ['a'], { waitMs: 0 })
   t.equal(asked.answer?.gap?.reason, 'unknown_origin')
   t.same(asked.texts, [1])
-  t.equal(lone.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).refusal, undefined)
+  t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).refusal, undefined)
   t.end()
 })
 
@@ -264,11 +264,11 @@ test('a cursor of a younger cluster hears of its gap, even if its subscriber con
 
 test('answerBytes: an answer ends before it grows too large, but one message always fits', (t) => {
   const size = message('a', 1).tail.length
-  const lone = new SingleNode({ answerBytes: 2 * size })
-  lone.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
-  const first = lone.poll('earliest', ['a'], { waitMs: 0 })
+  const node = new SingleNode({ answerBytes: 2 * size })
+  node.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
+  const first = node.poll('earliest', ['a'], { waitMs: 0 })
   t.same(first.texts, [1, 2])
-  t.same(lone.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
+  t.same(node.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
   const small = new SingleNode({ answerBytes: 1 })
   small.publish([message('a', 1), message('a', 2)])
   const one = small.poll('earliest', ['a'], { waitMs: 0 })
@@ -281,13 +281,13 @@ test('answerBytes: the next answer continues where the last one ended, on any nu
   const all = Array.from({ length: 24 }, (_, i) => i + 1)
   for (const names of [['a'], ['a', 'b'], ['c', 'a', 'b']])
     for (let answerBytes = 1; answerBytes < 8 * message('a', 1).tail.length; answerBytes += 7) {
-      const lone = new SingleNode({ answerBytes })
+      const node = new SingleNode({ answerBytes })
       // Runs of each, so that one channel's list is cut before the other's begins.
-      lone.publish(all.map((text) => message(names[Math.floor(text / 5) % names.length] ?? '', text)))
+      node.publish(all.map((text) => message(names[Math.floor(text / 5) % names.length] ?? '', text)))
       const read: unknown[] = []
       let from: From = 'earliest'
       for (let answers = 0; read.length < all.length && answers < all.length; answers++) {
-        const { texts, cursor } = lone.poll(from, names, { waitMs: 0 })
+        const { texts, cursor } = node.poll(from, names, { waitMs: 0 })
         read.push(...texts)
         from = { cursor: cursor ?? '' }
       }
@@ -297,34 +297,34 @@ test('answerBytes: the next answer continues where the last one ended, on any nu
 })
 
 test('keysMax: beyond it the oldest keys are forgotten, not the messages', (t) => {
-  const lone = new SingleNode({ keysMax: 1 })
+  const node = new SingleNode({ keysMax: 1 })
   const first = { key: 'k1', digest: '1' }
-  lone.publish(message('a', 1, first))
-  t.match(lone.publish(message('a', 1, first)), { ok: true, duplicates: [true] })
-  lone.publish(message('a', 2, { key: 'k2', digest: '2' }))
-  t.match(lone.publish(message('a', 1, first)), { ok: true, duplicates: [false] })
-  t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [1, 2, 1])
+  node.publish(message('a', 1, first))
+  t.match(node.publish(message('a', 1, first)), { ok: true, duplicates: [true] })
+  node.publish(message('a', 2, { key: 'k2', digest: '2' }))
+  t.match(node.publish(message('a', 1, first)), { ok: true, duplicates: [false] })
+  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [1, 2, 1])
   t.end()
 })
 
 test('a key names one message: again it is a duplicate, for another body a conflict', (t) => {
-  const lone = new SingleNode()
-  const outcome = lone.publish(message('a', 1, { key: 'k', digest: '1' }))
-  const again = lone.publish(message('a', 1, { key: 'k', digest: '1' }))
+  const node = new SingleNode()
+  const outcome = node.publish(message('a', 1, { key: 'k', digest: '1' }))
+  const again = node.publish(message('a', 1, { key: 'k', digest: '1' }))
   t.ok(outcome?.ok && again?.ok && outcome.ids[0] === again.ids[0] && again.duplicates[0])
-  t.equal(failure(lone.publish(message('a', 2, { key: 'k', digest: '2' }))), 'key_conflict false')
-  const both = lone.publish([message('a', 1, { key: 'k', digest: '1' }), message('a', 3)])
+  t.equal(failure(node.publish(message('a', 2, { key: 'k', digest: '2' }))), 'key_conflict false')
+  const both = node.publish([message('a', 1, { key: 'k', digest: '1' }), message('a', 3)])
   t.match(both, { ok: true, duplicates: [true, false] })
-  const twice = lone.publish([message('b', 4, { key: 'n', digest: '4' }), message('b', 4, { key: 'n', digest: '4' })])
+  const twice = node.publish([message('b', 4, { key: 'n', digest: '4' }), message('b', 4, { key: 'n', digest: '4' })])
   t.match(twice, { ok: true, duplicates: [false, true] })
-  t.same(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 3, 4])
+  t.same(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 3, 4])
   t.end()
 })
 
 test('minCopies is refused before anything is accepted', (t) => {
-  const lone = new SingleNode()
-  t.equal(failure(lone.publish(message('a', 1), { minCopies: 2 })), 'too_few_copies false')
-  t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
+  const node = new SingleNode()
+  t.equal(failure(node.publish(message('a', 1), { minCopies: 2 })), 'too_few_copies false')
+  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
 
@@ -351,13 +351,13 @@ test('a node that joins or stops accepts no publish', (t) => {
 
 test('135,000 polls that end in the same moment are all answered, a few in each step', (t) => {
   const count = 135_000
-  const lone = new SingleNode({ subscribersMax: 2 * count })
-  for (let i = 0; i < count; i++) lone.poll('now', ['a'], { waitMs: 1000 })
-  t.equal(lone.gauge('subscribers'), count)
-  lone.pass(60_000)
-  const answers = lone.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.subscribers] : []))
+  const node = new SingleNode({ subscribersMax: 2 * count })
+  for (let i = 0; i < count; i++) node.poll('now', ['a'], { waitMs: 1000 })
+  t.equal(node.gauge('subscribers'), count)
+  node.pass(60_000)
+  const answers = node.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.subscribers] : []))
   t.equal(new Set(answers.flat()).size, count)
   t.ok(answers.every(({ length }) => length < count / 100))
-  t.same([lone.gauge('subscribers'), lone.gauge('memory_bytes')], [0, 0])
+  t.same([node.gauge('subscribers'), node.gauge('memory_bytes')], [0, 0])
   t.end()
 })

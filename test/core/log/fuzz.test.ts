@@ -111,34 +111,34 @@ test('every text is read as a cursor or refused, like the reference does', async
 
 /** A node on its own with a few messages on two channels. Some may be evicted. */
 const nodeOf = (prng: Prng): SingleNode => {
-  const lone = new SingleNode({ retentionCount: prng.whole(1, 6), cursorOriginsMax: prng.whole(1, 8) })
+  const node = new SingleNode({ retentionCount: prng.whole(1, 6), cursorOriginsMax: prng.whole(1, 8) })
   for (let n = prng.below(12); n > 0; n--) {
-    lone.publish(message(prng.pick(['a', 'b']), n))
-    if (prng.chance(0.2)) lone.pass(prng.below(2000))
+    node.publish(message(prng.pick(['a', 'b']), n))
+    if (prng.chance(0.2)) node.pass(prng.below(2000))
   }
-  lone.effects = []
-  return lone
+  node.effects = []
+  return node
 }
 
 /** Positions of this node, of other nodes, or of both. */
-const cursorFor = (lone: SingleNode, prng: Prng): string => {
-  const { id } = lone.engine
+const cursorFor = (node: SingleNode, prng: Prng): string => {
+  const { id } = node.engine
   const near = prng.chance(0.5) ? prng.below(15) : wide(prng)
   const cursor = anyCursor(prng)
   if (prng.chance(0.3)) return formatCursor(cursor)
   const origins = [...cursor.origins.slice(0, prng.below(4)), id].sort()
   const seqs = origins.map((origin) => (origin === id ? near : wide(prng)))
-  const own = lone.poll('now', ['a'], { waitMs: 0 }).cursor
+  const own = node.poll('now', ['a'], { waitMs: 0 }).cursor
   return prng.chance(0.2) ? own : formatCursor({ ...cursor, origins, seqs, marks: origins.map(() => anyMark(prng)) })
 }
 
 /** All messages that a subscriber gets from this cursor on. */
-const chain = (lone: SingleNode, from: From, prng: Prng): readonly Answer[] => {
+const chain = (node: SingleNode, from: From, prng: Prng): readonly Answer[] => {
   const answers: Answer[] = []
   const limit = prng.whole(1, 5)
   for (let at = from; ; ) {
-    lone.effects = []
-    const asked = lone.poll(at, ['a', 'b'], { waitMs: 0, limit })
+    node.effects = []
+    const asked = node.poll(at, ['a', 'b'], { waitMs: 0, limit })
     const { answer } = asked
     if (!answer) {
       must(asked.refusal === 'bad_cursor' && answers.length === 0, 'refused', asked.refusal, at)
@@ -154,20 +154,20 @@ const chain = (lone: SingleNode, from: From, prng: Prng): readonly Answer[] => {
 }
 
 /** The number of this node's messages that the cursor claims to have read. */
-const seqOf = (lone: SingleNode, text: string): number => {
+const seqOf = (node: SingleNode, text: string): number => {
   const cursor = twin(text)
-  return cursor?.seqs[cursor.origins.indexOf(lone.engine.id)] ?? 0
+  return cursor?.seqs[cursor.origins.indexOf(node.engine.id)] ?? 0
 }
 
 test('a made-up cursor gets existing messages only, each one once', async (t) => {
   let served = 0
   await fuzz(t, { short: 200, long: 4000 }, (prng) => {
-    const lone = nodeOf(prng)
-    const text = prng.chance(0.6) ? forged(cursorFor(lone, prng), prng) : cursorFor(lone, prng)
-    const all = textsOf(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })
-    if (prng.chance(0.5)) lone.pass(prng.below(20_000))
-    const kept = textsOf(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })
-    const answers = chain(lone, { cursor: text }, prng)
+    const node = nodeOf(prng)
+    const text = prng.chance(0.6) ? forged(cursorFor(node, prng), prng) : cursorFor(node, prng)
+    const all = textsOf(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })
+    if (prng.chance(0.5)) node.pass(prng.below(20_000))
+    const kept = textsOf(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })
+    const answers = chain(node, { cursor: text }, prng)
     if (twin(text) === undefined) must(answers.length === 0, 'it should be refused', text)
     const given = answers.flatMap(textsOf)
     served += given.length
@@ -179,16 +179,16 @@ test('a made-up cursor gets existing messages only, each one once', async (t) =>
       given,
       kept,
     )
-    const ahead = seqOf(lone, text) > (lone.engine.status(lone.now).counters.published ?? 0)
-    lone.publish(message('a', 'next'))
+    const ahead = seqOf(node, text) > (node.engine.status(node.now).counters.published ?? 0)
+    node.publish(message('a', 'next'))
     const last = answers.at(-1)?.cursor
-    const next = last === undefined ? [] : chain(lone, { cursor: last }, prng).flatMap(textsOf)
+    const next = last === undefined ? [] : chain(node, { cursor: last }, prng).flatMap(textsOf)
     // A cursor that claims to have read future messages may miss them.
     if (last !== undefined && !ahead) must(next.join() === 'next', 'the next one is not given', text, next)
-    must(lone.engine.audit().length === 0, 'broken', lone.engine.audit(), text)
+    must(node.engine.audit().length === 0, 'broken', node.engine.audit(), text)
     // Tryton's clients are never refused because of their cursor.
-    lone.effects = []
-    must(lone.poll({ cursor: text }, ['a'], { waitMs: 0, lenientMs: 5000 }).refusal === undefined, 'refused', text)
+    node.effects = []
+    must(node.poll({ cursor: text }, ['a'], { waitMs: 0, lenientMs: 5000 }).refusal === undefined, 'refused', text)
   })
   t.ok(served > 0)
 })

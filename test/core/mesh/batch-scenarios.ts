@@ -26,6 +26,6 @@ export const killInBatch: Scenario = () => {
   const [a, b, c] = boxes
   net.kill(c)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  const kept = [a, b].map((box) => box.texts().length)
+  const kept = [a, b].map((node) => node.texts().length)
   return kept.every((count) => count === 0) ? undefined : `${kept} of ${size} messages of a batch are kept`
 }

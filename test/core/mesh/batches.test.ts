@@ -12,10 +12,10 @@ test('a batch whose node dies while it is on its way is kept by none', (t) => {
 
 test('no part of a batch is shown before all members hold all of it', (t) => {
   const { net, boxes } = sendHalf()
-  for (const box of boxes) t.same(box.texts(), [], box.name)
+  for (const node of boxes) t.same(node.texts(), [], node.name)
   net.lose = () => false
-  net.until(() => boxes.every((box) => box.texts().length > 0))
-  for (const box of boxes) t.same(box.texts(), all, box.name)
+  net.until(() => boxes.every((node) => node.texts().length > 0))
+  for (const node of boxes) t.same(node.texts(), all, node.name)
   t.end()
 })
 
@@ -23,16 +23,16 @@ test('a node that was only cut off in the middle of a batch brings all of it', (
   const { net, boxes } = sendHalf()
   const [a, b, c] = boxes
   net.lose = () => false
-  for (const box of [a, b]) net.cut(box, c)
+  for (const node of [a, b]) net.cut(node, c)
   net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
   t.same([a.texts(), b.texts(), c.texts()], [[], [], all])
   a.publish(message('a', 'meanwhile'))
-  for (const box of [a, b]) net.mend(box, c)
-  net.until(() => boxes.every((box) => box.view === 'abc'))
+  for (const node of [a, b]) net.mend(node, c)
+  net.until(() => boxes.every((node) => node.view === 'abc'))
   net.pass(100)
-  for (const box of boxes) {
-    t.same(box.texts(), [...all, 'meanwhile'], box.name)
-    t.same(box.engine.audit(), [])
+  for (const node of boxes) {
+    t.same(node.texts(), [...all, 'meanwhile'], node.name)
+    t.same(node.engine.audit(), [])
   }
   t.end()
 })
@@ -47,9 +47,9 @@ test('publishing continues after a partial batch was dropped', (t) => {
   const d = net.add('d', { founder: false })
   net.link(a, d)
   net.until(() => d.view === 'abd' && d.engine.ready)
-  for (const box of [a, b, d]) {
-    t.same(box.texts(), ['next'], box.name)
-    t.same(box.engine.audit(), [])
+  for (const node of [a, b, d]) {
+    t.same(node.texts(), ['next'], node.name)
+    t.same(node.engine.audit(), [])
   }
   t.end()
 })

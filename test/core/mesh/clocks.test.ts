@@ -6,21 +6,21 @@ import { message, textsOf } from '../../support/single-node.js'
 const minute = 60_000
 const hour = 60 * minute
 
-const settled = (net: SimulatedNetwork, box: SimulatedNode, publisher: object): Outcome | undefined => {
-  net.until(() => box.outcomes.has(publisher))
-  return box.outcomes.get(publisher)
+const settled = (net: SimulatedNetwork, node: SimulatedNode, publisher: object): Outcome | undefined => {
+  net.until(() => node.outcomes.has(publisher))
+  return node.outcomes.get(publisher)
 }
 
 /** Each node publishes, all of them hold it, and no link closes. */
 const agree = (t: Test, net: SimulatedNetwork, boxes: readonly SimulatedNode[], what: string): void => {
   const channel = `${what}-${net.ms}`
-  for (const box of boxes) {
-    const outcome = settled(net, box, box.publish(message(channel, box.name)))
-    t.match(outcome, { ok: true, copies: boxes.length }, `${what}: published at ${box.name}`)
+  for (const node of boxes) {
+    const outcome = settled(net, node, node.publish(message(channel, node.name)))
+    t.match(outcome, { ok: true, copies: boxes.length }, `${what}: published at ${node.name}`)
   }
   net.pass(200)
   const [first] = boxes
-  for (const box of boxes) t.same(box.texts(channel), first?.texts(channel), `${what}: read at ${box.name}`)
+  for (const node of boxes) t.same(node.texts(channel), first?.texts(channel), `${what}: read at ${node.name}`)
   t.same(first?.texts(channel).length, boxes.length)
   t.same(
     boxes.flatMap(({ hangups }) => hangups),
@@ -30,14 +30,14 @@ const agree = (t: Test, net: SimulatedNetwork, boxes: readonly SimulatedNode[], 
 }
 
 const join = (net: SimulatedNetwork, name: string, others: readonly SimulatedNode[], aheadMs = 0): SimulatedNode => {
-  const box = net.add(name, { founder: false }, aheadMs)
-  for (const other of others) net.link(box, other)
-  return box
+  const node = net.add(name, { founder: false }, aheadMs)
+  for (const other of others) net.link(node, other)
+  return node
 }
 
 const together = (net: SimulatedNetwork, boxes: readonly SimulatedNode[]): void => {
   const all = boxes.map(({ name }) => name).sort()
-  net.until(() => boxes.every((box) => box.engine.ready && box.view === all.join('')))
+  net.until(() => boxes.every((node) => node.engine.ready && node.view === all.join('')))
 }
 
 const abandoned = (boxes: readonly SimulatedNode[]): number =>
@@ -58,7 +58,7 @@ for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * 
       [{ detail: { ahead_seconds: aheadMs / 1000 } }],
       'once in its log',
     )
-    for (const box of [a, b]) t.equal(box.status.clockAheadSeconds, undefined, `${box.name} says nothing`)
+    for (const node of [a, b]) t.equal(node.status.clockAheadSeconds, undefined, `${node.name} says nothing`)
     c.aheadMs = 0
     net.pass(5000)
     t.equal(c.status.clockAheadSeconds, undefined, 'until it is set right')
@@ -74,13 +74,13 @@ test('after all clocks are set back by hours every node can be restarted', (t) =
   agree(t, net, boxes, 'set right')
   for (const old of [...boxes]) {
     net.kill(old)
-    const others = boxes.filter((box) => box !== old)
+    const others = boxes.filter((node) => node !== old)
     boxes = [...others, join(net, old.name, others)]
     together(net, boxes)
     agree(t, net, boxes, `${old.name} restarted`)
   }
   t.equal(abandoned(boxes), 0, 'no view change failed')
-  for (const box of boxes) t.equal(box.status.clockAheadSeconds, undefined, 'all clocks are right by now')
+  for (const node of boxes) t.equal(node.status.clockAheadSeconds, undefined, 'all clocks are right by now')
   t.end()
 })
 
@@ -117,8 +117,8 @@ test('nodes that start together with different clocks begin with the middle one'
     const middle = skews.toSorted((x, y) => x - y)[1] ?? 0
     const wrong = boxes.filter(({ aheadMs }) => aheadMs !== middle)
     net.pass(5000)
-    for (const box of boxes)
-      t.equal(box.status.clockAheadSeconds !== undefined, wrong.includes(box) || new Set(skews).size === 3, box.name)
+    for (const node of boxes)
+      t.equal(node.status.clockAheadSeconds !== undefined, wrong.includes(node) || new Set(skews).size === 3, node.name)
   }
   t.end()
 })
@@ -127,11 +127,11 @@ test('two clusters whose clocks are hours apart become one', (t) => {
   const net = new SimulatedNetwork()
   const a = net.add('a')
   const b = net.add('b', {}, 3 * hour)
-  for (const box of [a, b]) settled(net, box, box.publish(message('before', box.name)))
+  for (const node of [a, b]) settled(net, node, node.publish(message('before', node.name)))
   net.link(a, b)
   together(net, [a, b])
   agree(t, net, [a, b], 'merged')
-  for (const box of [a, b]) t.same(box.texts('before').toSorted(), ['a', 'b'])
+  for (const node of [a, b]) t.same(node.texts('before').toSorted(), ['a', 'b'])
   t.end()
 })
 
@@ -142,14 +142,14 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
   agree(t, net, old, 'ahead')
   const [first] = old as [SimulatedNode]
   const before = first.answers.get(first.poll('now', ['news']))
-  for (const box of old) net.kill(box)
+  for (const node of old) net.kill(node)
   net.wallMs -= 2 * hour
   const boxes = net.start(['a', 'b'])
   const seen: unknown[] = []
   let cursor = before?.cursor ?? ''
   const gaps: unknown[] = []
-  for (const box of [...boxes, ...boxes]) {
-    settled(net, box, box.publish(message('news', seen.length)))
+  for (const node of [...boxes, ...boxes]) {
+    settled(net, node, node.publish(message('news', seen.length)))
     // Nodes that seem to be younger than the view may be news that is on its way: that is no gap for some seconds.
     net.pass(2000)
     const answer = boxes[1]?.answers.get(boxes[1].poll({ cursor }, ['news']))

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { coreDefaults } from '../../../src/core/options.js'
-import { noInfo } from '../../../src/core/step.js'
+import { noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]

@@ -22,8 +22,8 @@ const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): Record => ({
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
 
-const batch = (box: SimulatedNode, records: readonly Record[], row: readonly number[]): RecordBatch => {
-  const [ballot, proposer] = box.engine.status(box.net.now).view.id.split('.')
+const batch = (node: SimulatedNode, records: readonly Record[], row: readonly number[]): RecordBatch => {
+  const [ballot, proposer] = node.engine.status(node.net.now).view.id.split('.')
   const id = { ballot: Number(ballot), proposer: (proposer ?? '') as typeof view.proposer }
   return { type: 'batch', view: id, row, first: records[0]?.seq ?? 1, records }
 }

@@ -5,11 +5,11 @@ import type { Scenario } from './scenarios.js'
 
 const keyed = message('a', 1, { key: 'k', digest: '1' })
 
-const publish = (net: SimulatedNetwork, box: SimulatedNode): boolean | undefined => {
-  const publisher = box.publish(keyed)
-  net.until(() => box.outcomes.has(publisher))
+const publish = (net: SimulatedNetwork, node: SimulatedNode): boolean | undefined => {
+  const publisher = node.publish(keyed)
+  net.until(() => node.outcomes.has(publisher))
   net.pass(50)
-  const outcome = box.outcomes.get(publisher)
+  const outcome = node.outcomes.get(publisher)
   return outcome?.ok ? outcome.duplicates[0] : undefined
 }
 

@@ -12,30 +12,30 @@ const retentionMs = 15_000
 const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
 
 /** Publishes, waits for the outcome, and says what it was. */
-const publish = (net: SimulatedNetwork, box: SimulatedNode, messages: NewMessage | readonly NewMessage[]): Outcome => {
-  const publisher = box.publish(messages)
-  net.until(() => box.outcomes.has(publisher))
+const publish = (net: SimulatedNetwork, node: SimulatedNode, messages: NewMessage | readonly NewMessage[]): Outcome => {
+  const publisher = node.publish(messages)
+  net.until(() => node.outcomes.has(publisher))
   net.pass(20)
-  return box.outcomes.get(publisher) as Outcome
+  return node.outcomes.get(publisher) as Outcome
 }
 
 const isNew = { ok: true, duplicates: [false] }
 const isDuplicate = { ok: true, duplicates: [true] }
 
 test('a key is free after the retention time, though nothing else is published', (t) => {
-  const lone = new SingleNode({ retentionMs })
-  t.match(lone.publish(keyed(1)), isNew)
-  lone.pass(retentionMs - 10)
-  t.match(lone.publish(keyed(1)), isDuplicate)
-  lone.pass(20)
-  t.match(lone.publish(keyed(1)), isNew, 'the same again')
-  lone.pass(retentionMs + 20)
-  t.match(lone.publish(keyed('other')), isNew, 'another body is no conflict')
-  lone.pass(retentionMs + 20)
-  t.match(lone.publish([keyed(1), keyed(2, 'k2')]), { ok: true, duplicates: [false, false] }, 'in a batch')
-  lone.pass(retentionMs + 10_500)
-  t.equal(lone.gauge('keys'), 0, 'and no record of it stays in memory')
-  t.same(lone.engine.audit(), [])
+  const node = new SingleNode({ retentionMs })
+  t.match(node.publish(keyed(1)), isNew)
+  node.pass(retentionMs - 10)
+  t.match(node.publish(keyed(1)), isDuplicate)
+  node.pass(20)
+  t.match(node.publish(keyed(1)), isNew, 'the same again')
+  node.pass(retentionMs + 20)
+  t.match(node.publish(keyed('other')), isNew, 'another body is no conflict')
+  node.pass(retentionMs + 20)
+  t.match(node.publish([keyed(1), keyed(2, 'k2')]), { ok: true, duplicates: [false, false] }, 'in a batch')
+  node.pass(retentionMs + 10_500)
+  t.equal(node.gauge('keys'), 0, 'and no record of it stays in memory')
+  t.same(node.engine.audit(), [])
   t.end()
 })
 
@@ -88,7 +88,7 @@ test('if both sides of a split accepted a key, every node names the same message
   const later = publish(net, b, keyed(1))
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const box of [a, b]) t.match(publish(net, box, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
+  for (const node of [a, b]) t.match(publish(net, node, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
   net.pass(retentionMs - 5000)
   t.match(publish(net, a, keyed(1)), isDuplicate, 'for the whole time of the later one')
   net.pass(5000)
@@ -103,12 +103,12 @@ test('two publishes at the same moment, by nodes whose clocks differ: one messag
     const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
     publish(net, a, message('a', 0))
     b.aheadMs = aheadMs
-    const publishers = [a, b].map((box) => [box, box.publish(keyed(1))] as const)
+    const publishers = [a, b].map((node) => [node, node.publish(keyed(1))] as const)
     net.pass(1000)
-    const outcomes = publishers.map(([box, publisher]) => box.outcomes.get(publisher))
+    const outcomes = publishers.map(([node, publisher]) => node.outcomes.get(publisher))
     const duplicates = outcomes.map((outcome) => outcome?.ok && outcome.duplicates[0])
     t.same(duplicates.sort(), [false, true], `${aheadMs} ms ahead`)
-    for (const box of [a, b]) t.same(box.texts(), [0, 1], box.name)
+    for (const node of [a, b]) t.same(node.texts(), [0, 1], node.name)
   }
   t.end()
 })
@@ -120,7 +120,7 @@ test('a node with a clock ten minutes ahead ends no keys', (t) => {
   t.match(publish(net, a, keyed(1)), isNew)
   t.match(publish(net, c, keyed(2, 'other')), isNew)
   net.pass(1000)
-  for (const box of [a, b, c]) t.match(publish(net, box, keyed(1)), isDuplicate, box.name)
+  for (const node of [a, b, c]) t.match(publish(net, node, keyed(1)), isDuplicate, node.name)
   t.same(b.texts(), [1, 2])
   t.end()
 })
@@ -134,7 +134,7 @@ test('a clock that was ahead for a moment makes no key last longer', (t) => {
   t.match(publish(net, a, keyed(1)), isNew)
   net.pass(retentionMs)
   t.match(publish(net, a, keyed(1)), isNew)
-  for (const box of [a, b]) t.same(box.texts(), [0, 1, 1], box.name)
+  for (const node of [a, b]) t.same(node.texts(), [0, 1, 1], node.name)
   t.end()
 })
 
@@ -153,7 +153,7 @@ test('a node that joins near the end of a key decides like the others', (t) => {
     net.pass(1500)
     t.match(publish(net, c, keyed(1)), isNew)
     t.match(publish(net, a, keyed(1)), isDuplicate)
-    for (const box of [a, b, c]) t.same(box.texts().at(-1), 1, `${box.name}, ${aheadMs} ms ahead`)
+    for (const node of [a, b, c]) t.same(node.texts().at(-1), 1, `${node.name}, ${aheadMs} ms ahead`)
   }
   t.end()
 })

@@ -6,17 +6,17 @@ import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-ne
 import { message, textsOf } from '../../support/single-node.js'
 
 const broken = (net: SimulatedNetwork): unknown[] =>
-  net.boxes.flatMap((box) => [
-    ...(box.up ? box.engine.audit() : []),
-    ...box.reports.filter(({ event }) => event === 'invariant_broken'),
+  net.boxes.flatMap((node) => [
+    ...(node.up ? node.engine.audit() : []),
+    ...node.reports.filter(({ event }) => event === 'invariant_broken'),
   ])
 
 const read = (
-  box: SimulatedNode,
+  node: SimulatedNode,
   cursor: string,
   channels = ['a'],
 ): { texts: unknown[]; cursor: string; gap: string | undefined } => {
-  const answer = box.answers.get(box.poll({ cursor }, channels))
+  const answer = node.answers.get(node.poll({ cursor }, channels))
   return { texts: answer ? textsOf(answer) : [], cursor: answer?.cursor ?? '', gap: answer?.gap?.reason }
 }
 
@@ -24,7 +24,7 @@ test('three nodes: published on one, read on another, the same order and ids on 
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const waiting = b.poll('now', ['a'], { waitMs: 5000 })
-  const publishers = [a, b, c, a, b, c].map((box, i) => box.publish(message('a', i)))
+  const publishers = [a, b, c, a, b, c].map((node, i) => node.publish(message('a', i)))
   net.pass(20)
   const outcomes = publishers.map((publisher, i) => net.boxes[i % 3]?.outcomes.get(publisher))
   t.ok(outcomes.every((outcome) => outcome?.ok && outcome.copies === 3))
@@ -32,8 +32,8 @@ test('three nodes: published on one, read on another, the same order and ids on 
   t.equal(a.texts().length, 6)
   t.same(b.texts(), a.texts())
   t.same(c.texts(), a.texts())
-  const ids = (box: SimulatedNode): string[] =>
-    box.answers.get(box.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
+  const ids = (node: SimulatedNode): string[] =>
+    node.answers.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
   t.same(ids(a), ids(b))
   const published = outcomes.map((outcome) => (outcome?.ok ? outcome.ids[0] : ''))
   t.same([...published].sort(), [...ids(c)].sort(), 'a publisher is given the id that subscribers see')
@@ -69,8 +69,8 @@ test('a node that joins late answers every cursor that others gave', (t) => {
   const [a, b] = net.start(['a', 'b'], { frameBytes: 4000 }) as [SimulatedNode, SimulatedNode]
   const cursors: string[] = []
   for (let i = 0; i < 300; i++) {
-    const box = i % 2 ? a : b
-    box.publish(message(i % 3 ? 'a' : 'b', i))
+    const node = i % 2 ? a : b
+    node.publish(message(i % 3 ? 'a' : 'b', i))
     if (i % 10) continue
     net.pass(5)
     cursors.push(a.answers.get(a.poll('now', ['a']))?.cursor ?? '')
@@ -165,7 +165,7 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   t.ok(first?.ok && second?.ok && first.ids[0] === second.ids[0])
   t.same(first?.ok && second?.ok && [first.duplicates, second.duplicates].flat().sort(), [false, true])
   t.match(c.outcomes.get(other), { ok: false, code: 'key_conflict', unknown: false })
-  for (const box of net.boxes) t.same(box.texts(), [1])
+  for (const node of net.boxes) t.same(node.texts(), [1])
   t.end()
 })
 
@@ -261,11 +261,11 @@ test('membersMax limits the members of a cluster', (t) => {
   const net = new SimulatedNetwork()
   net.start(['a', 'b'], { membersMax: 2 })
   for (const name of ['c', 'd', 'e']) {
-    const box = net.add(name, { founder: false, membersMax: 2 })
-    for (const other of net.boxes) net.link(box, other)
+    const node = net.add(name, { founder: false, membersMax: 2 })
+    for (const other of net.boxes) net.link(node, other)
   }
   net.pass(8000)
-  for (const box of net.boxes) t.ok(box.engine.status(net.now).members.length <= 3, box.name)
+  for (const node of net.boxes) t.ok(node.engine.status(net.now).members.length <= 3, node.name)
   t.same(broken(net), [])
   t.end()
 })
@@ -349,11 +349,11 @@ test('two living nodes of one name: the newcomer steps out, and the cluster does
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const twin = net.add('a', { founder: false })
-  for (const box of [a, b]) net.link(twin, box)
+  for (const node of [a, b]) net.link(twin, node)
   net.pass(10_000)
   t.equal(twin.state, 'draining')
   t.ok(twin.reports.some(({ event }) => event === 'duplicate_node_name'))
-  for (const box of [a, b]) t.equal(box.view, 'ab')
+  for (const node of [a, b]) t.equal(node.view, 'ab')
   t.equal(a.engine.status(net.now).counters['views'], 1, 'no view came and went for it')
   t.end()
 })
@@ -361,16 +361,16 @@ test('two living nodes of one name: the newcomer steps out, and the cluster does
 test('a node whose name was taken while it was away leaves when it returns', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  for (const box of [b, c]) net.cut(a, box)
+  for (const node of [b, c]) net.cut(a, node)
   net.until(() => b.view === 'bc' && a.view === 'a')
   const twin = net.add('a', { founder: false })
-  for (const box of [b, c]) net.link(twin, box)
+  for (const node of [b, c]) net.link(twin, node)
   net.until(() => twin.engine.ready && b.view === 'abc')
-  for (const box of [b, c]) net.mend(a, box)
+  for (const node of [b, c]) net.mend(a, node)
   net.link(a, twin)
   net.until(() => a.state === 'draining')
   net.pass(5000)
-  for (const box of [twin, b, c]) t.equal(box.view, 'abc')
+  for (const node of [twin, b, c]) t.equal(node.view, 'abc')
   t.ok(twin.engine.ready)
   t.same(broken(net), [])
   t.end()

@@ -1,6 +1,6 @@
 // Two faults at once under `--min-members` (rule R11). Each scenario returns what went wrong, or undefined.
 import { coreDefaults } from '../../../src/core/options.js'
-import { noInfo } from '../../../src/core/step.js'
+import { noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { read, type Scenario, tipOf } from './scenarios.js'

@@ -11,12 +11,12 @@ const publishEveryMs = 300
 /** Lets time pass while every node publishes. */
 export const busy = (net: SimulatedNetwork, ms: number): void => {
   for (const end = net.ms + ms; net.ms < end; net.pass(publishEveryMs))
-    for (const box of net.boxes) if (box.up) box.publish(message('a', net.ms))
+    for (const node of net.boxes) if (node.up) node.publish(message('a', net.ms))
 }
 
-const viewsOf = (box: SimulatedNode): number => box.engine.status(box.net.now).counters['views'] ?? 0
+const viewsOf = (node: SimulatedNode): number => node.engine.status(node.net.now).counters['views'] ?? 0
 
-const viewsOfAll = (net: SimulatedNetwork): number => net.boxes.reduce((sum, box) => sum + viewsOf(box), 0)
+const viewsOfAll = (net: SimulatedNetwork): number => net.boxes.reduce((sum, node) => sum + viewsOf(node), 0)
 
 type Cut = 'silent' | 'one way' | 'refused'
 
@@ -39,7 +39,7 @@ const cutOneCable =
     busy(net, 5000)
     const changes = viewsOfAll(net) - before
     if (changes > 0) return `${changes} changes of view after a cut at ${cutMs} ms, though all are in reach`
-    return boxes.every((box) => box.texts().length === boxes[0]?.texts().length) ? undefined : 'messages are missing'
+    return boxes.every((node) => node.texts().length === boxes[0]?.texts().length) ? undefined : 'messages are missing'
   }
 
 const cables = [
@@ -64,7 +64,7 @@ export const memberReturns: Scenario = () => {
   net.lose = (from, to, { type }) => from === a && to === c && type === 'batch'
   busy(net, 40_000)
   net.lose = () => false
-  net.until(() => net.boxes.every((box) => box.view === 'abc'))
+  net.until(() => net.boxes.every((node) => node.view === 'abc'))
   const before = viewsOfAll(net)
   busy(net, 40_000)
   const changes = viewsOfAll(net) - before
@@ -72,12 +72,12 @@ export const memberReturns: Scenario = () => {
 }
 
 /** Reads on from a cursor, and says what came. */
-export const read = (box: SimulatedNode, cursor: string, channels = ['a']) => {
-  const answer = box.answers.get(box.poll({ cursor }, channels))
+export const read = (node: SimulatedNode, cursor: string, channels = ['a']) => {
+  const answer = node.answers.get(node.poll({ cursor }, channels))
   return { texts: answer ? textsOf(answer) : [], cursor: answer?.cursor ?? '', gap: answer?.gap?.reason }
 }
 
-export const tipOf = (box: SimulatedNode): string => box.answers.get(box.poll('now', ['a']))?.cursor ?? ''
+export const tipOf = (node: SimulatedNode): string => node.answers.get(node.poll('now', ['a']))?.cursor ?? ''
 
 const retentionMs = 1000
 
@@ -93,20 +93,20 @@ export const silentNodeReturns: Scenario = () => {
   const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
   c.publish(message('a', 'old'))
   net.pass(30_000)
-  for (const box of [a, b]) net.cut(box, c)
+  for (const node of [a, b]) net.cut(node, c)
   const talk = (): void => {
     for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('a', 'news'))
   }
   talk()
   if (tipOf(a).includes(c.id)) return 'the silent node is never forgotten'
   const cursors = [a, b].map(tipOf)
-  const waiting = [a, b].map((box) => box.poll('now', ['quiet'], { waitMs: 20_000 }))
-  for (const box of [a, b]) net.mend(box, c)
-  net.until(() => net.boxes.every((box) => box.view === 'abc'))
-  for (const [i, box] of [a, b].entries()) {
-    if (box.answers.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
+  const waiting = [a, b].map((node) => node.poll('now', ['quiet'], { waitMs: 20_000 }))
+  for (const node of [a, b]) net.mend(node, c)
+  net.until(() => net.boxes.every((node) => node.view === 'abc'))
+  for (const [i, node] of [a, b].entries()) {
+    if (node.answers.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
     for (const cursor of cursors) {
-      const { gap } = read(box, cursor)
+      const { gap } = read(node, cursor)
       if (gap) return `a gap (${gap}) where nothing is missing`
     }
   }
@@ -120,9 +120,9 @@ export const silentNodeReturns: Scenario = () => {
 export const splitOutlastsMessages: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  for (const box of [a, b, c]) box.publish(message('a', 'before'))
+  for (const node of [a, b, c]) node.publish(message('a', 'before'))
   net.pass(50)
-  for (const box of [b, c]) net.cut(a, box)
+  for (const node of [b, c]) net.cut(a, node)
   net.until(() => a.view === 'a' && b.view === 'bc')
   for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
   const { gap } = read(b, tipOf(a))
@@ -140,19 +140,19 @@ const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
     SimulatedNode,
     SimulatedNode,
   ]
-  for (const box of [b, c]) net.cut(a, box)
+  for (const node of [b, c]) net.cut(a, node)
   net.until(() => a.view === 'a' && b.view === 'bc')
   c.publish(message('a', 'lost'))
   net.pass(50)
   net.kill(c)
   const end = net.ms + 2 * forgottenMs
-  for (; net.ms < end; net.pass(500)) for (const box of talks ? [a, b] : [a]) box.publish(message('b', 'elsewhere'))
+  for (; net.ms < end; net.pass(500)) for (const node of talks ? [a, b] : [a]) node.publish(message('b', 'elsewhere'))
   if (talks && isGone && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
   const cursor = tipOf(a)
   if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides hears of no gap'
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const box of [a, b]) if (read(box, cursor).gap === undefined) return `no gap at ${box.name} after the split`
+  for (const node of [a, b]) if (read(node, cursor).gap === undefined) return `no gap at ${node.name} after the split`
   return undefined
 }
 
@@ -163,10 +163,10 @@ export const otherSideForgets: Scenario = () =>
 export const subscriberHops: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  for (const box of [a, b, c]) box.publish(message('a', 'before'))
+  for (const node of [a, b, c]) node.publish(message('a', 'before'))
   net.pass(50)
   let cursor = tipOf(a)
-  for (const box of [b, c]) net.cut(a, box)
+  for (const node of [b, c]) net.cut(a, node)
   net.until(() => a.view === 'a' && b.view === 'bc')
   net.pass(10_000)
   net.kill(c)
@@ -201,9 +201,9 @@ const sleepsAfter = (beforeMs: number): string | undefined => {
   const waiting = b.poll('now', ['a'], { waitMs: 60_000 })
   net.wake(a)
   for (const when of ['at once', 'later']) {
-    for (const box of [a, b]) {
-      const { texts, gap } = read(box, cursor)
-      if (texts.length > 0 || gap) return `${when} ${box.name} gives ${texts}, gap ${gap}`
+    for (const node of [a, b]) {
+      const { texts, gap } = read(node, cursor)
+      if (texts.length > 0 || gap) return `${when} ${node.name} gives ${texts}, gap ${gap}`
     }
     net.until(() => a.view === 'ab' && b.view === 'ab')
     net.pass(1000)
@@ -258,10 +258,10 @@ const lifeCount = 130
 /** Cursors have room for far fewer. */
 const cursorOriginsMax = 90
 
-const say = (net: SimulatedNetwork, box: SimulatedNode): boolean => {
-  const publisher = box.publish(message('a', net.ms))
-  net.until(() => box.outcomes.has(publisher))
-  return box.outcomes.get(publisher)?.ok === true
+const say = (net: SimulatedNetwork, node: SimulatedNode): boolean => {
+  const publisher = node.publish(message('a', net.ms))
+  net.until(() => node.outcomes.has(publisher))
+  return node.outcomes.get(publisher)?.ok === true
 }
 
 /** A node dies. Its next life joins through a neighbour, and publishes. */
@@ -272,12 +272,12 @@ const liveOn = (
   apart: readonly SimulatedNode[] = [],
 ): SimulatedNode => {
   net.kill(before)
-  const box = net.add(before.name, { founder: false, cursorOriginsMax })
-  for (const other of apart) net.cut(box, other)
-  net.link(neighbour, box)
-  net.until(() => box.engine.ready && neighbour.view.includes(box.name))
-  net.until(() => say(net, box))
-  return box
+  const node = net.add(before.name, { founder: false, cursorOriginsMax })
+  for (const other of apart) net.cut(node, other)
+  net.link(neighbour, node)
+  net.until(() => node.engine.ready && neighbour.view.includes(node.name))
+  net.until(() => say(net, node))
+  return node
 }
 
 /** One node dies again and again, then the other is restarted, too. A subscriber follows. */
@@ -292,9 +292,9 @@ export const diesOften: Scenario = () => {
     cursor = next
   }
   a = liveOn(net, a, b)
-  for (const box of [a, b]) {
-    if (!say(net, box)) return `${box.name} takes no publishes`
-    if (read(box, tipOf(box)).cursor === '') return `${box.name} refuses a cursor of its own`
+  for (const node of [a, b]) {
+    if (!say(net, node)) return `${node.name} takes no publishes`
+    if (read(node, tipOf(node)).cursor === '') return `${node.name} refuses a cursor of its own`
   }
   return undefined
 }
@@ -336,15 +336,15 @@ export const dieOftenApart: Scenario = () => {
   const cursors = [before, tipOf(a), tipOf(c)]
   for (const one of [a, left]) for (const other of [c, right]) net.mend(one, other)
   const boxes = [a, left, c, right]
-  net.until(() => boxes.every((box) => box.view === 'abcd'))
+  net.until(() => boxes.every((node) => node.view === 'abcd'))
   for (const settled of [false, true]) {
-    for (const box of boxes) {
-      if (!say(net, box)) return `${box.name} takes no publishes`
-      for (const cursor of [...cursors, tipOf(box)]) {
-        const { cursor: next, gap, texts } = read(box, cursor)
-        if (next === '' || read(box, next).cursor === '') return `${box.name} refuses a cursor of its own`
+    for (const node of boxes) {
+      if (!say(net, node)) return `${node.name} takes no publishes`
+      for (const cursor of [...cursors, tipOf(node)]) {
+        const { cursor: next, gap, texts } = read(node, cursor)
+        if (next === '' || read(node, next).cursor === '') return `${node.name} refuses a cursor of its own`
         if (cursors.includes(cursor) && !gap && texts.length < lifeCount / 2)
-          return `${box.name} gives ${texts.length} messages and tells no gap${settled ? ', later' : ''}`
+          return `${node.name} gives ${texts.length} messages and tells no gap${settled ? ', later' : ''}`
       }
     }
     busy(net, 20_000)
@@ -357,10 +357,10 @@ export const wrongClock: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const c = net.add('c', { founder: false }, 7_200_000)
-  for (const box of [a, b]) net.link(c, box)
+  for (const node of [a, b]) net.link(c, node)
   net.until(() => c.engine.ready && a.view === 'abc')
   busy(net, 5000)
-  const hangups = net.boxes.flatMap((box) => box.hangups)
+  const hangups = net.boxes.flatMap((node) => node.hangups)
   if (hangups.length > 0) return 'a node is cut off for its clock'
   const { time = 0 } = parseCursor(tipOf(a), cursorOriginsMax) ?? {}
   return time / ticksPerMs > net.now.wall + 60_000 ? 'one node moves the clock of the cluster' : undefined
@@ -458,8 +458,8 @@ export const memberDiesAtInstall: Scenario = () => {
     net.kill(a)
     const c = net.add('c', { founder: false }, aheadMs)
     net.link(b, c)
-    net.until(() => [b, c].every((box) => box.state === 'ready' && box.view === 'bc'))
-    for (const box of [b, c]) if (box.texts().join() !== 'kept') return `${box.name} has lost the message`
+    net.until(() => [b, c].every((node) => node.state === 'ready' && node.view === 'bc'))
+    for (const node of [b, c]) if (node.texts().join() !== 'kept') return `${node.name} has lost the message`
   }
   return undefined
 }

@@ -1,5 +1,5 @@
 import { coreDefaults } from '../../../src/core/options.js'
-import { noInfo } from '../../../src/core/step.js'
+import { noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { read, type Scenario, tipOf } from '../mesh/scenarios.js'

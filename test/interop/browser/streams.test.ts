@@ -12,15 +12,15 @@ import { requirePackage } from '../debian.js'
 import { launch } from './view.js'
 
 /** A node behind a connection that the test can cut. */
-const stageBehindProxy = async (t: Test): Promise<{ stage: StreamingNode; proxy: TcpProxy; url: string }> => {
-  const stage = await StreamingNode.set(t, { limits: { http: { retryMs: 0 } } })
+const stageBehindProxy = async (t: Test): Promise<{ server: StreamingNode; proxy: TcpProxy; url: string }> => {
+  const server = await StreamingNode.set(t, { limits: { http: { retryMs: 0 } } })
   const proxy = await TcpProxy.open(t)
-  proxy.lay(stage.port)
-  return { stage, proxy, url: `http://${host}:${proxy.port}` }
+  proxy.lay(server.port)
+  return { server, proxy, url: `http://${host}:${proxy.port}` }
 }
 
 test('eventsource from npm reconnects with the last id', async (t) => {
-  const { stage, proxy, url } = await stageBehindProxy(t)
+  const { server, proxy, url } = await stageBehindProxy(t)
   const got: string[] = []
   const positions: string[] = []
   const source = new EventSource(`${url}/main/bus/events?channel=a&from=earliest`)
@@ -30,25 +30,25 @@ test('eventsource from npm reconnects with the last id', async (t) => {
     t.equal(JSON.parse(data).message.message_id, lastEventId)
     got.push(lastEventId)
   })
-  const ids = [await stage.publish('a', { n: 0 })]
+  const ids = [await server.publish('a', { n: 0 })]
   await until('it has the first', () => got.length === 1)
   proxy.cut()
-  ids.push(await stage.publish('a', { n: 1 }))
+  ids.push(await server.publish('a', { n: 1 }))
   await until('it has the second', () => got.length === 2)
   t.same(got, ids)
   t.same(positions, ['earliest', ids[0]], 'it came back with the id')
 })
 
 test('curl -N shows each event at once', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const curl = spawn(requirePackage('curl'), ['-sN', `${stage.node.url}/main/bus/events?channel=a`])
+  const server = await StreamingNode.set(t)
+  const curl = spawn(requirePackage('curl'), ['-sN', `${server.node.url}/main/bus/events?channel=a`])
   t.teardown(() => curl.kill())
   let text = ''
   curl.stdout.on('data', (bytes: Buffer) => {
     text += bytes.toString()
   })
   await until('the position', () => /^event: position\ndata: .*\nid: 1\./m.test(text))
-  const id = await stage.publish('a', { n: 1 })
+  const id = await server.publish('a', { n: 1 })
   const event = `data: {"channel":"a","message":{"message_id":"${id}","n":1}}\nid: ${id}\n\n`
   await until('the message', () => text.includes(event))
 })
@@ -79,16 +79,16 @@ test('a browser', { timeout: 60_000 }, async (t) => {
   const browser = await launch(t)
   for (const [name, script] of Object.entries(pageScripts)) {
     await t.test(`its ${name} reconnects after a cut`, async (t) => {
-      const { stage, proxy, url } = await stageBehindProxy(t)
+      const { server, proxy, url } = await stageBehindProxy(t)
       const page = await browser.newPage()
       t.teardown(() => page.close())
       await page.goto(`${url}/`)
       await page.evaluate(`globalThis.seen = []; ${script}`)
       await sees(page, 1)
-      await stage.publish('a', { n: 0 })
+      await server.publish('a', { n: 0 })
       await sees(page, 2)
       proxy.cut()
-      await stage.publish('a', { n: 1 })
+      await server.publish('a', { n: 1 })
       t.same(await sees(page, 4), ['position', 0, 'position', 1])
     })
   }

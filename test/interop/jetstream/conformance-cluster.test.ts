@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import { streamOf } from '../../../src/backend/jetstream/streams.js'
+import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { conforms } from '../../backend/conformance/suite.js'
 import { until } from '../../support/until.js'
 import { manage, onJetStream } from './conformance.js'
@@ -21,11 +21,11 @@ test('three servers, each stream on all of them', async (t) => {
   )
   /** The leader of the stream that is in use while the seventh story runs. */
   const lose = async (): Promise<void> => {
-    const { cluster } = await manager.streams.info(streamOf('carillon', 'story-7'))
+    const { cluster } = await manager.streams.info(formatStreamName('carillon', 'story-7'))
     const leader = servers.find(({ place }) => place.name === cluster?.leader)
     await leader?.end('SIGKILL')
     await until('there is another one', async () => {
-      const info = await manager.streams.info(streamOf('carillon', 'story-7')).catch(() => undefined)
+      const info = await manager.streams.info(formatStreamName('carillon', 'story-7')).catch(() => undefined)
       return info?.cluster?.leader !== undefined && info.cluster.leader !== cluster?.leader
     })
     await leader?.start()

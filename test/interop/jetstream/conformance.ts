@@ -1,7 +1,7 @@
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import type { Test } from 'tap'
-import { streamOf } from '../../../src/backend/jetstream/streams.js'
+import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { ofAnotherMesh, pollAt, publishTo } from '../../backend/conformance/live.js'
 import { retentionCount, type World } from '../../backend/conformance/world.js'
@@ -50,7 +50,7 @@ export const onJetStream = async (
     },
     lose,
     forget: async (database) => {
-      await manager.streams.purge(streamOf('carillon', database))
+      await manager.streams.purge(formatStreamName('carillon', database))
       // Fills the rings of the nodes, too.
       for (const place of nodes.keys()) {
         await nodeOf(place).close()

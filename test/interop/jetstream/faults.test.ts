@@ -3,7 +3,7 @@ import tap, { type Test, test } from 'tap'
 import { parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
 import { fetchPage, toPage } from '../../../src/backend/jetstream/pages.js'
-import { streamOf } from '../../../src/backend/jetstream/streams.js'
+import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { connect as connectClient } from '../../../src/client/index.js'
 import type { StreamDescription, StreamMessage } from '../../../src/core/jetstream-messages.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
@@ -18,7 +18,7 @@ import { type NatsServer, startNats, urlsOf } from './nats.js'
 tap.setTimeout(120_000)
 
 const channels = ['a']
-const stream = streamOf('carillon', 'main')
+const stream = formatStreamName('carillon', 'main')
 
 const ready = (node: NodeRuntime): Promise<boolean> => until('it is ready', () => node.ready, 30_000)
 

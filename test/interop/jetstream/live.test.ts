@@ -58,9 +58,9 @@ test('nodes whose clocks are an hour ahead of the servers keep messages and keys
 
 test('a socket takes further requests while its node still reads the stream', async (t) => {
   const [server] = await startNats(t)
-  const stage = await StreamingNode.set(t, { jetstream: server?.url ?? '' })
-  await until('it is ready', () => stage.node.ready)
-  const client = stage.socket('?channel=a')
+  const testServer = await StreamingNode.set(t, { jetstream: server?.url ?? '' })
+  await until('it is ready', () => testServer.node.ready)
+  const client = testServer.socket('?channel=a')
   await Promise.all([1, 2].map((subscription) => client.send({ type: 'subscribe', subscription, channels: ['b'] })))
   t.match(await client.frames.nth(0), { type: 'subscribed', channels: ['a'] })
   for (const subscription of [1, 2])

@@ -31,9 +31,9 @@ test('idempotency keys belong to the subject that published, on every node', asy
 })
 
 test('the same on WebSockets', async (t) => {
-  const stage = await StreamingNode.set(t, options)
+  const server = await StreamingNode.set(t, options)
   const publish = async (sub: string, message: object): Promise<string> => {
-    const socket = stage.socket('', { headers: { Authorization: `Bearer ${await mint({ publish: ['*'], sub })}` } })
+    const socket = server.socket('', { headers: { Authorization: `Bearer ${await mint({ publish: ['*'], sub })}` } })
     await socket.send({ type: 'publish', id: 1, channel: 'orders', message, key: 'order-17' })
     return (await socket.frames.nth(0)).type
   }

@@ -23,8 +23,8 @@ import { manifest, optionsOf, root, textOf } from './repository.js'
 tap.setTimeout(120_000)
 
 const [build = [], final = []] = stagesOf(textOf('Dockerfile'))
-const all = (stage: readonly Instruction[], word: string): readonly Instruction[] =>
-  stage.filter((each) => each.word === word)
+const all = (server: readonly Instruction[], word: string): readonly Instruction[] =>
+  server.filter((each) => each.word === word)
 const one = (word: string): readonly string[] => {
   const [found, more] = all(final, word)
   if (!found || more) throw new Error(`${word} must be there once`)
@@ -53,7 +53,7 @@ test('Dockerfile: all copied files exist, and nothing else gets into the build',
 })
 
 test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) => {
-  for (const stage of [build, final]) t.match(stage[0]?.words[0], /^node:24-/, 'a release with long-term support')
+  for (const server of [build, final]) t.match(server[0]?.words[0], /^node:24-/, 'a release with long-term support')
   t.match(manifest.engines.node, />=20/)
   t.same(one('USER'), ['1000:1000'])
   t.same(one('STOPSIGNAL'), ['SIGTERM'])

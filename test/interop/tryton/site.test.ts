@@ -19,7 +19,7 @@ interface Stage {
 }
 
 /** An installed trytond with three nodes. */
-const stage = async (t: Test): Promise<Stage> => {
+const server = async (t: Test): Promise<Stage> => {
   const site = await Site.found(t)
   const trytond = await site.trytond('trytond', {})
   const flags = ['--auth', `trytond=${trytond.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
@@ -60,7 +60,7 @@ const shownOf = async (client: PythonScript, titles: readonly string[]): Promise
 }
 
 test('a site with Carillon beside its trytond', async (t) => {
-  const { site, cluster, trytond } = await stage(t)
+  const { site, cluster, trytond } = await server(t)
   const nginx = await site.nginx(cluster.urls, trytond.url)
 
   await t.test('all that is committed comes, once, in order, to both clients, while a node is killed', async (t) => {

@@ -11,8 +11,8 @@ interface Batch {
 }
 
 const kept = async (node: NodeRuntime): Promise<readonly number[]> => {
-  const wish = { channels: ['user:1', 'user:2'], cursor: 'earliest', limit: 1000, timeout: 0 }
-  const batch: Batch = JSON.parse((await ask(node.url, 'POST', '/tryton/bus/poll', wish)).text)
+  const request = { channels: ['user:1', 'user:2'], cursor: 'earliest', limit: 1000, timeout: 0 }
+  const batch: Batch = JSON.parse((await ask(node.url, 'POST', '/tryton/bus/poll', request)).text)
   return batch.messages.map(({ message }) => message.n)
 }
 

@@ -9,27 +9,27 @@ const cookie = { cookie: `tryton_session=admin:5:${key}` }
 const bearer = { authorization: `Bearer ${token}` }
 
 /** A node that checks every session with trytond, again and again. */
-const scene = async (t: Test): Promise<{ stage: StreamingNode; trytond: FakeTrytond }> => {
+const scene = async (t: Test): Promise<{ server: StreamingNode; trytond: FakeTrytond }> => {
   const trytond = await FakeTrytond.start(t)
   trytond.sessions.add(`5:${key}`)
-  const stage = await StreamingNode.set(t, {
+  const server = await StreamingNode.set(t, {
     auth: `trytond=${trytond.url}`,
     authCache: 0.1,
     limits: { auth: { authTimeout: 1 } },
     token,
   })
-  return { stage, trytond }
+  return { server, trytond }
 }
 
 test('a stream needs a session, and shows the user’s own messages', async (t) => {
-  const { stage } = await scene(t)
-  t.equal((await fetch(`${stage.node.url}/main/bus/events?channel=a`)).status, 401)
-  t.equal(await stage.socket('?channel=a').refused, 401)
-  const reader = stage.events('channel=user:7', [`Authorization: ${session}`])
+  const { server: testServer } = await scene(t)
+  t.equal((await fetch(`${testServer.node.url}/main/bus/events?channel=a`)).status, 401)
+  t.equal(await testServer.socket('?channel=a').refused, 401)
+  const reader = testServer.events('channel=user:7', [`Authorization: ${session}`])
   await reader.events.first(1)
-  const client = stage.socket('?channel=user:7&channel=a', { headers: cookie })
+  const client = testServer.socket('?channel=user:7&channel=a', { headers: cookie })
   t.same((await client.frames.nth(0))['channels'], ['a', 'user:5'])
-  const server = stage.socket('', { headers: bearer })
+  const server = testServer.socket('', { headers: bearer })
   for (const channel of ['user:7', 'user:5']) await server.send({ type: 'publish', id: channel, channel, message: {} })
   t.match(await server.frames.first(2), [{ type: 'published' }, { type: 'published' }])
   t.match(await client.frames.nth(1), { type: 'message', channel: 'user:5' })
@@ -37,8 +37,8 @@ test('a stream needs a session, and shows the user’s own messages', async (t) 
 })
 
 test('a session may read but not publish', async (t) => {
-  const { stage } = await scene(t)
-  const client = stage.socket('', { headers: cookie })
+  const { server } = await scene(t)
+  const client = server.socket('', { headers: cookie })
   await client.send({ type: 'publish', id: 1, channel: 'a', message: {} })
   t.match(await client.frames.nth(0), { type: 'error', id: 1, error: { code: 'forbidden' } })
   await client.send({ type: 'subscribe', subscription: 2, channels: ['a'] })
@@ -46,11 +46,11 @@ test('a session may read but not publish', async (t) => {
 })
 
 test('when the session is over, so is the stream', async (t) => {
-  const { stage, trytond } = await scene(t)
-  const reader = stage.events('channel=a', [`Authorization: ${session}`])
-  const client = stage.socket('?channel=a', { headers: cookie })
-  const idle = stage.socket('', { headers: cookie })
-  const server = stage.socket('?channel=a', { headers: bearer })
+  const { server: testServer, trytond } = await scene(t)
+  const reader = testServer.events('channel=a', [`Authorization: ${session}`])
+  const client = testServer.socket('?channel=a', { headers: cookie })
+  const idle = testServer.socket('', { headers: cookie })
+  const server = testServer.socket('?channel=a', { headers: bearer })
   await Promise.all([reader.events.first(1), client.frames.first(1), server.frames.first(1), idle.opened])
   trytond.sessions.clear()
   t.equal((await client.closed).code, 4401)
@@ -68,8 +68,8 @@ test('when the session is over, so is the stream', async (t) => {
 })
 
 test('a stream ends when its session can’t be confirmed', async (t) => {
-  const { stage, trytond } = await scene(t)
-  const client = stage.socket('?channel=a', { headers: cookie })
+  const { server, trytond } = await scene(t)
+  const client = server.socket('?channel=a', { headers: cookie })
   await client.frames.first(1)
   trytond.failure = 500
   t.equal((await client.closed).code, 1013)

@@ -186,12 +186,12 @@ const sizes: readonly Case[] = [
 
 for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, sizes })) {
   test(`Autobahn: ${title}`, { timeout: 120_000 }, async (t) => {
-    const stage = await StreamingNode.set(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } })
+    const server = await StreamingNode.set(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } })
     for (const [name, bytes, expected] of cases) {
       const whole = Buffer.concat(bytes)
       await t.test(name, async (t) => {
-        await check(t, stage.port, expected, (socket) => Promise.resolve(socket.write(whole)))
-        if (whole.length < 400) await check(t, stage.port, expected, (socket) => socket.dribble(whole))
+        await check(t, server.port, expected, (socket) => Promise.resolve(socket.write(whole)))
+        if (whole.length < 400) await check(t, server.port, expected, (socket) => socket.dribble(whole))
       })
     }
   })

@@ -35,10 +35,10 @@ test('the connection stays open for a moment after `end`, also after a refusal',
 
 test('a poll that a stop ends closes its connection', async (t) => {
   const node = await startNode(t)
-  const wire = await RawConnection.open(portOf(node))
-  wire.send('POST', '/main/bus/poll', '{"channels":["a"]}')
+  const connection = await RawConnection.open(portOf(node))
+  connection.send('POST', '/main/bus/poll', '{"channels":["a"]}')
   await until('it waits', () => node.status().gauges['subscribers'] === 1)
   const closed = node.close()
-  t.equal((await wire.reply()).headers.get('connection'), 'close')
+  t.equal((await connection.reply()).headers.get('connection'), 'close')
   await closed
 })

@@ -9,8 +9,8 @@ const codeOf = async (response: Response): Promise<string> =>
   ((await response.json()) as { error: { code: string } }).error.code
 
 test('a position comes first, then the messages', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const reader = stage.events('channel=a&channel=b')
+  const server = await StreamingNode.set(t)
+  const reader = server.events('channel=a&channel=b')
   const position = await reader.events.nth(0)
   t.equal(position.type, 'position')
   t.same(JSON.parse(position.data), { cursor: position.id })
@@ -19,17 +19,17 @@ test('a position comes first, then the messages', async (t) => {
   t.match(head, /^Content-Type: text\/event-stream; charset=utf-8$/m)
   t.match(head, /^Cache-Control: no-cache, no-transform$/m)
   t.match(head, /^X-Accel-Buffering: no$/m)
-  const id = await stage.publish('b', '{ "text":"grüß",\r\n"more":[1.0,\n1e2] }')
+  const id = await server.publish('b', '{ "text":"grüß",\r\n"more":[1.0,\n1e2] }')
   const event = await reader.events.nth(1)
   t.same([event.type, event.id], ['message', id])
   t.equal(event.data, `{"channel":"b","message":{"message_id":"${id}", "text":"grüß",\n"more":[1.0,\n1e2] }}`)
 })
 
 test('the id ends its event: clients that remember it at once come back for an event that broke off', async (t) => {
-  const stage = await StreamingNode.set(t)
-  await stage.publish('a', { n: 1 })
-  const last = await stage.publish('a', { n: 2 })
-  const response = await fetch(`${stage.node.url}/main/bus/events?channel=a&from=earliest`)
+  const server = await StreamingNode.set(t)
+  await server.publish('a', { n: 1 })
+  const last = await server.publish('a', { n: 2 })
+  const response = await fetch(`${server.node.url}/main/bus/events?channel=a&from=earliest`)
   let text = ''
   for await (const bytes of response.body ?? []) {
     text += Buffer.from(bytes).toString()
@@ -41,21 +41,21 @@ test('the id ends its event: clients that remember it at once come back for an e
 })
 
 test('continues from any cursor; the header has priority over the query', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   const ids: string[] = []
-  for (let n = 0; n < 5; n++) ids.push(await stage.publish('a', { n }))
-  const whole = await stage.events('channel=a&from=earliest').events.first(6)
+  for (let n = 0; n < 5; n++) ids.push(await server.publish('a', { n }))
+  const whole = await server.events('channel=a&from=earliest').events.first(6)
   t.same(
     whole.map(({ type, id }) => (type === 'message' ? id : type)),
     ['position', ...ids],
   )
   t.equal(whole[0]?.id, 'earliest', 'who is cut off before the first message loses none')
-  const rest = await stage.events(`channel=a&from=${ids[0]}`).events.first(5)
+  const rest = await server.events(`channel=a&from=${ids[0]}`).events.first(5)
   t.same(
     rest.map(({ id }) => id),
     ids,
   )
-  const last = await stage.events('channel=a&from=now', [`Last-Event-ID: ${ids[2]}`]).events.first(3)
+  const last = await server.events('channel=a&from=now', [`Last-Event-ID: ${ids[2]}`]).events.first(3)
   t.same(
     last.map(({ id }) => id),
     ids.slice(2),
@@ -63,13 +63,13 @@ test('continues from any cursor; the header has priority over the query', async 
 })
 
 test('the last event id may stand in the query, as common polyfills write it', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   const ids: string[] = []
-  for (let n = 0; n < 4; n++) ids.push(await stage.publish('a', { n }))
+  for (let n = 0; n < 4; n++) ids.push(await server.publish('a', { n }))
   const [first = '', second = '', third = '', fourth = ''] = ids
   /** The last two messages, for a stream that begins after the second. */
   const goesOn = async (query: string, headers: readonly string[] = []): Promise<void> => {
-    const told = await stage.events(query, headers).events.first(3)
+    const told = await server.events(query, headers).events.first(3)
     t.same(
       told.map(({ id }) => id),
       [second, third, fourth],
@@ -83,16 +83,16 @@ test('the last event id may stand in the query, as common polyfills write it', a
   await goesOn(`channel=a&lastEventId=${first}&lastEventId=${second}`)
   await goesOn(`channel=a&lastEventId=${first}`, [`Last-Event-ID: ${second}`])
   await goesOn(`channel=a&lastEventId=&from=${second}`, ['Last-Event-ID: '])
-  const socket = stage.socket(`?channel=a&from=now&lastEventId=${second}`)
+  const socket = server.socket(`?channel=a&from=now&lastEventId=${second}`)
   t.equal((await socket.frames.nth(1))['type'], 'message')
 })
 
 test('a heartbeat is no message, not even an empty one', async (t) => {
-  const stage = await StreamingNode.set(t, { limits: { http: { heartbeatMs: 100, streamCheckMs: 20 } } })
+  const server = await StreamingNode.set(t, { limits: { http: { heartbeatMs: 100, streamCheckMs: 20 } } })
   for (const version of ['1.1', '1.0']) {
-    const reader = stage.events('channel=a', [], version)
+    const reader = server.events('channel=a', [], version)
     await reader.comments.first(2)
-    await stage.publish('a', { n: 1 })
+    await server.publish('a', { n: 1 })
     await reader.events.first(2)
     t.same(
       reader.events.items.map(({ type }) => type),
@@ -102,10 +102,10 @@ test('a heartbeat is no message, not even an empty one', async (t) => {
 })
 
 test('HTTP/1.0, and clients that ask for a closed connection, get it without chunks', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const readers = [stage.events('channel=a', [], '1.0'), stage.events('channel=a', ['Connection: close'])]
+  const server = await StreamingNode.set(t)
+  const readers = [server.events('channel=a', [], '1.0'), server.events('channel=a', ['Connection: close'])]
   for (const reader of readers) await reader.events.first(1)
-  await stage.publish('a', { n: 1 })
+  await server.publish('a', { n: 1 })
   for (const reader of readers) {
     t.match((await reader.events.nth(1)).data, '"n":1')
     t.notMatch(await reader.head, /transfer-encoding/i)
@@ -113,62 +113,62 @@ test('HTTP/1.0, and clients that ask for a closed connection, get it without chu
 })
 
 test('HEAD has the headers of GET', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const response = await fetch(`${stage.node.url}/main/bus/events?channel=a`, { method: 'HEAD' })
+  const server = await StreamingNode.set(t)
+  const response = await fetch(`${server.node.url}/main/bus/events?channel=a`, { method: 'HEAD' })
   t.equal(response.status, 200)
   t.equal(response.headers.get('content-type'), 'text/event-stream; charset=utf-8')
 })
 
 test('errors before the start of a stream are normal answers', async (t) => {
-  const stage = await StreamingNode.set(t, { maxStreams: 1 })
-  const bad = await fetch(`${stage.node.url}/main/bus/events?channel=a&from=nonsense`)
+  const server = await StreamingNode.set(t, { maxStreams: 1 })
+  const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
   t.same([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
-  await stage.events('channel=a').events.first(1)
-  const full = await fetch(`${stage.node.url}/main/bus/events?channel=a`)
+  await server.events('channel=a').events.first(1)
+  const full = await fetch(`${server.node.url}/main/bus/events?channel=a`)
   t.same([full.status, await codeOf(full)], [503, 'overloaded'])
 })
 
 test('requests behind a stream are not read', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const reader = stage.events('channel=a')
+  const server = await StreamingNode.set(t)
+  const reader = server.events('channel=a')
   await reader.events.first(1)
-  const requests = await stage.count('http_requests')
+  const requests = await server.count('http_requests')
   const request = 'GET /livez HTTP/1.1\r\nHost: a\r\n\r\n'
   reader.socket.write(request.repeat(750))
-  await stage.publish('a', { n: 1 })
+  await server.publish('a', { n: 1 })
   t.match((await reader.events.nth(1)).data, '"n":1', 'the stream goes on')
   // One publish, and two requests for this number.
-  t.ok((await stage.count('http_requests')) <= requests + 3)
+  t.ok((await server.count('http_requests')) <= requests + 3)
 })
 
 test('a stream that has ended is closed even if its client does not close it', async (t) => {
   const limits = { http: { checkMs: 50, streamCheckMs: 50, lingerMs: 50 } }
-  const stage = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits })
-  const reader = stage.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 3 }))], '1.1', true)
+  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits })
+  const reader = server.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 3 }))], '1.1', true)
   await reader.events.find(({ type }) => type === 'end')
   const admin = await mint({ admin: true })
   await until(
     'only this request is connected',
-    async () => (await stage.count('http_connections', admin)) === 1,
+    async () => (await server.count('http_connections', admin)) === 1,
     30_000,
   )
 })
 
 test('a closed stream leaves nothing behind', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const readers = Array.from({ length: 3 }, () => stage.events('channel=a'))
+  const server = await StreamingNode.set(t)
+  const readers = Array.from({ length: 3 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
-  t.same([await stage.count('streams'), await stage.count('subscribers')], [3, 3])
+  t.same([await server.count('streams'), await server.count('subscribers')], [3, 3])
   for (const reader of readers) reader.close()
-  await until('all are gone', async () => (await stage.count('streams')) === 0)
-  t.equal(await stage.count('subscribers'), 0)
+  await until('all are gone', async () => (await server.count('streams')) === 0)
+  t.equal(await server.count('subscribers'), 0)
 })
 
 test('a stopping node ends the stream with a retry time', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const reader = stage.events('channel=a')
+  const server = await StreamingNode.set(t)
+  const reader = server.events('channel=a')
   await reader.events.first(1)
-  await stage.node.close()
+  await server.node.close()
   await reader.closed
   const end = reader.events.items.at(-1)
   t.equal(end?.type, 'end')
@@ -178,12 +178,12 @@ test('a stopping node ends the stream with a retry time', async (t) => {
 })
 
 test('a stopping node ends its streams a few at a time, so the other nodes can accept their clients', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const readers = Array.from({ length: 60 }, () => stage.events('channel=a'))
+  const server = await StreamingNode.set(t)
+  const readers = Array.from({ length: 60 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
   let open = readers.length
   const left = readers.map((reader) => reader.closed.then(() => --open))
-  const closed = stage.node.close()
+  const closed = server.node.close()
   t.ok((await Promise.race(left)) > 20, 'most streams are open when the first one ends')
   await closed
   await Promise.all(left)
@@ -191,10 +191,10 @@ test('a stopping node ends its streams a few at a time, so the other nodes can a
 })
 
 test('an EventSource reconnects after a temporary refusal', async (t) => {
-  const stage = await StreamingNode.set(t, { maxStreams: 1, limits: { http: { retryMs: 0 } } })
-  const other = stage.events('channel=a')
+  const server = await StreamingNode.set(t, { maxStreams: 1, limits: { http: { retryMs: 0 } } })
+  const other = server.events('channel=a')
   await other.events.first(1)
-  const source = new EventSource(`${stage.node.url}/main/bus/events?channel=a`)
+  const source = new EventSource(`${server.node.url}/main/bus/events?channel=a`)
   t.teardown(() => source.close())
   const why = await new Promise<string>((resolve) => source.addEventListener('end', ({ data }) => resolve(data)))
   t.equal(JSON.parse(why).error.code, 'overloaded')
@@ -202,25 +202,25 @@ test('an EventSource reconnects after a temporary refusal', async (t) => {
   const message = new Promise<string>((resolve) => source.addEventListener('message', ({ data }) => resolve(data)))
   other.close()
   await position
-  await stage.publish('a', { n: 1 })
+  await server.publish('a', { n: 1 })
   t.equal(JSON.parse(await message).message.n, 1)
 })
 
 test('a final refusal stays an error, also for an EventSource', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   const headers = { Accept: 'text/event-stream' }
-  const bad = await fetch(`${stage.node.url}/main/bus/events?channel=a&from=nonsense`, { headers })
+  const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`, { headers })
   t.same([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
 })
 
 test('a client that closes its sending side and does not read is disconnected', async (t) => {
-  const stage = await StreamingNode.set(t, { limits: { http: { lingerMs: 20 } } })
-  const socket = connect({ port: stage.port, host: '127.0.0.1' }).on('error', () => {})
+  const server = await StreamingNode.set(t, { limits: { http: { lingerMs: 20 } } })
+  const socket = connect({ port: server.port, host: '127.0.0.1' }).on('error', () => {})
   t.teardown(() => socket.destroy())
   socket.write('GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n\r\n')
-  const { streams } = stage.node.http.server
+  const { streams } = server.node.http.server
   const stream = await until('it has begun', () => [...streams.all][0])
-  while (stream.socket.writableLength === 0) await stage.publish('a', { text: 'x'.repeat(1_000_000) })
+  while (stream.socket.writableLength === 0) await server.publish('a', { text: 'x'.repeat(1_000_000) })
   socket.end()
   await until('it is closed', () => stream.socket.destroyed)
 })

@@ -118,38 +118,38 @@ class Quiet {
   #count = 0
 
   constructor(
-    readonly stage: StreamingNode,
+    readonly server: StreamingNode,
     readonly reader: SocketReader,
   ) {}
 
   async look(): Promise<void> {
-    await this.stage.publish('quiet', { n: this.#count++ })
+    await this.server.publish('quiet', { n: this.#count++ })
     const last = await this.reader.frames.nth(this.#count)
     must((last.message as { n: number }).n === this.#count - 1, 'others are not served as they should', last)
   }
 
   async nobodyElse(): Promise<void> {
-    await until('all others are gone', () => this.stage.node.status().gauges.streams === 1)
+    await until('all others are gone', () => this.server.node.status().gauges.streams === 1)
   }
 }
 
-const quietOn = async (stage: StreamingNode): Promise<Quiet> => {
-  const reader = stage.socket('?channel=quiet&from=now')
+const quietOn = async (server: StreamingNode): Promise<Quiet> => {
+  const reader = server.socket('?channel=quiet&from=now')
   await reader.frames.first(1)
-  return new Quiet(stage, reader)
+  return new Quiet(server, reader)
 }
 
 test('any input on a WebSocket is answered in order or closes it with the right code', async (t) => {
-  const stage = await StreamingNode.set(t, {
+  const server = await StreamingNode.set(t, {
     retentionCount: 20,
     limits: { http: { frameBytes: 65_536, fragmentsMax: 100, reportMs: 0 }, peer: { reportMs: 0 } },
   })
-  const quiet = await quietOn(stage)
+  const quiet = await quietOn(server)
   let closed = 0
   await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
     const frames = Buffer.concat(Array.from({ length: prng.whole(1, 6) }, () => oddFrame(prng)))
     const bytes = prng.chance(0.6) ? mutated(frames, prng, words) : frames
-    const socket = new RawSocket(stage.port)
+    const socket = new RawSocket(server.port)
     await say(socket, bytes, prng)
     await say(socket, closing(1000), prng)
     const isOver = socket.closed.then(() => true)
@@ -193,10 +193,10 @@ const planOf = (prng: Prng, name: string): Plan => {
 }
 
 /** Sends the requests in pieces and checks the answers. */
-const converse = async (stage: StreamingNode, prng: Prng, name: string): Promise<void> => {
+const converse = async (server: StreamingNode, prng: Prng, name: string): Promise<void> => {
   const { texts, published, ids } = planOf(prng, name)
   const bytes = Buffer.concat(texts.map((text) => framed(text, prng)))
-  const socket = new RawSocket(stage.port)
+  const socket = new RawSocket(server.port)
   await say(socket, bytes, prng)
   const all = (): JsonFrame[] => socket.frames.filter((each) => each.opcode === opcode.text).map(jsonIn)
   const messages = (): JsonFrame[] => all().filter(({ type }) => type === 'message')
@@ -213,10 +213,10 @@ const converse = async (stage: StreamingNode, prng: Prng, name: string): Promise
 }
 
 test('valid requests in any pieces are each answered once, and their messages arrive once', async (t) => {
-  const stage = await StreamingNode.set(t, { retentionCount: 20, maxChannels: 1_000_000 })
-  const quiet = await quietOn(stage)
+  const server = await StreamingNode.set(t, { retentionCount: 20, maxChannels: 1_000_000 })
+  const quiet = await quietOn(server)
   await fuzz(t, { short: 15, long: 100 }, async (prng, n) => {
-    const many = Array.from({ length: 12 }, (_, i) => converse(stage, prng.fork(i), `${n} ${i}`))
+    const many = Array.from({ length: 12 }, (_, i) => converse(server, prng.fork(i), `${n} ${i}`))
     await Promise.all(many)
     if (n % 5 === 0) await quiet.look()
   })

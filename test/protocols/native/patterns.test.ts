@@ -8,7 +8,7 @@ import { until } from '../../support/until.js'
 const numbered = (count: number, prefix: string): string[] => Array.from({ length: count }, (_, i) => prefix + i)
 
 test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   const room = { channels: ['presence:a'] }
   const cases: readonly (readonly [action: string, body: object, rule: RegExp])[] = [
     ['poll', { patterns: numbered(33, 'a') }, /at most 32 patterns/],
@@ -30,10 +30,10 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
     ['publish', { messages: [1, 2].map(() => ({ channels: numbered(501, 'a'), message: {} })) }, /each channel/],
   ]
   for (const [action, body, rule] of cases) {
-    const response = await stage.post(action, JSON.stringify({ ...body, timeout: 0 }))
+    const response = await server.post(action, JSON.stringify({ ...body, timeout: 0 }))
     t.match({ status: response.status, text: await response.text() }, { status: 400, text: rule }, String(rule))
   }
-  const all = await stage.post('poll', '{"patterns":["*"],"cursor":"earliest","timeout":0}')
+  const all = await server.post('poll', '{"patterns":["*"],"cursor":"earliest","timeout":0}')
   t.match(await all.text(), '"messages":[]')
 })
 
@@ -75,14 +75,14 @@ test('patterns, presence and each channel of a message need their rights', async
 })
 
 test('a socket adds and removes patterns, and gets the list of a room that it adds', async (t) => {
-  const stage = await StreamingNode.set(t, { presenceGrace: 0.5 })
-  const ann = stage.events(`channel=presence:a&member=ann&info=${encodeURIComponent('{"x":1}')}`)
+  const server = await StreamingNode.set(t, { presenceGrace: 0.5 })
+  const ann = server.events(`channel=presence:a&member=ann&info=${encodeURIComponent('{"x":1}')}`)
   await ann.events.find(({ data }) => data.includes('"members":[{"id":"ann","info":{"x":1}}]'))
-  const client = stage.socket('?channel=a')
+  const client = server.socket('?channel=a')
   await client.send({ type: 'subscribe', subscription: 1, patterns: ['b*'], channels: ['presence:a'] })
   t.match(await client.frames.nth(1), { type: 'subscribed', subscription: 1 })
   t.match(await client.frames.nth(2), { type: 'message', message: { count: 1 } })
-  await stage.publish('b1', {})
+  await server.publish('b1', {})
   t.match(await client.frames.nth(3), { channel: 'b1' })
   await client.send({ type: 'subscribe', subscription: 2, channels: ['presence:a'], member: 'bo' })
   await ann.events.find(({ data }) => data.includes('"joined":["bo"]'))
@@ -91,37 +91,37 @@ test('a socket adds and removes patterns, and gets the list of a room that it ad
 })
 
 test('a member must show that it is there: its poll and its event stream end', async (t) => {
-  const stage = await StreamingNode.set(t, { presenceTimeout: 2, streamHeartbeat: 2 })
-  const poll = stage.post('poll', '{"channels":["presence:b"],"member":"bo","cursor":"last","timeout":300}')
+  const server = await StreamingNode.set(t, { presenceTimeout: 2, streamHeartbeat: 2 })
+  const poll = server.post('poll', '{"channels":["presence:b"],"member":"bo","cursor":"last","timeout":300}')
   const { cursor } = JSON.parse(await (await poll).text())
-  const next = await stage.post(
+  const next = await server.post(
     'poll',
     JSON.stringify({ channels: ['presence:b'], member: 'bo', cursor, timeout: 300 }),
   )
   t.equal(next.status, 200)
-  const [member, watcher] = [stage.events('channel=presence:a&member=ann'), stage.events('channel=presence:a')]
+  const [member, watcher] = [server.events('channel=presence:a&member=ann'), server.events('channel=presence:a')]
   t.match((await member.events.find(({ type }) => type === 'end')).data, 'connect again')
   t.notOk(watcher.events.items.some(({ type }) => type === 'end'))
 })
 
 test('joining a room counts towards the publish rate, and a renewal or a reconnect does not', async (t) => {
-  const stage = await StreamingNode.set(t, { publishRate: 1, publishBurst: 20 })
+  const server = await StreamingNode.set(t, { publishRate: 1, publishBurst: 20 })
   const join = async (from: number): Promise<number> => {
     const channels = Array.from({ length: 20 }, (_, i) => `presence:${from + i}`)
-    return (await stage.post('poll', JSON.stringify({ channels, member: 'bo', timeout: 0 }))).status
+    return (await server.post('poll', JSON.stringify({ channels, member: 'bo', timeout: 0 }))).status
   }
   t.same([await join(0), await join(0), await join(20), await join(0)], [200, 200, 429, 200])
 })
 
 test('a poll of many subscriptions keeps a message whose large fan-out is still under way', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   const subscriptions = [...new Array(600).fill('news'), 'mine'].map((name, i) => ({
     subscription: i,
     channels: [name],
   }))
-  const reply = stage.post('poll', JSON.stringify({ subscriptions }))
-  await until('all wait', () => stage.node.status().gauges['subscriptions'] === subscriptions.length)
-  await stage.post(
+  const reply = server.post('poll', JSON.stringify({ subscriptions }))
+  await until('all wait', () => server.node.status().gauges['subscriptions'] === subscriptions.length)
+  await server.post(
     'publish',
     JSON.stringify({ messages: ['mine', 'news'].map((channel) => ({ channel, message: {} })) }),
   )

@@ -8,8 +8,8 @@ import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 
 test('subscriptions are answered by their number, and publishes by their id', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const client = stage.socket()
+  const server = await StreamingNode.set(t)
+  const client = server.socket()
   await client.send({ type: 'subscribe', subscription: 1, channels: ['a'] })
   t.match(await client.frames.nth(0), { type: 'subscribed', subscription: 1, cursor: /^1\./ })
   await client.send({ type: 'publish', id: 'é', channel: 'a', message: { text: 'grüß' } })
@@ -28,16 +28,16 @@ test('subscriptions are answered by their number, and publishes by their id', as
 })
 
 test('the channels may stand in the target', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const id = await stage.publish('a', { n: 0 })
-  const client = stage.socket('?channel=a&from=earliest', { protocols: [] })
+  const server = await StreamingNode.set(t)
+  const id = await server.publish('a', { n: 0 })
+  const client = server.socket('?channel=a&from=earliest', { protocols: [] })
   t.same(await client.frames.nth(0), { type: 'subscribed', channels: ['a'], cursor: 'earliest' })
   t.match(await client.frames.nth(1), { type: 'message', message: { message_id: id } })
 })
 
 test('a refused request changes nothing, and closes nothing', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const client = stage.socket()
+  const server = await StreamingNode.set(t)
+  const client = server.socket()
   const refused: readonly (readonly [request: object, code: string])[] = [
     [{ type: 'subscribe', channels: ['a'], from: 'nonsense' }, 'bad_cursor'],
     [{ type: 'subscribe', channels: [] }, 'bad_request'],
@@ -56,7 +56,7 @@ test('a refused request changes nothing, and closes nothing', async (t) => {
 })
 
 test('an invalid request closes the socket', async (t) => {
-  const stage = await StreamingNode.set(t)
+  const server = await StreamingNode.set(t)
   for (const frame of [
     '',
     '{',
@@ -67,45 +67,45 @@ test('an invalid request closes the socket', async (t) => {
     '{"type":"subscribe","id":1,"channels":["a"]}',
     '{"type":"publish","id":-1}',
   ]) {
-    const client = stage.socket()
+    const client = server.socket()
     await client.send(frame)
     t.equal((await client.closed).code, 4400, frame)
     t.match(client.frames.items, [{ type: 'error' }], frame)
   }
-  const binary = stage.socket()
+  const binary = server.socket()
   await binary.opened
   binary.ws.send(Buffer.from('{}'))
   t.equal((await binary.closed).code, 1003)
 })
 
 test('after a protocol error, the server sends nothing but the close', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const client = new RawSocket(stage.port)
+  const server = await StreamingNode.set(t)
+  const client = new RawSocket(server.port)
   t.teardown(() => client.close())
   client.write(frame(1, '{"type":"subscribe","subscription":1,"channels":["a"]}'))
   await client.frame(0)
-  await stage.publish('a', { n: 1 })
+  await server.publish('a', { n: 1 })
   t.match(String((await client.frame(1))?.data), /"n":1/)
   client.write(frame(1, 'bare', { masked: false }))
   t.equal((await client.frame(2))?.opcode, 8)
-  await stage.publish('a', { n: 2 })
+  await server.publish('a', { n: 2 })
   await client.closed
   t.equal(client.frames.length, 3)
 })
 
 test('a refused client gets an HTTP error before the upgrade', async (t) => {
-  const stage = await StreamingNode.set(t, { corsOrigin: ['https://example.org'], maxStreams: 1 })
-  t.equal(await stage.socket('', { headers: { origin: 'https://evil.example' } }).refused, 403)
-  t.equal(await stage.socket('?channel=').refused, 400)
-  const friend = stage.socket('', { headers: { origin: 'https://example.org' } })
+  const server = await StreamingNode.set(t, { corsOrigin: ['https://example.org'], maxStreams: 1 })
+  t.equal(await server.socket('', { headers: { origin: 'https://evil.example' } }).refused, 403)
+  t.equal(await server.socket('?channel=').refused, 400)
+  const friend = server.socket('', { headers: { origin: 'https://example.org' } })
   await friend.opened
-  t.equal(await stage.socket().refused, 503, 'too many streams')
+  t.equal(await server.socket().refused, 503, 'too many streams')
   friend.close()
 })
 
 test('a page of the node itself may connect', async (t) => {
-  const stage = await StreamingNode.set(t)
-  await stage.socket('', { headers: { origin: stage.node.url } }).opened
+  const server = await StreamingNode.set(t)
+  await server.socket('', { headers: { origin: server.node.url } }).opened
 })
 
 test('the origin of a page is its own however proxies write the host', async (t) => {
@@ -150,27 +150,27 @@ test('the origin of a page is its own however proxies write the host', async (t)
 })
 
 test('a node that stops closes with 1001', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const client = stage.socket('?channel=a')
+  const server = await StreamingNode.set(t)
+  const client = server.socket('?channel=a')
   await client.frames.first(1)
-  const idle = stage.socket()
+  const idle = server.socket()
   await idle.opened
-  await Promise.all([stage.node.close(), client.closed, idle.closed])
+  await Promise.all([server.node.close(), client.closed, idle.closed])
   t.equal((await client.closed).code, 1001)
   t.equal((await idle.closed).code, 1001)
 })
 
 test('limits of a socket', async (t) => {
-  const stage = await StreamingNode.set(t, {
+  const server = await StreamingNode.set(t, {
     limits: { http: { channelsPerRequest: 2, pipelineMax: 1, inboundBytes: 2 ** 23, frameBytes: 2 ** 24 } },
   })
-  const client = stage.socket('?channel=a')
+  const client = server.socket('?channel=a')
   await client.frames.first(1)
   await client.send({ type: 'subscribe', subscription: 1, channels: ['a', 'b', 'c'] })
   t.match(await client.frames.nth(1), { type: 'error', subscription: 1, error: { code: 'bad_request' } })
   await client.send({ type: 'subscribe', subscription: 2, channels: ['b', 'a'] })
   t.match(await client.frames.nth(2), { type: 'subscribed', subscription: 2 })
-  const large = stage.socket()
+  const large = server.socket()
   await large.opened
   // The frame never completes, so its bytes count until they reach the limit.
   large.ws.send('x'.repeat(2 ** 23 + 1), { fin: false })
@@ -178,18 +178,18 @@ test('limits of a socket', async (t) => {
 })
 
 test('publishes that wait are counted, and more of them are refused', async (t) => {
-  const stage = await TestServer.set(t, { pipelineMax: 1 })
-  stage.bus.outcome = () => undefined
-  const client = new SocketReader(stage.port, '/main/bus/socket')
+  const server = await TestServer.set(t, { pipelineMax: 1 })
+  server.bus.outcome = () => undefined
+  const client = new SocketReader(server.port, '/main/bus/socket')
   t.teardown(() => client.close())
   for (const id of [1, 2]) await client.send({ type: 'publish', id, channel: 'a', message: {} })
   t.match(await client.frames.nth(0), { type: 'error', id: 2, error: { code: 'too_many_requests' } })
 })
 
 test('fragments of incomplete messages count by their memory, for all sockets together', async (t) => {
-  const stage = await TestServer.set(t, { requestMemoryBytes: 10_000 })
+  const server = await TestServer.set(t, { requestMemoryBytes: 10_000 })
   const begin = async (fragments: number): Promise<SocketReader> => {
-    const client = new SocketReader(stage.port, '/main/bus/socket')
+    const client = new SocketReader(server.port, '/main/bus/socket')
     t.teardown(() => client.close())
     await client.opened
     for (let i = 0; i < fragments; i++) client.ws.send(' ', { fin: false })
@@ -211,8 +211,8 @@ test('fragments of incomplete messages count by their memory, for all sockets to
 
 test('a WebSocket without channels has a whole heartbeat for its pong', async (t) => {
   const checks = t.capture(Streams.prototype, 'check', Streams.prototype.check)
-  const stage = await TestServer.set(t, { heartbeatMs: 600_000, streamCheckMs: 10 })
-  const client = new SocketReader(stage.port, '/main/bus/socket')
+  const server = await TestServer.set(t, { heartbeatMs: 600_000, streamCheckMs: 10 })
+  const client = new SocketReader(server.port, '/main/bus/socket')
   t.teardown(() => client.close())
   await client.opened
   const isOwn = (each: unknown): each is Streams => each instanceof Streams && each.options.heartbeatMs === 600_000
@@ -228,8 +228,8 @@ test('a WebSocket without channels has a whole heartbeat for its pong', async (t
 })
 
 test('the next frame waits until a pong is sent, so pongs never pile up', async (t) => {
-  const stage = await StreamingNode.set(t, { limits: { http: { turnMs: 1000 } } })
-  const socket = new RawSocket(stage.port)
+  const server = await StreamingNode.set(t, { limits: { http: { turnMs: 1000 } } })
+  const socket = new RawSocket(server.port)
   t.teardown(() => socket.close())
   socket.write(Buffer.concat(Array.from({ length: 500 }, (_, n) => frame(9, String(n)))))
   t.equal(String((await socket.frame(499))?.data), '499')

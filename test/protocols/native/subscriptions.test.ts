@@ -12,52 +12,52 @@ const withTokens = { auth: 'jwt', jwtSecret, jwtLeeway: 0 } as const
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
-const pollOf = async (stage: StreamingNode, request: object): Promise<readonly JsonFrame[]> =>
-  ((await (await stage.post('poll', JSON.stringify(request))).json()) as { frames: JsonFrame[] }).frames
+const pollOf = async (server: StreamingNode, request: object): Promise<readonly JsonFrame[]> =>
+  ((await (await server.post('poll', JSON.stringify(request))).json()) as { frames: JsonFrame[] }).frames
 
 const frameOf = (socket: SocketReader, type: string, subscription?: number): Promise<JsonFrame> =>
   socket.frames.find((frame) => frame.type === type && frame['subscription'] === subscription)
 
 test('a socket has subscriptions with a position each', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const old = await stage.publish('a', { n: 1 })
-  const socket = stage.socket()
+  const server = await StreamingNode.set(t)
+  const old = await server.publish('a', { n: 1 })
+  const socket = server.socket()
   await socket.send({ type: 'subscribe', subscription: 1, channels: ['a'], from: 'earliest' })
   await socket.send({ type: 'subscribe', subscription: 2, channels: ['a'] })
   await socket.send({ type: 'subscribe', subscription: 3, channels: [''] })
   t.match(await frameOf(socket, 'message', 1), { channel: 'a', message: { n: 1, message_id: old } })
   t.match(await frameOf(socket, 'error', 3), { error: { code: 'bad_channel' } })
   await socket.send({ type: 'unsubscribe', subscription: 1 })
-  await until('one subscription', async () => (await stage.count('subscribers')) === 1)
-  await stage.publish('a', { n: 2 })
+  await until('one subscription', async () => (await server.count('subscribers')) === 1)
+  await server.publish('a', { n: 2 })
   t.match(await frameOf(socket, 'message', 2), { message: { n: 2 } })
   t.equal(socket.frames.items.filter(({ type }) => type === 'message').length, 2)
   socket.close()
-  await until('no subscription', async () => (await stage.count('subscribers')) === 0)
+  await until('no subscription', async () => (await server.count('subscribers')) === 0)
 })
 
 test('a poll waits for any of its subscriptions, and gives each a cursor', async (t) => {
-  const stage = await StreamingNode.set(t)
-  const from = await stage.publish('a', {})
+  const server = await StreamingNode.set(t)
+  const from = await server.publish('a', {})
   const subscriptions = ['a', 'b'].map((channel, subscription) => ({ subscription, channels: [channel], from }))
-  const waiting = pollOf(stage, { subscriptions })
-  await until('both wait', async () => (await stage.count('subscribers')) === 2)
-  const id = await stage.publish('b', {})
+  const waiting = pollOf(server, { subscriptions })
+  await until('both wait', async () => (await server.count('subscribers')) === 2)
+  const id = await server.publish('b', {})
   t.match(await waiting, [
     { type: 'message', subscription: 1, message: { message_id: id } },
     { type: 'heartbeat', subscription: 1, cursor: id },
     { type: 'heartbeat', subscription: 0, cursor: String },
   ])
-  t.equal(await stage.count('subscribers'), 0)
-  t.equal((await stage.post('poll', JSON.stringify({ subscriptions, channels: ['a'] }))).status, 400)
+  t.equal(await server.count('subscribers'), 0)
+  t.equal((await server.post('poll', JSON.stringify({ subscriptions, channels: ['a'] }))).status, 400)
 })
 
 test('a subscription from earliest goes on after others have filled the socket', async (t) => {
-  const stage = await StreamingNode.set(t)
-  await stage.publish('a', { text: 'x'.repeat(900_000) })
+  const server = await StreamingNode.set(t)
+  await server.publish('a', { text: 'x'.repeat(900_000) })
   const subscriptions = numbers(30).map((subscription) => ({ subscription, channels: ['a'], from: 'earliest' }))
-  const response = await stage.post('events', JSON.stringify({ subscriptions }))
-  await until('all have begun', async () => (await stage.count('subscribers')) === 30)
+  const response = await server.post('events', JSON.stringify({ subscriptions }))
+  await until('all have begun', async () => (await server.count('subscribers')) === 30)
   let text = ''
   const ends = (): string[] => text.match(/"type":"(message|error)"/g) ?? []
   for await (const chunk of response.body ?? []) {
@@ -68,12 +68,12 @@ test('a subscription from earliest goes on after others have filled the socket',
 })
 
 test('a connection has limits of subscriptions and channels', async (t) => {
-  const stage = await StreamingNode.set(t, {
+  const server = await StreamingNode.set(t, {
     limits: { http: { subscriptionsPerConnection: 2, channelsPerConnection: 3 } },
   })
   const typesOf = async (...all: string[][]): Promise<string[]> => {
     const subscriptions = all.map((channels, subscription) => ({ subscription, channels }))
-    const frames = await pollOf(stage, { subscriptions, timeout: 0 })
+    const frames = await pollOf(server, { subscriptions, timeout: 0 })
     return all.map((_, i) => frames.find((frame) => frame['subscription'] === i)?.type ?? '')
   }
   t.same(await typesOf(['a'], ['b'], ['c']), ['heartbeat', 'heartbeat', 'error'])
@@ -81,11 +81,11 @@ test('a connection has limits of subscriptions and channels', async (t) => {
 })
 
 test('a socket takes a new token of the same user, with its rights and its expiry', async (t) => {
-  const stage = await StreamingNode.set(t, withTokens)
+  const server = await StreamingNode.set(t, withTokens)
   const tokenFor = (sub: string, subscribe: string[], expiresIn = 60) =>
     signToken({ sub, subscribe }, jwtSecret, { expiresIn })
   const first = Buffer.from(await tokenFor('ann', ['a', 'b'])).toString('base64url')
-  const socket = stage.socket('', { protocols: ['carillon.v1', `carillon.token.${first}`] })
+  const socket = server.socket('', { protocols: ['carillon.v1', `carillon.token.${first}`] })
   await socket.send({ type: 'subscribe', subscription: 1, channels: ['a'] })
   await socket.send({ type: 'subscribe', subscription: 2, channels: ['b'] })
   t.equal(socket.ws.protocol, 'carillon.v1', 'the token is not sent back')
@@ -100,10 +100,10 @@ test('a socket takes a new token of the same user, with its rights and its expir
 })
 
 test('other work runs while a new token is checked against many subscriptions', async (t) => {
-  const stage = await StreamingNode.set(t, withTokens)
+  const server = await StreamingNode.set(t, withTokens)
   const authorization = `Bearer ${await signToken({ subscribe: 'a' }, jwtSecret)}`
-  const socket = stage.socket('', { headers: { authorization } })
-  const subscribers = (): unknown => stage.node.status().gauges['subscribers']
+  const socket = server.socket('', { headers: { authorization } })
+  const subscribers = (): unknown => server.node.status().gauges['subscribers']
   for (const subscription of numbers(200)) await socket.send({ type: 'subscribe', subscription, channels: ['a'] })
   await until('all have begun', () => subscribers() === 200)
   await socket.send({ type: 'authenticate', id: 1, token: await signToken({ subscribe: 'b' }, jwtSecret) })

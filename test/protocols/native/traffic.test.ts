@@ -113,9 +113,9 @@ test('an unknown path that ends like a known one names it', (t) => {
 })
 
 test('HTTP requests and responses match the OpenAPI document', async (t) => {
-  const stage = await StreamingNode.set(t, { retentionCount: 2 })
-  const first = await stage.publish('old', { n: 0 })
-  for (let n = 0; n < 5; n++) await stage.publish('old', { n })
+  const server = await StreamingNode.set(t, { retentionCount: 2 })
+  const first = await server.publish('old', { n: 0 })
+  for (let n = 0; n < 5; n++) await server.publish('old', { n })
   const message = { n: 1, deep: [{}] }
   const requests: readonly (readonly [action: string, body: object, status: number])[] = [
     ['/publish', { channel: 'a', message }, 200],
@@ -147,25 +147,25 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
   for (const [action, body, status] of requests) {
     const path = `/{database}/bus${action}`
     const name = `${action} ${JSON.stringify(body)}`
-    const reply = await ask(stage.node.url, 'POST', `/main/bus${action}`, body)
+    const reply = await ask(server.node.url, 'POST', `/main/bus${action}`, body)
     t.equal(reply.status, status, `${name}: ${reply.text}`)
     t.equal(responseErrors(path, 'post', status, reply.text), null, name)
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
   for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}') && each !== '/cluster/members')) {
-    const reply = await ask(stage.node.url, 'GET', path)
+    const reply = await ask(server.node.url, 'GET', path)
     t.equal(reply.status, 200, path)
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }
-  t.equal((await ask(stage.node.url, 'GET', '/openapi.yaml')).text, text)
+  t.equal((await ask(server.node.url, 'GET', '/openapi.yaml')).text, text)
 })
 
 test('events and frames match the OpenAPI document', async (t) => {
-  const stage = await StreamingNode.set(t, { retentionCount: 2, streamHeartbeat: 2 })
-  const first = await stage.publish('a', { n: 0 })
-  for (let n = 0; n < 5; n++) await stage.publish('a', { n })
-  const reader = stage.events(`channel=a&from=${first}`)
-  const client = stage.socket(`?channel=a&from=${first}`)
+  const server = await StreamingNode.set(t, { retentionCount: 2, streamHeartbeat: 2 })
+  const first = await server.publish('a', { n: 0 })
+  for (let n = 0; n < 5; n++) await server.publish('a', { n })
+  const reader = server.events(`channel=a&from=${first}`)
+  const client = server.socket(`?channel=a&from=${first}`)
   const requests: readonly { readonly type: string; readonly [member: string]: unknown }[] = [
     { type: 'publish', id: 'p', channel: 'b', message: { n: 1 }, key: 'k' },
     { type: 'publish', id: 'again', channel: 'b', message: { n: 1 }, key: 'k' },
@@ -180,7 +180,7 @@ test('events and frames match the OpenAPI document', async (t) => {
   }
   await client.frames.find(({ type }) => type === 'heartbeat')
   await reader.events.find(({ type }) => type === 'heartbeat')
-  await stage.node.close()
+  await server.node.close()
   await Promise.all([client.closed, reader.closed])
   for (const frame of client.frames.items)
     t.equal(streamErrors('Frame', frame.type, frame), null, JSON.stringify(frame))

@@ -14,7 +14,7 @@ const body = '{"channels":[],"last_message":null}'
 
 interface Scene {
   readonly trytond: FakeTrytond
-  readonly stage: TestServer
+  readonly server: TestServer
 }
 
 /** Each request checks its session, unless `authCache` says otherwise. */
@@ -23,19 +23,19 @@ const scene = async (t: Test, version: Version = 6, authCache = 0): Promise<Scen
   trytond.sessions.add(`5:${key}`)
   const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCache, authTimeout: 10 }
   const guard = createAuthenticator(options, { secrets: [], apiKeys: [] }, () => {})
-  return { trytond, stage: await TestServer.set(t, limitsFor(options).http, guard) }
+  return { trytond, server: await TestServer.set(t, limitsFor(options).http, guard) }
 }
 
-const statusOf = async ({ stage }: Scene, header: string, database = 'tryton'): Promise<number> => {
-  const wire = await stage.open()
-  const before = stage.bus.waiting.size
-  const reply = wire.send('POST', `/${database}/bus`, body, [header]).reply()
+const statusOf = async ({ server }: Scene, header: string, database = 'tryton'): Promise<number> => {
+  const connection = await server.open()
+  const before = server.bus.waiting.size
+  const reply = connection.send('POST', `/${database}/bus`, body, [header]).reply()
   let isAnswered = false
   void reply.finally(() => {
     isAnswered = true
   })
-  await until('it waits or is refused', () => isAnswered || stage.bus.waiting.size > before)
-  if (stage.bus.waiting.size > before) stage.bus.answer({ messages: [], cursor: 'c' })
+  await until('it waits or is refused', () => isAnswered || server.bus.waiting.size > before)
+  if (server.bus.waiting.size > before) server.bus.answer({ messages: [], cursor: 'c' })
   return (await reply).status
 }
 
@@ -204,11 +204,11 @@ const slowPolls: { readonly [name: string]: (n: number) => readonly [login: stri
 test('slow answers of trytond leave connections for other clients', async (t) => {
   for (const [name, poll] of Object.entries(slowPolls)) {
     const site = await scene(t)
-    const { stage, trytond } = site
+    const { server, trytond } = site
     trytond.isSlow = (asked) => tokenIn(asked).startsWith('slow')
     for (let n = 100; n < 200; n++) {
       const [login, database] = poll(n)
-      ;(await stage.open()).send('POST', `/${database}/bus`, body, [session(login)])
+      ;(await server.open()).send('POST', `/${database}/bus`, body, [session(login)])
     }
     await until('some are asked', () => trytond.asked.length > 0)
     t.equal(await statusOf(site, session()), 200, name)

@@ -15,7 +15,7 @@ const session = (text = `admin:5:${key}`): string => `Authorization: Session ${b
 
 interface Scene {
   readonly trytond: FakeTrytond
-  readonly stage: TestServer
+  readonly server: TestServer
   readonly reports: readonly Report[]
 }
 
@@ -24,26 +24,26 @@ const scene = async (t: Test, options: Partial<Options & AuthLimits> = {}, versi
   const reports: Report[] = []
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
   const guard = createAuthenticator(all, { secrets: [], apiKeys: ['a-token'] }, (report) => reports.push(report))
-  const stage = await TestServer.set(t, limitsFor(all).http, guard)
-  return { trytond, stage, reports }
+  const server = await TestServer.set(t, limitsFor(all).http, guard)
+  return { trytond, server, reports }
 }
 
 /** The channels of each poll. The answer is always empty. */
-const channelsOf = async (stage: TestServer, headers: readonly string[], asked = body): Promise<readonly string[]> => {
-  const wire = await stage.open()
-  const count = stage.bus.polls.length
-  wire.send('POST', '/tryton/bus', asked, headers)
-  await until('it waits', () => stage.bus.polls.length > count)
-  stage.bus.answer({ messages: [], cursor: 'c' })
-  const reply = await wire.reply()
+const channelsOf = async (server: TestServer, headers: readonly string[], asked = body): Promise<readonly string[]> => {
+  const connection = await server.open()
+  const count = server.bus.polls.length
+  connection.send('POST', '/tryton/bus', asked, headers)
+  await until('it waits', () => server.bus.polls.length > count)
+  server.bus.answer({ messages: [], cursor: 'c' })
+  const reply = await connection.reply()
   if (reply.status !== 200) throw new Error(reply.body)
-  return stage.bus.polls.at(-1)?.channels ?? []
+  return server.bus.polls.at(-1)?.channels ?? []
 }
 
-const ask = (stage: TestServer, headers: readonly string[]): Promise<Reply> => stage.post('/tryton/bus', body, headers)
+const ask = (server: TestServer, headers: readonly string[]): Promise<Reply> => server.post('/tryton/bus', body, headers)
 
 test('a session is accepted in both forms of the header', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [name: string, header: string])[] = [
     ['desktop', session()],
@@ -53,15 +53,15 @@ test('a session is accepted in both forms of the header', async (t) => {
     ['among others', `Cookie: a=1; tryton_session=admin:5:${key}; b=2`],
     ['quoted', `Cookie: tryton_session="\\303\\251 a\\054b:5:${key}"`],
   ]
-  for (const [name, header] of rows) t.same(await channelsOf(stage, [header]), ['client:abc', 'user:5'], name)
+  for (const [name, header] of rows) t.same(await channelsOf(server, [header]), ['client:abc', 'user:5'], name)
   const cookie = `Cookie: tryton_session=admin:5:${key}`
-  t.same(await channelsOf(stage, [cookie, 'Authorization: Session nonsense']), ['client:abc', 'user:5'], 'cookie wins')
-  t.equal((await ask(stage, ['Cookie: tryton_session=x', session()])).status, 401, 'also when it is wrong')
+  t.same(await channelsOf(server, [cookie, 'Authorization: Session nonsense']), ['client:abc', 'user:5'], 'cookie wins')
+  t.equal((await ask(server, ['Cookie: tryton_session=x', session()])).status, 401, 'also when it is wrong')
   t.equal(trytond.checks.at(-1)?.headers.cookie, `tryton_session="\\303\\251 a\\054b:5:${key}"`, 'as it came')
 })
 
 test('users read their own channels only', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [asked: unknown, read: readonly string[]])[] = [
     [
@@ -74,13 +74,13 @@ test('users read their own channels only', async (t) => {
     ['client:b', ['client:b', 'user:5']],
   ]
   for (const [channels, read] of rows) {
-    t.same(await channelsOf(stage, [session()], JSON.stringify({ channels })), read, JSON.stringify(channels))
+    t.same(await channelsOf(server, [session()], JSON.stringify({ channels })), read, JSON.stringify(channels))
   }
-  t.same(await channelsOf(stage, [session()], '{}'), ['user:5'])
+  t.same(await channelsOf(server, [session()], '{}'), ['user:5'])
 })
 
 test('unknown users get the answer of trytond', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [name: string, ...headers: string[]])[] = [
     ['nothing'],
@@ -97,35 +97,35 @@ test('unknown users get the answer of trytond', async (t) => {
     ['too long', session(`${'a'.repeat(4000)}:5:${key}`)],
   ]
   for (const [name, ...headers] of rows) {
-    const reply = await ask(stage, headers)
+    const reply = await ask(server, headers)
     t.equal(reply.status, 401, name)
     t.equal(reply.body, '', name)
     t.equal(reply.headers.get('www-authenticate'), 'Basic realm="Tryton"', name)
     t.equal(reply.headers.get('content-length'), '0', name)
   }
-  const scripted = await ask(stage, ['X-Requested-With: XMLHttpRequest'])
+  const scripted = await ask(server, ['X-Requested-With: XMLHttpRequest'])
   t.equal(scripted.status, 401)
   t.equal(scripted.headers.get('www-authenticate'), undefined, 'no password dialog in a browser')
-  t.equal(codeOf(await stage.post('/tryton/bus/poll', body)), 'unauthorized', 'others are told why')
-  t.equal((await stage.post('/tryton/bus', 'no JSON')).status, 401, 'before anything about the body')
-  t.equal(stage.bus.inputs.length, 0)
+  t.equal(codeOf(await server.post('/tryton/bus/poll', body)), 'unauthorized', 'others are told why')
+  t.equal((await server.post('/tryton/bus', 'no JSON')).status, 401, 'before anything about the body')
+  t.equal(server.bus.inputs.length, 0)
 })
 
 test('a path with a slash names no database', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
-  t.equal((await stage.post('/tryton%2Frpc/bus', body, [session()])).status, 401)
+  t.equal((await server.post('/tryton%2Frpc/bus', body, [session()])).status, 401)
   t.equal(trytond.asked.length, 0)
 })
 
 test('a session reads and does not publish; a server with the token does both', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
   const message = '{"channel":"user:1","message":{"type":"notification"}}'
-  t.equal(codeOf(await stage.post('/tryton/bus/publish', message, [session()])), 'forbidden')
-  t.equal(codeOf(await stage.post('/tryton/bus/notify', '{"title":"t","user":1}', [session()])), 'forbidden')
-  t.equal(stage.bus.publishes.length, 0)
-  t.equal((await stage.post('/tryton/bus/publish', message, ['Authorization: Bearer b-token'])).status, 401)
+  t.equal(codeOf(await server.post('/tryton/bus/publish', message, [session()])), 'forbidden')
+  t.equal(codeOf(await server.post('/tryton/bus/notify', '{"title":"t","user":1}', [session()])), 'forbidden')
+  t.equal(server.bus.publishes.length, 0)
+  t.equal((await server.post('/tryton/bus/publish', message, ['Authorization: Bearer b-token'])).status, 401)
   const right = ['Authorization: bearer   a-token-without-blanks']
   const guard = createAuthenticator(
     { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}` },
@@ -137,64 +137,64 @@ test('a session reads and does not publish; a server with the token does both', 
   t.same(await channelsOf(second, right, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
 })
 
-const crowd = async (stage: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {
-  const wires = await Promise.all(Array.from({ length: size }, () => stage.open()))
-  for (const wire of wires) wire.send('POST', '/tryton/bus', body, [header])
+const crowd = async (server: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {
+  const wires = await Promise.all(Array.from({ length: size }, () => server.open()))
+  for (const connection of wires) connection.send('POST', '/tryton/bus', body, [header])
   return wires
 }
 
 test('verdicts are cached, and simultaneous questions share one', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
-  await crowd(stage, 50, session())
-  await until('all wait', () => stage.bus.waiting.size === 50)
+  await crowd(server, 50, session())
+  await until('all wait', () => server.bus.waiting.size === 50)
   t.equal(trytond.checks.length, 1)
-  const others = await crowd(stage, 50, session(`admin:6:${key}`))
-  for (const wire of others) t.equal((await wire.reply()).status, 401)
+  const others = await crowd(server, 50, session(`admin:6:${key}`))
+  for (const connection of others) t.equal((await connection.reply()).status, 401)
   t.equal(trytond.checks.length, 2, 'also of who has none')
-  t.equal((await ask(stage, [session(`admin:6:${key}`)])).status, 401)
+  t.equal((await ask(server, [session(`admin:6:${key}`)])).status, 401)
   t.equal(trytond.checks.length, 2)
-  t.equal(stage.server.counters()['auth_checks'], 2)
+  t.equal(server.server.counters()['auth_checks'], 2)
 })
 
 test('the request of a client that left is cancelled', async (t) => {
-  const { stage, trytond } = await scene(t, { authTimeout: 0.2 })
+  const { server, trytond } = await scene(t, { authTimeout: 0.2 })
   trytond.failure = 'hang'
-  const [gone] = await crowd(stage, 1, session())
+  const [gone] = await crowd(server, 1, session())
   await until('it is asked', () => trytond.asked.length === 1)
   gone?.close()
-  const [left] = await crowd(stage, 1, session())
+  const [left] = await crowd(server, 1, session())
   t.equal((await left?.reply())?.status, 503)
-  t.equal(stage.bus.inputs.length, 0)
+  t.equal(server.bus.inputs.length, 0)
 })
 
 test('a session that has ended is found out at the next check', async (t) => {
-  const { stage, trytond } = await scene(t, { authCache: 0 })
+  const { server, trytond } = await scene(t, { authCache: 0 })
   trytond.sessions.add(`5:${key}`)
-  const wire = await stage.open()
-  wire.send('POST', '/tryton/bus', body, [session()])
-  await until('it waits', () => stage.bus.waiting.size === 1)
+  const connection = await server.open()
+  connection.send('POST', '/tryton/bus', body, [session()])
+  await until('it waits', () => server.bus.waiting.size === 1)
   trytond.sessions.clear()
-  stage.bus.answer({ messages: [], cursor: 'c' })
-  t.equal((await wire.reply()).status, 200, 'who waited is answered')
-  t.equal((await wire.send('POST', '/tryton/bus', body, [session()]).reply()).status, 401)
+  server.bus.answer({ messages: [], cursor: 'c' })
+  t.equal((await connection.reply()).status, 200, 'who waited is answered')
+  t.equal((await connection.send('POST', '/tryton/bus', body, [session()]).reply()).status, 401)
 })
 
 test('without trytond all sessions are refused, and the log says so once', async (t) => {
-  const { stage, trytond, reports } = await scene(t, { authCache: 0, authTimeout: 0.2 })
+  const { server, trytond, reports } = await scene(t, { authCache: 0, authTimeout: 0.2 })
   trytond.sessions.add(`5:${key}`)
-  await channelsOf(stage, [session()])
+  await channelsOf(server, [session()])
   for (const failure of [500, 502, 503, 302, 'cut', 'hang'] as const) {
     trytond.failure = failure
-    const reply = await ask(stage, [session()])
+    const reply = await ask(server, [session()])
     t.equal(reply.status, 503, String(failure))
     t.equal(codeOf(reply), 'auth_unavailable')
     t.ok(reply.headers.get('retry-after'))
   }
   trytond.failure = undefined
-  t.same(await channelsOf(stage, [session()]), ['client:abc', 'user:5'])
+  t.same(await channelsOf(server, [session()]), ['client:abc', 'user:5'])
   await trytond.stop()
-  t.equal((await ask(stage, [session()])).status, 503)
+  t.equal((await ask(server, [session()])).status, 503)
   t.same(
     reports.map(({ event }) => event),
     ['trytond_unavailable', 'trytond_available', 'trytond_unavailable'],
@@ -202,20 +202,20 @@ test('without trytond all sessions are refused, and the log says so once', async
 })
 
 test('a server that refuses every session alike is not trusted', async (t) => {
-  const { stage, trytond, reports } = await scene(t)
+  const { server, trytond, reports } = await scene(t)
   trytond.failure = 403
-  t.equal((await ask(stage, [session()])).status, 503)
+  t.equal((await ask(server, [session()])).status, 503)
   t.match(reports[0]?.detail?.['why'], /refuses nobody/)
   trytond.failure = undefined
   trytond.sessions.add(`5:${key}`)
-  t.same(await channelsOf(stage, [session()]), ['client:abc', 'user:5'], 'it is asked again')
+  t.same(await channelsOf(server, [session()]), ['client:abc', 'user:5'], 'it is asked again')
   t.same(trytond.log, [], 'the made-up session leaves no trace in its log')
 })
 
 test('the path of version 8 is found and kept', async (t) => {
-  const { stage, trytond } = await scene(t, { authCache: 0 }, 8)
+  const { server, trytond } = await scene(t, { authCache: 0 }, 8)
   trytond.sessions.add(`5:${key}`)
-  for (let i = 0; i < 3; i++) await channelsOf(stage, [`Cookie: tryton_session=admin:5:${key}`])
+  for (let i = 0; i < 3; i++) await channelsOf(server, [`Cookie: tryton_session=admin:5:${key}`])
   t.equal(trytond.checks.length, 3)
   t.equal(trytond.asked.filter(({ path }) => !path.includes('rpc/')).length, 1)
 })
@@ -232,28 +232,28 @@ test('trytond gets the client’s address in enough entries of X-Forwarded-For',
     [{}, ['X-Forwarded-For: unknown', session()], ''],
   ]
   for (const [options, headers, address] of rows) {
-    const { stage, trytond } = await scene(t, options)
+    const { server, trytond } = await scene(t, options)
     trytond.sessions.add(`5:${key}`)
-    await channelsOf(stage, headers)
+    await channelsOf(server, headers)
     const told = trytond.checks[0]?.headers['x-forwarded-for']
     t.equal(told, address === '' ? undefined : new Array(16).fill(address).join(', '))
   }
 })
 
 test('a session that is good at one address is asked about again at another', async (t) => {
-  const { stage, trytond } = await scene(t)
+  const { server, trytond } = await scene(t)
   trytond.sessions.add(`5:${key}`)
   for (const address of ['10.0.0.1', '10.0.0.2', '10.0.0.1']) {
-    await channelsOf(stage, [session(), `X-Forwarded-For: ${address}`])
+    await channelsOf(server, [session(), `X-Forwarded-For: ${address}`])
   }
   t.equal(trytond.checks.length, 2)
 })
 
 test('the log names a proxy that is not trusted, once, where trytond refuses a session', async (t) => {
   for (const [trustProxy, count] of [[['10.9.9.9'], 1] as const, [['127.0.0.1'], 0] as const]) {
-    const { stage, reports } = await scene(t, { trustProxy })
+    const { server, reports } = await scene(t, { trustProxy })
     for (const client of ['192.0.2.1', '192.0.2.2', '127.0.0.1']) {
-      t.equal((await ask(stage, [session(), `X-Forwarded-For: ${client}`])).status, 401)
+      t.equal((await ask(server, [session(), `X-Forwarded-For: ${client}`])).status, 401)
     }
     t.equal(reports.length, count)
     if (count > 0) t.match(reports[0], { event: 'proxy_not_trusted', detail: { address: '127.0.0.1' } })

@@ -12,7 +12,7 @@ const address = '127.0.0.9'
 
 interface Site {
   readonly trytond: FakeTrytond
-  readonly stage: TestServer
+  readonly server: TestServer
   /** The URL for clients. */
   readonly url: string
 }
@@ -23,24 +23,24 @@ const siteOf = async (t: Test, version: Version, proxies: number, options: Parti
   trytond.numProxies = proxies
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
   const guard = createAuthenticator(all, { secrets: [], apiKeys: [] }, () => {})
-  const stage = await TestServer.set(t, limitsFor(all).http, guard)
-  let behind = { trytond: trytond.url, node: `http://127.0.0.1:${stage.port}` }
+  const server = await TestServer.set(t, limitsFor(all).http, guard)
+  let behind = { trytond: trytond.url, node: `http://127.0.0.1:${server.port}` }
   let url = behind.trytond
   for (let n = 0; n < proxies; n++) {
     url = await startProxy(t, behind)
     behind = { trytond: url, node: url }
   }
-  return { trytond, stage, url }
+  return { trytond, server, url }
 }
 
 /** Fails unless the client is accepted and gets its messages. */
-const isServed = async (t: Test, { stage, url }: Site, version: Version, name: string): Promise<void> => {
+const isServed = async (t: Test, { server, url }: Site, version: Version, name: string): Promise<void> => {
   const desktop = new Desktop(version, url, { address })
   await desktop.login()
   const polled = desktop.poll()
   const answered = polled.then(({ status }) => t.equal(status, 200, name))
-  await Promise.race([answered, until('it waits', () => stage.bus.waiting.size > 0)])
-  if (stage.bus.waiting.size > 0) stage.bus.answer({ messages: [], cursor: 'c' })
+  await Promise.race([answered, until('it waits', () => server.bus.waiting.size > 0)])
+  if (server.bus.waiting.size > 0) server.bus.answer({ messages: [], cursor: 'c' })
   await answered
 }
 
@@ -65,10 +65,10 @@ test('a client that reaches the node without a proxy is known by its own address
   site.trytond.numProxies = 1
   const desktop = new Desktop(7.8, site.trytond.url, { address })
   await desktop.login()
-  desktop.bus = `http://127.0.0.1:${site.stage.port}/`
+  desktop.bus = `http://127.0.0.1:${site.server.port}/`
   const polled = desktop.poll()
-  await until('it waits', () => site.stage.bus.waiting.size > 0)
-  site.stage.bus.answer({ messages: [], cursor: 'c' })
+  await until('it waits', () => site.server.bus.waiting.size > 0)
+  site.server.bus.answer({ messages: [], cursor: 'c' })
   t.equal((await polled).status, 200)
   desktop.address = '127.0.0.8'
   t.equal((await desktop.poll()).status, 401, 'its session is of no use at another address')

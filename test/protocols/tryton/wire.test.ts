@@ -49,20 +49,20 @@ class Meeting {
     await until('it is ready', () => node.ready)
     const meeting = new Meeting(node)
     t.teardown(() => {
-      for (const wire of meeting.#wires) wire.close()
+      for (const connection of meeting.#wires) connection.close()
     })
     return meeting
   }
 
   async open(): Promise<RawConnection> {
-    const wire = await RawConnection.open(Number(new URL(this.node.url).port))
-    this.#wires.push(wire)
-    return wire
+    const connection = await RawConnection.open(Number(new URL(this.node.url).port))
+    this.#wires.push(connection)
+    return connection
   }
 
   async ask(body: unknown, headers: readonly string[] = browser): Promise<Reply> {
-    const wire = await this.open()
-    return await wire.send('POST', '/tryton/bus', JSON.stringify(body), headers).reply()
+    const connection = await this.open()
+    return await connection.send('POST', '/tryton/bus', JSON.stringify(body), headers).reply()
   }
 
   async poll(channels: readonly string[], last?: unknown): Promise<Got> {
@@ -81,9 +81,9 @@ class Meeting {
   }
 
   async #post(action: string, body: object): Promise<string> {
-    const wire = await this.open()
+    const connection = await this.open()
     const headers = [`Authorization: Bearer ${token}`]
-    const reply = await wire.send('POST', `/tryton/bus/${action}`, JSON.stringify(body), headers).reply()
+    const reply = await connection.send('POST', `/tryton/bus/${action}`, JSON.stringify(body), headers).reply()
     if (reply.status !== 200) throw new Error(reply.body)
     return JSON.parse(reply.body).message_id
   }
@@ -96,13 +96,13 @@ class Meeting {
 test('both clients get a complete answer or none', async (t) => {
   const meeting = await Meeting.at(t)
   for (const [i, headers] of [desktop, browser].entries()) {
-    const wire = await meeting.open()
+    const connection = await meeting.open()
     const body = `{"last_message":null,"channels":["client:${i}"]}`
-    wire.send('POST', '/tryton/bus', body, headers)
+    connection.send('POST', '/tryton/bus', body, headers)
     await meeting.waiting(1)
-    t.equal(wire.rest, '', 'not even a status line while it waits')
+    t.equal(connection.rest, '', 'not even a status line while it waits')
     await meeting.notify({ title: 'é', client: i })
-    const reply = await wire.reply()
+    const reply = await connection.reply()
     t.equal(reply.status, 200)
     t.equal(reply.headers.get('content-type'), 'application/json')
     t.equal(reply.headers.get('content-length'), String(Buffer.byteLength(reply.body)))
@@ -113,8 +113,8 @@ test('both clients get a complete answer or none', async (t) => {
     t.equal(channel, `client:${i}`)
     t.same(Object.keys(message ?? {}).sort(), ['body', 'message_id', 'priority', 'title', 'type'])
     t.match(message, { type: 'notification', title: 'é', body: null, priority: 1, message_id: /./ })
-    if (headers === desktop) await wire.closed
-    else t.equal((await wire.send('POST', '/tryton/bus', body, headers).reply()).status, 200)
+    if (headers === desktop) await connection.closed
+    else t.equal((await connection.send('POST', '/tryton/bus', body, headers).reply()).status, 200)
   }
 })
 
@@ -172,10 +172,10 @@ test('values of trytond are passed on as they are', async (t) => {
   const meeting = await Meeting.at(t)
   const message =
     '{"type":"message","message_id":"0d2f","at":{"__class__":"datetime","year":2026},"n":1.10,"s":"\\u00e9"}'
-  const wire = await meeting.open()
+  const connection = await meeting.open()
   const headers = [`Authorization: Bearer ${token}`]
   const publish = `{"channel":"chat:res.user,1","message":${message}}`
-  const { message_id: id } = JSON.parse((await wire.send('POST', '/tryton/bus/publish', publish, headers).reply()).body)
+  const { message_id: id } = JSON.parse((await connection.send('POST', '/tryton/bus/publish', publish, headers).reply()).body)
   const reply = await meeting.ask({ channels: ['chat:res.user,1'] })
   t.equal(reply.body, `{"channel":"chat:res.user,1","message":${message.replace('"0d2f"', JSON.stringify(id))}}`)
 })
@@ -184,9 +184,9 @@ test('a notification goes to one client or to all of a user', async (t) => {
   const meeting = await Meeting.at(t, { longPollTimeout: 0.2 })
   await meeting.notify({ title: 'for a client', user: 6, client: 'abc' })
   await meeting.notify({ title: 'for a user', body: 'text', priority: 3, user: 6 })
-  const wire = await meeting.open()
+  const connection = await meeting.open()
   const ask = async (headers: readonly string[], channels: readonly string[]): Promise<Got> =>
-    JSON.parse((await wire.send('POST', '/tryton/bus', JSON.stringify({ channels }), headers).reply()).body)
+    JSON.parse((await connection.send('POST', '/tryton/bus', JSON.stringify({ channels }), headers).reply()).body)
   t.match(await ask([session(5)], ['user:6']), { channel: null, message: null })
   t.match(await ask([session(6)], []), {
     channel: 'user:6',
@@ -197,10 +197,10 @@ test('a notification goes to one client or to all of a user', async (t) => {
 
 test('methods, and bodies that are none', async (t) => {
   const meeting = await Meeting.at(t)
-  const wire = await meeting.open()
-  const get = await wire.send('GET', '/tryton/bus', undefined, browser).reply()
+  const connection = await meeting.open()
+  const get = await connection.send('GET', '/tryton/bus', undefined, browser).reply()
   t.match({ status: get.status, allow: get.headers.get('allow') }, { status: 405, allow: 'POST, OPTIONS' })
-  t.equal((await wire.send('OPTIONS', '/tryton/bus').reply()).status, 204)
+  t.equal((await connection.send('OPTIONS', '/tryton/bus').reply()).status, 204)
   const bodies: readonly (readonly [body: string, status: number])[] = [
     ['', 400],
     ['{', 400],
@@ -218,12 +218,12 @@ test('methods, and bodies that are none', async (t) => {
 test('a stopping node ends polls so that clients continue elsewhere, and never sends 501', async (t) => {
   const meeting = await Meeting.at(t)
   const wires = await Promise.all(Array.from({ length: 5 }, () => meeting.open()))
-  for (const wire of wires) wire.send('POST', '/tryton/bus', '{"channels":[]}', browser)
+  for (const connection of wires) connection.send('POST', '/tryton/bus', '{"channels":[]}', browser)
   const late = await meeting.open()
   await meeting.waiting(5)
   const closed = meeting.node.close()
-  for (const wire of wires) {
-    const reply = await wire.reply()
+  for (const connection of wires) {
+    const reply = await connection.reply()
     t.equal(reply.status, 200)
     t.same(JSON.parse(reply.body), { channel: null, message: null })
   }

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { ObserverState } from '../../../src/core/peer-messages.js'
-import { flattenInfo, noInfo } from '../../../src/core/step.js'
+import { flattenInfo, noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 
 const stateOf = (name: string): ObserverState => ({

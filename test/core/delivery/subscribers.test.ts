@@ -65,22 +65,22 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
 test('subscribers get each message once and in order, or a gap, like the model', (t) => {
   fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
-      const lone = new SingleNode({ retentionCount: perChannel })
+      const node = new SingleNode({ retentionCount: perChannel })
       const twin = new Twin(perChannel)
       const subscribers = Array.from({ length: 4 }, () => ({ cursor: '', at: 0, told: -1 }))
-      for (const subscriber of subscribers) subscriber.cursor = lone.poll('earliest', ['a'], { waitMs: 0 }).cursor
+      for (const subscriber of subscribers) subscriber.cursor = node.poll('earliest', ['a'], { waitMs: 0 }).cursor
       let text = 0
       for (const move of list) {
         if ('publish' in move) {
           const messages = Array.from({ length: move.count }, () => message(move.publish, ++text))
           for (let i = 0; i < move.count; i++) twin.publish(move.publish, text - move.count + 1 + i)
-          if (!lone.publish(messages)?.ok) return false
+          if (!node.publish(messages)?.ok) return false
           continue
         }
         const subscriber = subscribers[move.read]
         if (!subscriber) return false
         const { channels, limit } = move
-        const asked = lone.poll({ cursor: subscriber.cursor }, channels, { limit, waitMs: 0 })
+        const asked = node.poll({ cursor: subscriber.cursor }, channels, { limit, waitMs: 0 })
         const expected = twin.read(subscriber.at, channels, limit)
         if (JSON.stringify(asked.texts) !== JSON.stringify(expected.texts)) return false
         if ((asked.answer?.more ?? false) !== expected.more) return false
@@ -91,7 +91,7 @@ test('subscribers get each message once and in order, or a gap, like the model',
         subscriber.cursor = asked.cursor
         subscriber.at = expected.next
       }
-      return lone.engine.audit().length === 0
+      return node.engine.audit().length === 0
     }),
     { seed: 11, numRuns: 400 },
   )
@@ -100,20 +100,20 @@ test('subscribers get each message once and in order, or a gap, like the model',
 })
 
 test('a subscriber is answered by the next message on any of its channels, and only once', (t) => {
-  const lone = new SingleNode()
-  const asked = lone.poll('now', ['a', 'b'])
-  const other = lone.poll('now', ['c'])
-  lone.publish(message('x', 0))
+  const node = new SingleNode()
+  const asked = node.poll('now', ['a', 'b'])
+  const other = node.poll('now', ['c'])
+  node.publish(message('x', 0))
   t.equal(asked.answer, undefined)
-  lone.publish([message('b', 1), message('a', 2), message('c', 3)])
+  node.publish([message('b', 1), message('a', 2), message('c', 3)])
   t.same(asked.texts, [1, 2])
   t.same(other.texts, [3])
-  const answers = lone.effects.filter(({ type }) => type === 'answer').length
-  lone.publish(message('a', 4))
-  t.equal(lone.effects.filter(({ type }) => type === 'answer').length, answers)
-  t.equal(lone.gauge('subscribers'), 0)
+  const answers = node.effects.filter(({ type }) => type === 'answer').length
+  node.publish(message('a', 4))
+  t.equal(node.effects.filter(({ type }) => type === 'answer').length, answers)
+  t.equal(node.gauge('subscribers'), 0)
   t.same(
-    lone.poll({ cursor: asked.cursor }, ['a', 'b', 'c'], { waitMs: 0 }).texts,
+    node.poll({ cursor: asked.cursor }, ['a', 'b', 'c'], { waitMs: 0 }).texts,
     [4],
     'a position is for any channel',
   )
@@ -121,48 +121,48 @@ test('a subscriber is answered by the next message on any of its channels, and o
 })
 
 test('equal waiting polls share one answer', (t) => {
-  const lone = new SingleNode()
-  const many = Array.from({ length: 50 }, () => lone.poll('now', ['a']))
-  lone.publish(message('a', 1))
-  const answers = lone.effects.filter(({ type }) => type === 'answer')
+  const node = new SingleNode()
+  const many = Array.from({ length: 50 }, () => node.poll('now', ['a']))
+  node.publish(message('a', 1))
+  const answers = node.effects.filter(({ type }) => type === 'answer')
   t.equal(answers.length, 1)
   t.ok(many.every(({ texts }) => texts[0] === 1))
   t.end()
 })
 
 test('an abandoned poll is dropped, and an expired one returns a new cursor', (t) => {
-  const lone = new SingleNode()
-  const gone = lone.poll('now', ['a'])
-  const patient = lone.poll('now', ['a'], { waitMs: 500 })
-  lone.step({ type: 'cancel', subscriber: gone.subscriber })
-  lone.step({ type: 'cancel', subscriber: gone.subscriber })
-  lone.publish(message('b', 1))
-  lone.pass(499)
+  const node = new SingleNode()
+  const gone = node.poll('now', ['a'])
+  const patient = node.poll('now', ['a'], { waitMs: 500 })
+  node.step({ type: 'cancel', subscriber: gone.subscriber })
+  node.step({ type: 'cancel', subscriber: gone.subscriber })
+  node.publish(message('b', 1))
+  node.pass(499)
   t.equal(patient.answer, undefined)
-  lone.pass(40)
+  node.pass(40)
   t.same(patient.answer?.messages, [])
   t.equal(gone.answer, undefined)
-  t.same(lone.poll({ cursor: patient.cursor }, ['b'], { waitMs: 0 }).texts, [], 'its cursor has moved on meanwhile')
+  t.same(node.poll({ cursor: patient.cursor }, ['b'], { waitMs: 0 }).texts, [], 'its cursor has moved on meanwhile')
   t.end()
 })
 
 test('reads from the oldest message, from now, and from a recent time', (t) => {
-  const lone = new SingleNode()
-  lone.publish(message('a', 1))
-  lone.pass(6000)
-  lone.publish([message('a', 2), message('b', 3)])
-  t.same(lone.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 2, 3])
-  t.same(lone.poll('now', ['a', 'b'], { waitMs: 0 }).texts, [])
-  t.same(lone.poll({ recentMs: 5000 }, ['a', 'b'], { waitMs: 0 }).texts, [2, 3])
-  t.same(lone.poll({ recentMs: 60_000 }, ['a'], { waitMs: 0, limit: 1 }).texts, [1])
+  const node = new SingleNode()
+  node.publish(message('a', 1))
+  node.pass(6000)
+  node.publish([message('a', 2), message('b', 3)])
+  t.same(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 2, 3])
+  t.same(node.poll('now', ['a', 'b'], { waitMs: 0 }).texts, [])
+  t.same(node.poll({ recentMs: 5000 }, ['a', 'b'], { waitMs: 0 }).texts, [2, 3])
+  t.same(node.poll({ recentMs: 60_000 }, ['a'], { waitMs: 0, limit: 1 }).texts, [1])
   t.end()
 })
 
 test('databases never meet', (t) => {
-  const lone = new SingleNode()
-  lone.publish({ ...message('a', 1), database: 'other' })
-  t.same(lone.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
-  t.same(lone.poll('earliest', ['a'], { waitMs: 0, database: 'other' }).texts, [1])
+  const node = new SingleNode()
+  node.publish({ ...message('a', 1), database: 'other' })
+  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
+  t.same(node.poll('earliest', ['a'], { waitMs: 0, database: 'other' }).texts, [1])
   t.end()
 })
 

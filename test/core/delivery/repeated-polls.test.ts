@@ -6,16 +6,16 @@ import { message, SingleNode } from '../../support/single-node.js'
 const channels = ['a', 'b']
 
 test('repeated polls count gaps and look for recent messages each time', (t) => {
-  const lone = new SingleNode({ retentionCount: 1 })
+  const node = new SingleNode({ retentionCount: 1 })
   const recent: From = { recentMs: 1000 }
-  const old: From = { cursor: lone.poll('now', channels, { waitMs: 0 }).cursor }
-  lone.publish([message('a', 1), message('a', 2)])
-  t.same(lone.poll(recent, channels).texts, [2])
-  lone.ms += 2000
-  t.same(lone.poll(recent, channels).texts, [])
+  const old: From = { cursor: node.poll('now', channels, { waitMs: 0 }).cursor }
+  node.publish([message('a', 1), message('a', 2)])
+  t.same(node.poll(recent, channels).texts, [2])
+  node.ms += 2000
+  t.same(node.poll(recent, channels).texts, [])
   for (let asked = 1; asked <= 3; asked++) {
-    t.equal(lone.poll(old, channels).answer?.gap?.reason, 'evicted')
-    t.equal(lone.engine.status(lone.now).counters.gaps, asked)
+    t.equal(node.poll(old, channels).answer?.gap?.reason, 'evicted')
+    t.equal(node.engine.status(node.now).counters.gaps, asked)
   }
   t.end()
 })
@@ -32,25 +32,25 @@ const moves = fc.array(
 test('equal polls and differently written ones get the same answer', (t) => {
   fc.assert(
     fc.property(moves, (list) => {
-      const lone = new SingleNode({ retentionCount: 4, retentionMs: 1000 })
+      const node = new SingleNode({ retentionCount: 4, retentionMs: 1000 })
       const froms: From[] = Array.from({ length: 4 }, () => ({
-        cursor: lone.poll('now', channels, { waitMs: 0 }).cursor,
+        cursor: node.poll('now', channels, { waitMs: 0 }).cursor,
       }))
       let text = 0
       for (const move of list) {
-        if ('publish' in move) lone.publish(Array.from({ length: move.count }, () => message(move.publish, ++text)))
-        else if ('pass' in move) lone.pass(move.pass)
+        if ('publish' in move) node.publish(Array.from({ length: move.count }, () => message(move.publish, ++text)))
+        else if ('pass' in move) node.pass(move.pass)
         else {
           const from = froms[move.ask] as { readonly cursor: string }
           const { limit } = move
-          const shared = [lone.poll(from, channels, { limit }), lone.poll(from, channels, { limit })]
-          const own = lone.poll({ ...from }, [...channels], { limit })
+          const shared = [node.poll(from, channels, { limit }), node.poll(from, channels, { limit })]
+          const own = node.poll({ ...from }, [...channels], { limit })
           const said = new Set([...shared, own].map(({ answer }) => JSON.stringify(answer)))
           if (said.size !== 1) return false
           if (own.answer) froms[move.ask] = { cursor: own.cursor }
         }
       }
-      return lone.engine.audit().length === 0
+      return node.engine.audit().length === 0
     }),
     { seed: 4, numRuns: 300 },
   )

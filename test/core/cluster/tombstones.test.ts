@@ -8,7 +8,7 @@ import {
   splitOutlastsMessages,
   subscriberHops,
   subscriberWaitsAhead,
-} from './scenarios.js'
+} from '../mesh/scenarios.js'
 
 test('a forgotten node returns without a gap, and its messages are read once', (t) => {
   play(t, silentNodeReturns)

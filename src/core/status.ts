@@ -1,0 +1,187 @@
+// What a node reports about itself and its cluster: the shapes behind `/cluster`, `/channels` and the metrics.
+import type { NodeId } from './log/node-id.js'
+import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
+
+/** The status for `/cluster` and `carillon status`. */
+export interface Status {
+  readonly id: NodeId
+  readonly name: string
+  readonly ready: boolean
+  /** Why the node is not ready, if it is not. */
+  readonly unready?: string
+  /** The node's phase. In `frozen`, a view change is in progress: publishes wait, but polls are still served. */
+  readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
+  readonly view: { readonly id: string; readonly members: readonly string[] }
+  readonly members: readonly MemberStatus[]
+  /** The peer addresses at which another node answers but refuses this one. */
+  readonly refusals?: readonly DialRefusal[]
+  /** Problems with the configuration, each as a sentence that includes the remedy. */
+  readonly warnings?: readonly string[]
+  /** A warning that subscribers have been spread unevenly over the nodes for some time. */
+  readonly skew?: string
+  /**
+   * How far this machine's clock is ahead of most other nodes' clocks, or behind if negative. Present only if the
+   * difference is too large.
+   */
+  readonly clockAheadSeconds?: number
+  readonly counters: { readonly [name: string]: number }
+  readonly gauges: { readonly [name: string]: number }
+  /**
+   * Latency histograms in milliseconds: from a publish to its result, and from a message's acceptance to its delivery
+   * at this node.
+   */
+  readonly times: { readonly publish: HistogramData; readonly delivery: HistogramData }
+  /** Which kind of replicated log this node uses and, for JetStream, the state of its streams. */
+  readonly log: LogStatus
+  /** All observers of the cluster. If this node is an observer, it comes first. */
+  readonly observers?: readonly (Omit<ObserverState, 'info'> & Partial<NodeInfo>)[]
+  /** Present if this node is an observer: which node it follows, and how far behind it is. */
+  readonly observer?: ObserverStatus
+  /** The processes that serve the clients of this node (`--workers`). */
+  readonly workers?: readonly WorkerStatus[]
+  /** The Tryton databases whose notifications this node listens to (`--tryton-listen`). */
+  readonly feeds?: readonly FeedStatus[]
+  /** True if client connections use undocumented functions of Node.js; see `--standard-sockets`. */
+  readonly nodeInternals?: boolean
+}
+
+export interface WorkerStatus {
+  readonly name: string
+  readonly pid: number
+  readonly ready: boolean
+  readonly connections: number
+  /** The number of messages that this worker has delivered to its clients. */
+  readonly delivered: number
+}
+
+/** How closely an observer is following the cluster. */
+export interface ObserverStatus {
+  /** The name of the node that the observer follows, or an empty string if it has none. */
+  readonly source: string
+  /** True if the observer has every message that its source has committed. */
+  readonly isCaughtUp: boolean
+  /** How many milliseconds ago the observer was last caught up. Missing if it never was. */
+  readonly behindMs?: number
+}
+
+/** The status of the replicated log. The kind `mesh` means that the nodes replicate the log among themselves. */
+export type LogStatus = { readonly kind: 'mesh' } | StreamsStatus
+
+/** The status of a node that uses JetStream as its log, with one stream for each database. */
+export interface StreamsStatus {
+  readonly kind: 'jetstream'
+  readonly state: 'connected' | 'away'
+  /** Why the node is not ready. */
+  readonly reason?: string
+  readonly streams: readonly StreamStatus[]
+}
+
+export interface StreamStatus {
+  readonly database: string
+  readonly stream: string
+  /** `absent`: nothing was published yet, so the database has no stream. */
+  readonly state: 'opening' | 'absent' | 'loading' | 'following' | 'lost'
+  /** False while the stream is interrupted, as during an election of its leader, and for some seconds after that. */
+  readonly steady: boolean
+  /** The stream at its last check: first and last number, messages, bytes, and servers that keep it. */
+  readonly first: number
+  readonly last: number
+  readonly messages: number
+  readonly bytes: number
+  readonly replicas: number
+  /**
+   * The sequence number of the last message that this node has read from the stream, and how many are known to follow
+   * it.
+   */
+  readonly committed: number
+  readonly lag: number
+}
+
+/** The state of the connection to one Tryton database, whose notifications this node publishes. */
+export interface FeedStatus {
+  readonly database: string
+  readonly state: 'connecting' | 'listening' | 'waiting'
+  /** Notifications that were received, and how many were invalid or published. */
+  readonly heard: number
+  readonly refused: number
+  readonly published: number
+  /** Notifications that another node has published first. */
+  readonly duplicates: number
+  readonly dropped: number
+  readonly waiting: number
+  /** How often the connection has failed or been lost, and the reason for the last time. */
+  readonly losses: number
+  readonly lastLoss?: string
+}
+
+/**
+ * One node of the cluster as the reporting node sees it. Fields of `NodeInfo` are missing until that node has announced
+ * them.
+ */
+export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
+  readonly self: boolean
+  /**
+   * `suspect`: the node has been silent lately. `down`: its address refuses connections. `left`: it has stopped
+   * cleanly, which is not a fault. `apart`: it runs, but in another view.
+   */
+  readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'apart'
+  readonly ready: boolean
+  readonly inView: boolean
+  /** How many of the reporting node's messages this member has not acknowledged yet. */
+  readonly lag: number
+  /** Milliseconds since the last sign of life from this member, received directly or by gossip. */
+  readonly heardMs: number
+  /** The running nodes from which this member hears nothing over its own links. */
+  readonly unheard: readonly NodeId[]
+}
+
+/** The fixed fields of the entry with which a member describes itself in its status. */
+export const ownStatus = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard: [] } as const
+
+/** The figures that a node announces about itself until the shell has sent its first `info` input. */
+export const noInfo: NodeInfo = {
+  version: '',
+  uptimeSeconds: 0,
+  subscribers: 0,
+  weight: 0,
+  publishedPerSecond: 0,
+  deliveredPerSecond: 0,
+  settings: [],
+  removed: [],
+}
+
+export const flattenInfo = ({ info, ...observer }: ObserverState) => ({ ...observer, ...info })
+
+export const byName = (a: MemberStatus, b: MemberStatus): number => (a.name < b.name ? -1 : 1)
+
+/** The response to `/channels`. */
+export interface ChannelList {
+  /** The total number of channels that have messages, including those not listed. */
+  readonly total: number
+  /** True if the search ended early, so more channels may match. */
+  readonly truncated: boolean
+  readonly channels: readonly ListedChannel[]
+}
+
+export interface ListedChannel {
+  readonly database: string
+  readonly channel: string
+  /** Number of messages that are kept. */
+  readonly depth: number
+  /** The channel's recent rate, in messages per second. */
+  readonly rate: number
+  /** Subscribers on this node. */
+  readonly subscribers: number
+  /** Milliseconds since the channel's newest message was accepted. */
+  readonly quietMs?: number
+}
+
+/**
+ * A histogram. `counts[i]` counts the values above `bounds[i - 1]` and up to `bounds[i]`; the last count has no upper
+ * bound.
+ */
+export interface HistogramData {
+  readonly bounds: readonly number[]
+  readonly counts: readonly number[]
+  readonly sum: number
+}

@@ -1,0 +1,55 @@
+// Reads the query string with which an event stream or a WebSocket names its channels and its start.
+import type { From } from '../../core/step.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { decoded } from '../../http/router.js'
+import { parseFrom } from '../../http/stream.js'
+import { refuse } from '../../json/fields.js'
+import { checkChannel } from '../../http/names.js'
+import type { Interest } from '../subscribing.js'
+
+/** The channels, patterns, membership and start position in the query string of an event stream or WebSocket. */
+export interface StreamQuery extends Interest {
+  readonly from: From | undefined
+}
+
+/** Decodes one value of a query string, in which a space may be written as `+`. */
+const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', '%20'))
+
+/**
+ * Clients that cannot set the header `Last-Event-ID` put the id into the query. `lastEventId` is the name that most of
+ * them use; others write `lastEventID`, `last_event_id`, `Last-Event-ID` or `evs_last_event_id`.
+ */
+const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
+
+/**
+ * `channel=a&channel=b&pattern=c*&member=ann&session=x&info={}&from=now|earliest|last|id`. The last event id has priority over
+ * `from`. Other parameters are ignored.
+ */
+export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
+  const channels = new Set<string>()
+  const patterns: string[] = []
+  const once: { from?: string; member?: string; session?: string; info?: string } = {}
+  let lastEventId = ''
+  for (const pair of query.split('&')) {
+    const [name = '', ...rest] = pair.split('=')
+    const value = rest.join('=')
+    if (name === 'channel') {
+      channels.add(checkChannel(decodeQueryValue(value), options))
+      if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
+    else if (name === 'from' || name === 'member' || name === 'session' || name === 'info') {
+      if (once[name] !== undefined) refuse(`${name} is given twice`)
+      once[name] = decodeQueryValue(value)
+    } else if (value !== '' && isLastEventId(name)) {
+      // If the id is given several times, the last one counts, because clients append theirs to the original URL.
+      lastEventId = decodeQueryValue(value)
+    }
+  }
+  const from = lastEventId || once.from
+  return {
+    ...once,
+    channels: [...channels],
+    ...(patterns.length > 0 && { patterns }),
+    from: from === undefined ? undefined : parseFrom(from),
+  }
+}
