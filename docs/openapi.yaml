@@ -325,6 +325,7 @@ components:
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member whose state or leave this is. }
         session: { $ref: '#/components/schemas/Session' }
+        state_version: { type: integer, minimum: 0, description: 'With `state`: repeats the update that had this version, without replacing a later one.' }
         state: { type: object, description: 'In place of `message` on a `presence:` channel: what lists show of the member, at most 512 bytes.' }
         leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the session immediately.' }
     Batch:

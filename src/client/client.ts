@@ -311,7 +311,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const session: Session = this.#sessions.get(key) ?? {
       id: randomText(),
       users: 0,
-      send: (field, json, options) => this.#publish(channel, () => json, options, [field, member, session.id]),
+      send: (field, json, options, version) =>
+        this.#publish(channel, () => json, options, { field, member, session: session.id, state_version: version }),
       forget: () => this.#sessions.delete(key),
     }
     this.#sessions.set(key, session)

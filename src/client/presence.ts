@@ -1,7 +1,7 @@
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import { encodeMessage, type PublishOptions } from './core/outbox.js'
+import { encodeMessage, type Published, type PublishOptions } from './core/outbox.js'
 import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
 /** Someone who is present in a room. All connections with the same `id` are one member. */
@@ -35,7 +35,10 @@ export interface PresenceOptions<Info = Content>
 }
 
 /** The message of a presence channel. It has no `members` if there are too many. */
-type ListMessage<Info> = Pick<Room<Info>, 'count'> & Partial<Room<Info>>
+type ListMessage<Info> = { readonly count: number; readonly members?: readonly ListedMember<Info>[] }
+
+/** `state_version` grows with each update of the member's state. */
+type ListedMember<Info> = Member<Info> & { readonly state_version?: number }
 
 type SubscribeFunction = (handler: Handler, options: SubscribeOptions) => Subscription
 
@@ -52,7 +55,7 @@ export interface Session {
   readonly id: string
   /** The `Presence` objects of one client that share it. Once the last one is gone, the session is never used again. */
   users: number
-  send(field: 'state' | 'leave', json: string, options: PublishOptions): Promise<unknown>
+  send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Published>
   forget(): void
 }
 
@@ -72,9 +75,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   #text = ''
   /** The members of the last list that named them. */
   #known = new Map<string, Member<Info>>()
-  /** The latest state of the own member, from any tab, and the number of updates that are under way. */
-  #state: object | undefined
-  #updates = 0
+  /** The latest state of the own member that this client knows of, from any tab. */
+  #state: { readonly json: string; readonly version: number } | undefined
   #isClosed = false
   #hasGrace = false
 
@@ -126,13 +128,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     if (!this.#session) throw new TypeError('update needs the option member')
     if (this.#isClosed) throw new ClosedError('this room is closed')
     const json = encodeMessage(state)
-    this.#updates++
-    try {
-      await this.#session.send('state', json, {})
-      this.#state = JSON.parse(json)
-    } finally {
-      this.#updates--
-    }
+    const version = Number((await this.#session.send('state', json, {})).message_id)
+    if (version >= (this.#state?.version ?? 0)) this.#state = { json, version }
   }
 
   /**
@@ -159,14 +156,14 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
 
   #show({ count, members }: ListMessage<Info>): void {
     const { onJoin, onLeave, onUpdate, onChange } = this.#options
-    const room = { count, members: members ?? [] }
+    const room = { count, members: members?.map(({ state_version: _, ...member }) => member) ?? [] }
     const text = JSON.stringify(room)
-    this.#restoreState(room.members.find(({ id }) => id === this.#options.member))
+    this.#restoreState(members?.find(({ id }) => id === this.#options.member))
     if (text === this.#text) return
     const before = this.#known
     this.#room = room
     this.#text = text
-    if (members) this.#known = new Map(members.map((member) => [member.id, member]))
+    if (members) this.#known = new Map(room.members.map((member) => [member.id, member]))
     for (const [id, member] of before) if (!this.#known.has(id)) this.#call(onLeave, member)
     for (const [id, member] of this.#known)
       if (!before.has(id)) this.#call(onJoin, member)
@@ -175,12 +172,17 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     this.#ready.settle()
   }
 
-  /** The cluster forgets a state when its member leaves: after a long outage, a frozen tab, or a restart of all nodes. */
-  #restoreState(own: Member<Info> | undefined): void {
-    if (!own || this.#updates > 0) return
-    this.#state = own.state ?? this.#state
-    // If this fails, the next list tries again.
-    if (this.#state && !own.state) this.update(this.#state).catch(() => {})
+  /**
+   * Sends the latest state again if a list lacks it. The cluster forgets a state when its member drops out, and loses an
+   * update if the only node that has it dies. The repeat names its version, so it cannot replace a later update.
+   */
+  #restoreState(own: ListedMember<Info> | undefined): void {
+    if (!own) return
+    const [json, version] = [JSON.stringify(own.state), own.state_version ?? 0]
+    const latest = this.#state
+    if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
+    // If the repeat fails, the next list causes another one.
+    else this.#session?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 
   /** Does not wait for the listener, because a paused subscription would make its member leave. */

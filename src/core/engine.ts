@@ -9,6 +9,7 @@ import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresence
 import { Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import { overloaded, type Refusal } from './errors.js'
+import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
 import type { NodeInfo } from './peer-messages.js'
@@ -16,9 +17,8 @@ import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
 import { ForwardedPublisher, Results } from './results.js'
-import type { Effect, Input, Membership, Poll, Publish, Subscriber } from './step.js'
-import type { Now } from './log/lamport-order.js'
 import type { ChannelList, Status } from './status.js'
+import type { Effect, Input, Membership, Poll, Publish, Subscriber } from './step.js'
 
 /** What the engine passes to the constructor of its replicated log. */
 export interface LogContext {

@@ -4,9 +4,8 @@
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
 import type { Outcome } from './errors.js'
-import type { LogEnd } from './log/record.js'
 import type { NodeId } from './log/node-id.js'
-import type { BorrowedRecord, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
+import type { BorrowedRecord, LogEnd, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
 
 /**
  * Identifies a view. A higher ballot is newer, and equal ballots are ordered by their proposer. A node starts alone, in

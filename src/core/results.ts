@@ -3,8 +3,19 @@
 import { internalError, type Refusal } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { ForwardId } from './peer-messages.js'
-import type { Answer, DeliveredMessage, Effect, GapReason, Outcome, Poll, Publish, Publisher, Report, Subscriber } from './step.js'
 import type { HistogramData } from './status.js'
+import type {
+  Answer,
+  DeliveredMessage,
+  Effect,
+  GapReason,
+  Outcome,
+  Poll,
+  Publish,
+  Publisher,
+  Report,
+  Subscriber,
+} from './step.js'
 
 /** The upper bounds of the buckets of the latency histograms, in milliseconds. */
 const boundsMs: readonly number[] = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]

@@ -1,6 +1,7 @@
 // What a node reports about itself and its cluster: the shapes behind `/cluster`, `/channels` and the metrics.
 import type { NodeId } from './log/node-id.js'
 import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
+import type { DialRefusal } from './step.js'
 
 /** The status for `/cluster` and `carillon status`. */
 export interface Status {

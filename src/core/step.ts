@@ -4,7 +4,7 @@ import type { Outcome, Refusal } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
-import type { KnownMember, NodeInfo, ObserverState, PeerMessage } from './peer-messages.js'
+import type { NodeInfo, PeerMessage } from './peer-messages.js'
 
 /**
  * An opaque handle for the request that waits for a publish's result. The core only hands it back in the effect
@@ -221,4 +221,3 @@ export type Effect =
   | { readonly type: 'report'; readonly report: Report }
   /** A request to JetStream. */
   | { readonly type: 'log'; readonly request: LogRequest }
-

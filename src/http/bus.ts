@@ -1,7 +1,7 @@
 // The interface between the client port and the node that runs the core.
-import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
-import type { Now } from '../core/log/lamport-order.js'
+
 import type { ChannelList, Status } from '../core/status.js'
+import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
 
 /** The methods of a node that its client port may call. */
 export interface NodeHandle {
@@ -31,8 +31,4 @@ export interface NodeHandle {
 export interface ResultHandler extends Subscriber {
   /** Takes one of the effects `answer`, `push`, `subscribed`, `deferred`, `refuse` and `published`. */
   settle(effect: Effect): void
-}
-
-export interface Clock {
-  now(): Now
 }

@@ -1,7 +1,7 @@
 // Maps the URL of a request to a route and a database.
 import { refuse } from '../json/fields.js'
-import { checkDatabase } from './names.js'
 import type { HttpOptions } from './limits.js'
+import { checkDatabase } from './names.js'
 
 export interface Routable {
   /** A fixed path such as `/livez`, or one that begins with `/{database}`. Paths have no other parameters. */

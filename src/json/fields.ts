@@ -95,4 +95,3 @@ export const isNull = (reader: JsonReader): boolean => {
   reader.skip()
   return true
 }
-

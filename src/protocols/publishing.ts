@@ -10,8 +10,17 @@ import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
 import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { Fields, isNull, readInteger, readSeconds, readString, readStringOrNone, refuse, wrongType } from '../json/fields.js'
 import { checkChannel, checkKey } from '../http/names.js'
+import {
+  Fields,
+  isNull,
+  readInteger,
+  readSeconds,
+  readString,
+  readStringOrNone,
+  refuse,
+  wrongType,
+} from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { readChannels } from './subscribing.js'

@@ -1,6 +1,11 @@
+// The impure inputs of the core: the clocks, random numbers, and the timer that wakes a node for its next deadline.
 import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
-import type { Clock } from '../http/bus.js'
+import type { Now } from '../core/log/lamport-order.js'
+
+export interface Clock {
+  now(): Now
+}
 
 /**
  * The monotonic clock and the wall clock of this machine. The core never reads them: it gets the time as an argument.

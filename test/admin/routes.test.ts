@@ -112,7 +112,10 @@ test('pages of some origins may use the node', async (t) => {
     dropBytes: 10,
   })
   const from = ['Origin: https://b.example']
-  const preflight = await server.ask('OPTIONS', '/main/bus', undefined, [...from, 'Access-Control-Request-Method: POST'])
+  const preflight = await server.ask('OPTIONS', '/main/bus', undefined, [
+    ...from,
+    'Access-Control-Request-Method: POST',
+  ])
   t.equal(preflight.status, 204)
   t.equal(allowed(preflight), 'https://b.example')
   t.equal(preflight.headers.get('vary'), 'Origin')

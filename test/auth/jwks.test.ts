@@ -40,7 +40,11 @@ test('a JWKS is fetched once for many tokens, and not again at once for an unkno
   for (let i = 0; i < 5; i++) {
     const [good, strange] = [await tokenBy(first, '1', 100 + i), await tokenBy(second, `x${i}`)]
     t.equal((await testServer.post('/main/bus/poll', body, [bearer(good)])).status, 200)
-    t.equal((await testServer.post('/main/bus/poll', body, [bearer(strange)])).status, 503, 'the node has not looked for it')
+    t.equal(
+      (await testServer.post('/main/bus/poll', body, [bearer(strange)])).status,
+      503,
+      'the node has not looked for it',
+    )
   }
   t.equal(server.asked.length, 1)
 })

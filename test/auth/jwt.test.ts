@@ -176,7 +176,9 @@ test('a checked token is remembered until it expires', async (t) => {
 test('a poll ends when its token expires', async (t) => {
   const { server } = await startAuthServer(t)
   const connection = await server.open()
-  connection.send('POST', '/main/bus', '{"channels":["a"]}', [bearer(await mint({ subscribe: ['a'] }, { expires: 60 }))])
+  connection.send('POST', '/main/bus', '{"channels":["a"]}', [
+    bearer(await mint({ subscribe: ['a'] }, { expires: 60 })),
+  ])
   await until('waiting', () => server.bus.polls.length === 1)
   const waitMs = server.bus.polls[0]?.waitMs ?? 0
   t.ok(waitMs > 10_000 && waitMs <= 60_000, `${waitMs}`)

@@ -28,7 +28,12 @@ const statusesFor = async (server: StreamingNode, headers: readonly string[]): P
   ]
 }
 
-const statusOf = async (server: StreamingNode, line: string, headers: readonly string[], body = ''): Promise<number> => {
+const statusOf = async (
+  server: StreamingNode,
+  line: string,
+  headers: readonly string[],
+  body = '',
+): Promise<number> => {
   const socket = connect(server.port, '127.0.0.1')
   const length = body === '' ? [] : [`Content-Length: ${body.length}`]
   socket.write([line, ...headers, ...length, '', body].join('\r\n'))

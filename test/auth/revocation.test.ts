@@ -160,7 +160,10 @@ bothWays('a key that has left the set at --jwks-url stops counting within --jwks
   const sign = (pair: typeof gone, kid: string): Promise<string> =>
     mint(claims, { key: pair.privateKey, alg: 'ES256', kid })
   const [old, current] = [await sign(gone, '1'), await sign(kept, '2')]
-  const [before, after] = [new Clients(testServer, old, await ticketFor(testServer, old)), new Clients(testServer, current)]
+  const [before, after] = [
+    new Clients(testServer, old, await ticketFor(testServer, old)),
+    new Clients(testServer, current),
+  ]
   await Clients.open(testServer, [before, after])
   keys = [jwk(kept, '2')]
   t.same(await before.refused(), ended)

@@ -412,11 +412,19 @@ export class World {
   }
 
   #heartbeats(connection: Wire): readonly object[] {
-    return [...connection.positions].map(([subscription, { at }]) => ({ type: 'heartbeat', subscription, cursor: `c${at}` }))
+    return [...connection.positions].map(([subscription, { at }]) => ({
+      type: 'heartbeat',
+      subscription,
+      cursor: `c${at}`,
+    }))
   }
 
   #isServing(connection: Wire): boolean {
-    return connection.isServed && this.open.get(connection.io) === connection && this.health.get(connection.server) !== 'paused'
+    return (
+      connection.isServed &&
+      this.open.get(connection.io) === connection &&
+      this.health.get(connection.server) !== 'paused'
+    )
   }
 
   #push(connection: Wire): void {
@@ -429,9 +437,12 @@ export class World {
   }
 
   #poll(connection: Wire): void {
-    const { subscriptions, timeout }: { subscriptions: readonly Wanted[]; timeout: number } = JSON.parse(connection.body)
+    const { subscriptions, timeout }: { subscriptions: readonly Wanted[]; timeout: number } = JSON.parse(
+      connection.body,
+    )
     const first = [...subscriptions.flatMap((wanted) => this.#begin(connection, wanted)), ...this.#read(connection)]
-    const end = (): void => this.#answer(connection, { frames: [...first, ...this.#read(connection), ...this.#heartbeats(connection)] })
+    const end = (): void =>
+      this.#answer(connection, { frames: [...first, ...this.#read(connection), ...this.#heartbeats(connection)] })
     connection.isServed = true
     if (first.length > 0) end()
     else
@@ -445,7 +456,8 @@ export class World {
     connection.isServed = this.health.get(connection.server) !== 'mute'
     if (connection.kind === 'ws') this.#tell(connection, { type: 'opened', io: connection.io })
     else
-      for (const wanted of JSON.parse(connection.body).subscriptions) this.#received(connection, { type: 'subscribe', ...wanted })
+      for (const wanted of JSON.parse(connection.body).subscriptions)
+        this.#received(connection, { type: 'subscribe', ...wanted })
     const check = (seconds: number): void => {
       if (!connection.isServed || this.open.get(connection.io) !== connection) return
       this.after(1000, () => check(seconds + 1))
@@ -463,7 +475,8 @@ export class World {
     this.#push(connection)
     // A node that was paused has lost nothing. For simplicity, this one gives the connection up.
     if (!this.#isServing(connection)) connection.isServed = false
-    else if (frame.type === 'subscribe') this.#send(connection, [...this.#begin(connection, frame), ...this.#read(connection)])
+    else if (frame.type === 'subscribe')
+      this.#send(connection, [...this.#begin(connection, frame), ...this.#read(connection)])
     else if (frame.type === 'unsubscribe') connection.positions.delete(frame.subscription)
     else if (this.#isAdmitted({ ...connection, token: frame.token })) connection.token = frame.token
     else this.#send(connection, [{ type: 'error', id: 0, error: { code: 'unauthorized', message: 'refused' } }])

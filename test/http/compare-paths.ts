@@ -24,7 +24,8 @@ const inTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolv
 /** Both ends live in this process. After two turns of the event loop, the other end has read what was written. */
 const say = async (connection: RawConnection, pieces: readonly Buffer[]): Promise<void> => {
   for (const piece of pieces) {
-    if (piece.length > 0 && connection.socket.writable) await new Promise((resolve) => connection.socket.write(piece, resolve))
+    if (piece.length > 0 && connection.socket.writable)
+      await new Promise((resolve) => connection.socket.write(piece, resolve))
     await inTurn()
     await inTurn()
   }

@@ -125,7 +125,10 @@ test('whatever is asked, and in whatever pieces', async (t) => {
 
 test('a poll ends when its connection closes', async (t) => {
   const server = await TestServer.set(t)
-  for (const end of [(connection: RawConnection) => connection.close(), (connection: RawConnection) => connection.socket.end()]) {
+  for (const end of [
+    (connection: RawConnection) => connection.close(),
+    (connection: RawConnection) => connection.socket.end(),
+  ]) {
     const connection = await server.open()
     connection.send('POST', '/main/bus/poll', waits)
     await until('waiting', () => server.bus.waiting.size === 1)

@@ -193,7 +193,10 @@ test('a refused client that goes on is not read for a while, and others are serv
   })
   const connection = await proxied.open()
   for (let n = 0; n < 3; n++) connection.send('POST', '/main/bus/publish', one)
-  t.same([(await connection.reply()).status, (await connection.reply()).status, (await connection.reply()).status], [200, 429, 429])
+  t.same(
+    [(await connection.reply()).status, (await connection.reply()).status, (await connection.reply()).status],
+    [200, 429, 429],
+  )
 })
 
 test('a socket is not read for a while after a refusal', async (t) => {

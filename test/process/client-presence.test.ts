@@ -192,6 +192,43 @@ test('a watcher does not keep the list of a node that has died alone', async (t)
   t.pass('every transport has the list of a')
 })
 
+test('an update that has died with a cut-off node is repeated, and a repeat replaces no later update', async (t) => {
+  const cluster = await TestProcesses.launch(2)
+  t.teardown(() => cluster.stop())
+  const [a, b] = cluster.nodes as [TestProcesses['nodes'][0], TestProcesses['nodes'][0]]
+  const proxy = await TcpProxy.open(t)
+  proxy.lay(Number(new URL(b.url).port))
+  const watcher = watch(open(t, [a.url], { discover: false }), 'room')
+  const ann = open(t, [`http://${host}:${proxy.port}`], { discover: false }).presence('room', { member: 'ann' })
+  await watcher.sees('+ann')
+  await ann.update({ status: 'here' })
+  await watcher.sees('ann=here')
+  a.pause()
+  await until('b goes on alone', async () =>
+    (await ask(b.url, 'GET', '/cluster')).text.includes(`"members":["${b.name}"]`),
+  )
+  await ann.update({ status: 'away' })
+  await b.kill()
+  a.resume()
+  proxy.lay(Number(new URL(a.url).port))
+  await watcher.sees('ann=away')
+
+  const send = async (member: string, more: object): Promise<number> =>
+    Number(
+      JSON.parse((await ask(a.url, 'POST', '/main/bus/publish', { channel: 'presence:room', member, ...more })).text)
+        .message_id,
+    )
+  const version = await send('ann', { state: { status: 'busy' } })
+  await watcher.sees('ann=busy')
+  await send('ann', { state: { status: 'stale' }, state_version: version - 1 })
+  open(t, [a.url]).presence('room', { member: 'bo' })
+  await watcher.sees('+bo')
+  t.same(watcher.presence.members[0], { id: 'ann', state: { status: 'busy' } })
+  await send('ann', { state: { status: 'pinned' }, state_version: Number.MAX_SAFE_INTEGER })
+  await ann.update({ status: 'back' })
+  await watcher.sees('ann=back')
+})
+
 test('a watcher with polls reads the list afresh, although it never notices that its node has changed', async (t) => {
   const asked: string[] = []
   const list = { message_id: 'c', count: 1, members: [{ id: 'ghost' }] }
@@ -222,6 +259,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
     [{ ...ann, member: 'a\0b', state: {} }, /member is 1 to/],
     [{ ...ann, member: undefined, state: {} }, /need member/],
     [{ ...ann, channel: 'room', state: {} }, /begins with presence:/],
+    [{ ...ann, message: {}, state_version: 1 }, /needs state/],
     [{ ...ann, state: {}, ttl: 1 }, /neither channels nor ttl/],
     [{ ...ann, state: {}, session: 'a', leave: true }, /one of state, leave and message/],
     [{ ...ann, leave: true }, /leave needs the session/],

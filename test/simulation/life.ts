@@ -1,6 +1,6 @@
 import type { Engine } from '../../src/core/engine.js'
-import type { NodeId } from '../../src/core/log/node-id.js'
 import type { Now } from '../../src/core/log/lamport-order.js'
+import type { NodeId } from '../../src/core/log/node-id.js'
 import type { Dialer } from './dialer.js'
 import type { Link } from './link.js'
 

@@ -321,7 +321,7 @@ export const mutants = {
 
   /** Each cursor names a node of its cluster. */
   cursorNamesCluster: {
-    edits: [['components.push([oldest, 0, 0])', '{}']],
+    edits: [['components.push([oldest, 0, none])', '{}']],
     caughtBy: 'restartBeforeFirstCursorMoves',
   },
   /** A gap stays due at an observer that still knows the former cluster. */

@@ -1,4 +1,5 @@
 import { joinPresenceName, leaseDatabaseOf } from '../../src/core/channels/names.js'
+import { parseCursor } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Answer, Membership } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
@@ -28,11 +29,17 @@ interface Update {
   confirmedMs: number
   /** When a watcher first saw that its member had left after it. */
   erasedMs: number
+  version: number
+  /** When a node last confirmed the update or a repeat of it. */
+  storedMs: number
+  /** That node, if it was cut off from some member then. The update dies with it, until its tab sends it again. */
+  keeper: Life | undefined
 }
 
 interface Listed {
   readonly id: string
   readonly state?: { readonly number: number }
+  readonly state_version?: number
 }
 
 /** One tab: it is a member for a while, by a stream or by polls. It goes to another node when its own fails. */
@@ -42,11 +49,12 @@ class Tab {
   servedSinceMs = notYet
   servedMs = never
   /** When each of its sessions ends at the latest, as `docs/presence.md` promises. The last is the current one. */
-  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number }[] = []
+  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Life }[] = []
   isOpen = true
   #life: Life | undefined
   #published = 0
   #isPublishing = false
+  #update: Update | undefined
 
   constructor(
     private readonly presence: Presence,
@@ -83,7 +91,7 @@ class Tab {
     world.schedule.after(hiddenMs, () => this.subscription?.cut())
     const send = (): void => {
       if (this.#isPublishing) world.schedule.after(100, send)
-      else this.#publish(name, 'left', () => Object.assign(end, { leftMs: world.nowMs }))
+      else this.#publish(name, 'left', (_, keeper) => Object.assign(end, { leftMs: world.nowMs, keeper }))
     }
     send()
   }
@@ -93,6 +101,7 @@ class Tab {
     // A visit that ends before the node has written its first lease is never listed.
     if (this.presence.world.nowMs - this.servedSinceMs < 2 * checkMs) this.servedMs = never
     this.#endSession()
+    this.#update = undefined
     this.#again(this.subscription, this.presence.prng.between(0, 3000))
   }
 
@@ -103,7 +112,22 @@ class Tab {
     if (this.#isPublishing) return
     const update = this.presence.addUpdate(this.id)
     const name = joinPresenceName(channel, this.id, '', 'update')
-    this.#publish(name, `{"number":${update.number}}`, () => Object.assign(update, { confirmedMs: world.nowMs }))
+    this.#publish(name, `{"number":${update.number}}`, (version, keeper) => {
+      this.#update = Object.assign(update, { confirmedMs: world.nowMs, storedMs: world.nowMs, version, keeper })
+    })
+  }
+
+  /** Repeats the tab's latest update if a list shows an older state, as the client library does. */
+  #read({ messages }: Answer): void {
+    const [update, list] = [this.#update, messages.at(-1)]
+    const own = list && (JSON.parse(`{${list.tail}`).members as readonly Listed[]).find(({ id }) => id === this.id)
+    if (!update || !own || !this.isOpen || this.#isPublishing || (own.state_version ?? 0) >= update.version) return
+    update.erasedMs = notYet
+    const name = joinPresenceName(channel, this.id, '', 'copy')
+    this.#publish(name, `${update.version} {"number":${update.number}}`, (_, keeper) => {
+      if (update.keeper?.alive === false) Object.assign(update, { storedMs: this.presence.world.nowMs, keeper })
+      update.erasedMs = notYet
+    })
   }
 
   #endSession(): void {
@@ -113,10 +137,16 @@ class Tab {
   }
 
   /** Tries one node after the other, as a producer that numbers its messages. */
-  #publish(name: string, tail: string, confirmed: () => void, number = this.#published++): void {
+  #publish(
+    name: string,
+    tail: string,
+    confirmed: (version: number, keeper: Life | undefined) => void,
+    number = this.#published++,
+  ): void {
     const { world, prng, timeoutMs } = this.presence
     const claim = { subject: this.id, key: this.name, settled: number }
     const message = { database: leaseDatabaseOf(database), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
+    let accepter: Life | undefined
     this.#isPublishing = true
     new Request(world, {
       host: prng.pick(world.hosts),
@@ -130,10 +160,15 @@ class Tab {
         ack: 'all',
         minCopies: 1,
       }),
+      emitted: (life) => {
+        accepter = life
+      },
       got: (result) => {
-        this.#isPublishing = !(typeof result === 'object' && result.type === 'published' && result.outcome.ok)
-        if (this.#isPublishing) world.schedule.after(100, () => this.#publish(name, tail, confirmed, number))
-        else confirmed()
+        if (typeof result === 'object' && result.type === 'published' && result.outcome.ok) {
+          const { ids, copies } = result.outcome
+          this.#isPublishing = false
+          confirmed(parseCursor(ids[0] ?? '', 1000)?.time ?? 0, copies < world.members.length ? accepter : undefined)
+        } else world.schedule.after(100, () => this.#publish(name, tail, confirmed, number))
       },
     })
   }
@@ -175,13 +210,13 @@ class Tab {
       channels: [channel],
       memberships: this.#memberships,
       limit: 10,
-      from: () => 'now',
+      from: () => ({ last: 1 }),
       emitted: () => {},
       placed: (_, life) => {
         if (this.subscription === subscription) this.#life = life
         this.#served()
       },
-      got: () => {},
+      got: (answer) => this.#read(answer),
       ended: () => this.#again(subscription, prng.between(10, 300)),
     })
     this.subscription = subscription
@@ -191,7 +226,15 @@ class Tab {
   #poll(host: Host): void {
     const { world, prng } = this.presence
     const memberships = this.#memberships
-    const poll = { type: 'poll', database, channels: [channel], memberships, from: 'now', limit: 1, waitMs: 0 } as const
+    const poll = {
+      type: 'poll',
+      database,
+      channels: [channel],
+      memberships,
+      from: { last: 1 },
+      limit: 1,
+      waitMs: 0,
+    } as const
     new Request(world, {
       host,
       patienceMs: silenceMs,
@@ -199,7 +242,10 @@ class Tab {
       lost: 0,
       input: (subscriber) => ({ ...poll, subscriber }),
       emitted: (_, { type }) => type === 'answer' && this.#served(),
-      got: () => world.schedule.after(prng.between(10, 600), () => this.#connect()),
+      got: (result) => {
+        if (typeof result === 'object' && result.type === 'answer') this.#read(result.answer)
+        world.schedule.after(prng.between(10, 600), () => this.#connect())
+      },
     })
   }
 }
@@ -320,7 +366,8 @@ export class Presence {
 
   addUpdate(id: string): Update {
     const updates = this.#updates.get(id) ?? []
-    const update = { number: updates.length, sentMs: this.world.nowMs, confirmedMs: notYet, erasedMs: notYet }
+    const pending = { confirmedMs: notYet, storedMs: notYet, erasedMs: notYet, version: 0, keeper: undefined }
+    const update = { number: updates.length, sentMs: this.world.nowMs, ...pending }
     this.#updates.set(id, [...updates, update])
     return update
   }
@@ -389,10 +436,13 @@ export class Presence {
   /** Returns when nobody may see this tab any more. */
   #dueOf({ isOpen, ends }: Tab): number {
     if (isOpen) return notYet
-    const endsMs = ends.map(({ closedMs, isNoticed, leftMs }) => {
+    const endsMs = ends.map(({ closedMs, isNoticed, leftMs, keeper }) => {
       // The shorter lease is written a moment after the close, so a fault in that moment can still lose it.
       const isShortened = isNoticed && !this.#troubles.some(({ fromMs }) => Math.abs(fromMs - closedMs) < 2 * checkMs)
-      return Math.min(leftMs, this.#delayed(closedMs + (isShortened ? this.#graceMs : this.timeoutMs) + 2 * checkMs))
+      return Math.min(
+        this.#isLost(keeper, leftMs) ? notYet : leftMs,
+        this.#delayed(closedMs + (isShortened ? this.#graceMs : this.timeoutMs) + 2 * checkMs),
+      )
     })
     return Math.max(...endsMs) + announceMs
   }
@@ -403,9 +453,17 @@ export class Presence {
     return Math.max(endMs, (trouble?.toMs ?? 0) + this.#graceMs)
   }
 
+  /** True if a node confirmed a publish during a split, and died. The other side may never have received it. */
+  #isLost(keeper: Life | undefined, confirmedMs: number): boolean {
+    return keeper?.alive === false && this.#mayHaveSplit(confirmedMs - this.timeoutMs)
+  }
+
   #judgeState({ id, state }: Listed): void {
     const updates = this.#updates.get(id) ?? []
-    const latest = updates.findLast(({ confirmedMs }) => confirmedMs < this.world.nowMs - announceMs)
+    // An update whose only copies died in a split counts again as soon as its tab has repeated it.
+    const latest = updates.findLast(
+      ({ storedMs, keeper }) => storedMs < this.world.nowMs - announceMs && !this.#isLost(keeper, storedMs),
+    )
     const shown = state && updates[state.number]
     if (shown && shown.erasedMs < this.world.nowMs - announceMs)
       throw new Violation('state', `${id} has left, and returns with the state ${shown.number}`)

@@ -89,7 +89,8 @@ test('subscriptions: polls on many channels are refused, and a message to all of
 test('a batch for subscribers with different channels keeps nobody else waiting', async (t) => {
   const wires = await open(t, 90)
   const all = names(1000)
-  for (const [i, connection] of wires.entries()) connection.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
+  for (const [i, connection] of wires.entries())
+    connection.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
   await eventually('all wait', async () => (await gauge('subscribers')) === 90)
   const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
   await serves(t)

@@ -1,7 +1,7 @@
 import type { Refusal } from '../../src/core/errors.js'
 import { Histogram } from '../../src/core/results.js'
-import type { Answer, Effect, Input, Outcome, Poll, Publish, Report, Subscriber } from '../../src/core/step.js'
 import type { ChannelList, Status } from '../../src/core/status.js'
+import type { Answer, Effect, Input, Outcome, Poll, Publish, Report, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
 import { keepable } from '../../src/node/node.js'
 

@@ -2,7 +2,7 @@
 // cluster's state; when it stops responding, another takes over, so the page survives the loss of the node that served
 // it. The browser's functions are passed in, so that tests run without a browser.
 import type { Status } from '../../core/status.js'
-import { type Point, computePoint } from './rates.js'
+import { computePoint, type Point } from './rates.js'
 
 /** The reduced response of `/cluster` that clients without admin rights get. */
 interface NodeDirectory {

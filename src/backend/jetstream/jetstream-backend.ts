@@ -26,13 +26,13 @@ import {
 } from './nats.js'
 import { fetchPage } from './pages.js'
 import {
-  formatAnnouncementSubject,
   type DatabaseResult,
+  formatAnnouncementSubject,
+  formatStreamName,
   type NatsStoreRequest,
   openStream,
   store,
   streamFrom,
-  formatStreamName,
 } from './streams.js'
 
 /** Pause before the next attempt if the first connection fails. */

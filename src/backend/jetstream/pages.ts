@@ -12,9 +12,9 @@ import {
   unseenFrom,
 } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
-import { parseReplySubject, createStartConfig } from './consumer.js'
+import { createStartConfig, parseReplySubject } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
-import { streamFrom, formatStreamName, formatSubject } from './streams.js'
+import { formatStreamName, formatSubject, streamFrom } from './streams.js'
 
 export const pageLimits = {
   /** The maximum number of stream messages in one scanned page. */

@@ -51,7 +51,14 @@ export interface PublishCall {
   /** The message as JSON text. */
   readonly json: string
   /** Set for a state or a leave of this member. `json` is then the value of that field. */
-  readonly presence?: readonly [field: 'state' | 'leave', member: string, session: string] | undefined
+  readonly presence?:
+    | {
+        readonly field: 'state' | 'leave'
+        readonly member: string
+        readonly session: string
+        readonly state_version?: number | undefined
+      }
+    | undefined
   readonly options: PublishOptions
   resolve(published: Published): void
   reject(error: unknown): void
@@ -167,9 +174,11 @@ export class Outbox {
       return
     }
     const target = `${Array.isArray(channel) ? '"channels":' : '"channel":'}${JSON.stringify(channel) ?? null}`
-    const [field = 'message', member, session] = publish.presence ?? []
+    const { field = 'message', ...member } = publish.presence ?? {}
     const more =
-      (traceparent ?? ttlMs ?? member) ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, member, session }) : ''
+      (traceparent ?? ttlMs ?? publish.presence)
+        ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member })
+        : ''
     const text = `${target}${more},"${field}":`
     const terms = (ack ?? minCopies) === undefined ? '' : toMembers({ ack, min_copies: minCopies })
     const endMs = network.now.ms + timeoutMs

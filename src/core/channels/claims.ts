@@ -13,7 +13,7 @@
 // 2. When the record is committed, every node looks for a holder with a later Lamport time (`admit`). This depends on
 //    the log alone and not on a node's clock, so all nodes decide alike.
 import { keyConflict, type Refusal, settledNumber } from '../errors.js'
-import { idBefore, formatId } from '../log/cursor.js'
+import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'

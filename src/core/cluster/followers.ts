@@ -7,10 +7,20 @@ import type { CommitListener } from '../delivery/message-store.js'
 import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Record } from '../log/record.js'
+import type { LogEnd, Record } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
-import type { Committed, Follow, Following, Forward, KnownMember, ObserverMessage, ObserverState, Pulse, SourceClocks, Unfollowed } from '../peer-messages.js'
-import type { LogEnd } from '../log/record.js'
+import type {
+  Committed,
+  Follow,
+  Following,
+  Forward,
+  KnownMember,
+  ObserverMessage,
+  ObserverState,
+  Pulse,
+  SourceClocks,
+  Unfollowed,
+} from '../peer-messages.js'
 import type { Results } from '../results.js'
 import { serve, type TransferContext } from './state-transfer.js'
 import type { Tombstones } from './tombstones.js'

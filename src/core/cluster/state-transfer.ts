@@ -5,15 +5,14 @@
 // enter the log together. Evicted records travel as holes with their floors, the marks of what each channel has
 // evicted, so that the receiver reports the same gaps as the sender.
 import type { MessageStore } from '../delivery/message-store.js'
+import type { Now } from '../log/lamport-order.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Position, ReplicatedRecord } from '../log/record.js'
+import type { LogEnd, Position, ReplicatedRecord } from '../log/record.js'
 import { type Entry, type OriginLog, sizeOf, storeRecord } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { FetchRequest, FetchResponse, Floor } from '../peer-messages.js'
-import type { LogEnd } from '../log/record.js'
-import type { Now } from '../log/lamport-order.js'
 
 /**
  * The most records in one response, and the most floors in one frame. This keeps a response to a few milliseconds, so

@@ -6,10 +6,10 @@
 // that has read them all does not.
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
+import type { LogEnd } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { DeadEnd } from '../peer-messages.js'
-import type { LogEnd } from '../log/record.js'
 import type { FailureDetector } from './failure-detector.js'
 
 /**

@@ -7,12 +7,12 @@
 
 import { isPresenceName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
+import type { Now } from '../log/lamport-order.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { GapReason } from '../step.js'
-import type { Now } from '../log/lamport-order.js'
 
 const { none, gapReported, gapPending } = originMarks
 

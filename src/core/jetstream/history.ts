@@ -20,9 +20,9 @@ import {
   unseenFrom,
 } from '../jetstream-messages.js'
 import { withReported } from '../log/cursor.js'
+import type { Now } from '../log/lamport-order.js'
 import type { OwnedMessage } from '../log/record.js'
 import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
-import type { Now } from '../log/lamport-order.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
 /** The state of the JetStream log that all open databases of a node share. */

@@ -10,11 +10,11 @@ import { countMatches, listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
 import type { StreamMessage } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
+import type { Now } from '../log/lamport-order.js'
 import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
 import type { Poll } from '../step.js'
-import type { Now } from '../log/lamport-order.js'
 
 /**
  * The number of places for each stream message. A place is a position in the order: a sequence number and an index

@@ -1,7 +1,7 @@
 // The logs of all origins at one node, and how far the total order over them is committed.
-import type { LogEnd } from './record.js'
+
 import type { NodeId } from './node-id.js'
-import type { Position } from './record.js'
+import type { LogEnd, Position } from './record.js'
 import { type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
 
 /**

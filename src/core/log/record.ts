@@ -142,4 +142,3 @@ export interface ReplicatedRecord extends Record {
 
 /** An origin, and the last sequence number of its log that a node holds or has committed. */
 export type LogEnd = readonly [origin: NodeId, seq: number]
-

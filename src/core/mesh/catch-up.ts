@@ -8,8 +8,8 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
 import type { HeldFloors } from '../cluster/state-transfer.js'
 import type { NodeId } from '../log/node-id.js'
+import type { LogEnd } from '../log/record.js'
 import { type FetchRequest, type FetchResponse, type Sync, sameView, type ViewId } from '../peer-messages.js'
-import { type LogEnd } from '../log/record.js'
 
 /** What a view change has decided about the log of one origin, from the point of view of this node. */
 export interface Decision {

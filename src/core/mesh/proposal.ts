@@ -6,9 +6,19 @@
 
 import type { FailureDetector, PeerState } from '../cluster/failure-detector.js'
 import type { NodeId } from '../log/node-id.js'
+import type { LogEnd } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
-import { type ClosedLog, compareViews, type DeadEnd, type Roster, type State, type Sync, sameView, type View, type ViewId } from '../peer-messages.js'
-import { type LogEnd } from '../log/record.js'
+import {
+  type ClosedLog,
+  compareViews,
+  type DeadEnd,
+  type Roster,
+  type State,
+  type Sync,
+  sameView,
+  type View,
+  type ViewId,
+} from '../peer-messages.js'
 
 /**
  * A joining node enters the view when it lacks no records, or has stopped getting closer. All members wait while the

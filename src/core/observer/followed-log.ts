@@ -4,10 +4,9 @@ import type { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutClaim } from '../cluster/followers.js'
 import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../cluster/state-transfer.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Record } from '../log/record.js'
+import type { LogEnd, Record } from '../log/record.js'
 import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
 import type { Committed, FetchResponse, Following } from '../peer-messages.js'
-import type { LogEnd } from '../log/record.js'
 
 /**
  * The records of an observer. It holds only committed records, and its position never goes back unless it drops all of

@@ -8,7 +8,7 @@
 import { ClusterLog } from '../cluster/cluster-log.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import { ticksPerMs } from '../log/lamport-order.js'
+import { type Now, ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Entry } from '../log/record-store.js'
 import {
@@ -25,9 +25,8 @@ import {
   type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
-import { type DialRefusal, type Publish } from '../step.js'
-import { type Now } from '../log/lamport-order.js'
 import { byName, flattenInfo, ownStatus } from '../status.js'
+import type { DialRefusal, Publish } from '../step.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 

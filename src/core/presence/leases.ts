@@ -131,8 +131,8 @@ export class Leases {
     const { database, name, subscribers, news } = seat
     // A poll that has its answer is not cancelled.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
-    const lease = this.find(database, name)
-    const leftMs = (lease?.ring.at(0)?.expiresMs ?? nowMs) - nowMs
+    const lease = this.find(database, name)?.ring.at(0)
+    const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
       out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
     seat.news = undefined
@@ -146,7 +146,7 @@ export class Leases {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
       seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
       // A new token may carry new `info`, which others should see before the lease is due for renewal.
-      if (news === 'asked' && lease?.ring.at(0)?.tail !== seat.entry) seat.dueMs = nowMs
+      if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else {
       // A close only shortens the lease. A node that has another subscriber of this session then renews it.

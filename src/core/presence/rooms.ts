@@ -22,8 +22,8 @@ interface RoomState extends Writer {
   readonly database: string
   readonly name: string
   list: Channel | undefined
-  /** The value is true for a lease that was running at the last check. */
-  readonly records: Map<Channel, boolean>
+  /** The room's channels in the database of leases. A lease that was running at the last check maps to its content. */
+  readonly records: Map<Channel, string | undefined>
   /** When its list may have become wrong. */
   dueMs: number
   listedMs: number
@@ -34,7 +34,7 @@ interface RoomState extends Writer {
 /** A message of a presence channel. */
 interface RoomList {
   readonly count: number
-  readonly members?: readonly { readonly id: string }[]
+  readonly members?: readonly { readonly id: string; readonly info?: unknown }[]
 }
 
 /** The latest state of a member. */
@@ -90,17 +90,18 @@ export class Rooms {
       database,
       name,
       list: undefined,
-      records: new Map<Channel, boolean>(),
+      records: new Map<Channel, string | undefined>(),
       dueMs: never,
       listedMs: never,
       staleMs: never,
       isWriting: false,
     }
-    // A renewal changes no list.
-    const isRenewal = isKept && room.records.get(channel) === true
+    // A lease that is rewritten with the same content changes no list, so the room needs no check before it ends.
+    const checked = room.records.get(channel)
+    const isRenewal = isKept && checked !== undefined && checked === channel.ring.at(0)?.tail
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
     if (!isLease) room.list = isKept ? channel : undefined
-    else if (isKept) room.records.set(channel, isRenewal)
+    else if (isKept) room.records.set(channel, isRenewal ? checked : undefined)
     else room.records.delete(channel)
     if (room.list || room.records.size > 0) this.#rooms.set(key, room)
     else this.#rooms.delete(key)
@@ -180,9 +181,9 @@ export class Rooms {
     const hasNames = count <= presenceMembersMax && (before.members !== undefined || count === leases.size)
     const ids = hasNames ? [...leases.keys(), ...spared.filter((id) => earlier.has(id))].sort() : []
     const entryOf = (id: string): string => {
-      const entry = leases.get(id)?.tail ?? stringify({ ...earlier.get(id), state: undefined })
-      const state = states.get(id)?.text
-      return state ? `${entry.slice(0, -1)},"state":${state}}` : entry
+      const entry = leases.get(id)?.tail ?? stringify({ id, info: earlier.get(id)?.info })
+      const state = states.get(id)
+      return state?.text ? `${entry.slice(0, -1)},"state":${state.text},"state_version":${state.version}}` : entry
     }
     const members = ids.map(entryOf).join()
     const isListed = hasNames && members.length <= listBytesMax
@@ -213,17 +214,20 @@ export class Rooms {
       const [, id, , kind] = splitPresenceName(channel.name)
       if (!record) continue
       if (kind === 'update' || kind === 'copy') {
-        // An update is only the state. A copy begins with the version of its update, which it replaces, and a space.
+        // An update holds only the state, and its Lamport time is its version. A copy begins with the version of its
+        // update and a space. A client may send a copy, so its version is capped: later updates must be able to win.
         const { tail, time } = record
         const isCopy = kind === 'copy'
-        const [version, text] = isCopy ? [Number.parseInt(tail, 10), tail.slice(tail.indexOf(' ') + 1)] : [time, tail]
-        if (version + Number(isCopy) > (states.get(id)?.version ?? -1)) states.set(id, { version, text, record })
+        const [version, text] = isCopy
+          ? [Math.min(Number.parseInt(tail, 10), time), tail.slice(tail.indexOf(' ') + 1)]
+          : [time, tail]
+        if (version + (isCopy ? 0.5 : 0) > (states.get(id)?.version ?? -1)) states.set(id, { version, text, record })
         continue
       }
       const isHandover = kind === 'left' && nowMs < record.bornMs + handoverMs
       const endMs = isHandover ? record.bornMs + handoverMs : this.leases.hasLeft(channel) ? never : record.expiresMs
       ends.set(id, Math.max(endMs, ends.get(id) ?? never))
-      room.records.set(channel, endMs > nowMs)
+      room.records.set(channel, endMs > nowMs ? record.tail : undefined)
       if (endMs > nowMs) room.dueMs = Math.min(room.dueMs, endMs)
       if (endMs > nowMs && !isHandover) leases.set(id, record)
     }

@@ -1,23 +1,12 @@
 // The native long poll: reads the body of `POST /{database}/bus/poll`, and writes the page that answers it.
-import type { Answer, From } from '../../core/step.js'
+import type { Answer } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
-import { decoded } from '../../http/router.js'
-import { parseFrom } from '../../http/stream.js'
 import { Fields, readInteger, readSeconds, refuse } from '../../json/fields.js'
-import { checkChannel } from '../../http/names.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import {
-  authorize,
-  endText,
-  headText,
-  type Interest,
-  interestReaders,
-  readChannels,
-  waitWithin,
-} from '../subscribing.js'
+import { authorize, endText, headText, interestReaders, readChannels, waitWithin } from '../subscribing.js'
 import { PollOfMany, readFrom, readSubscriptions } from './subscriptions.js'
 
 export const pollFields = new Fields({
@@ -73,4 +62,3 @@ export const poll: Route['handle'] = (request, body) => {
   }
   new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, pageBody).begin()
 }
-

@@ -1,6 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import { isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
+import { isLeaseDatabase, isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
 import { BusError } from '../../core/errors.js'
+import { parseCursor } from '../../core/log/cursor.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
@@ -9,13 +10,13 @@ import type { JsonReader } from '../../json/reader.js'
 import {
   type ClaimSource,
   createClaim,
+  createClaimSource,
   type Defaults,
   headerKey,
   itemReaders,
   type PublishItem,
   publishedOne,
   readMinCopies,
-  createClaimSource,
   toNewMessage,
 } from '../publishing.js'
 import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
@@ -27,6 +28,7 @@ const nativeReaders = {
   member: interestReaders.member,
   session: interestReaders.session,
   state: (reader: JsonReader) => readObjectText(reader, 'state'),
+  state_version: (reader: JsonReader) => readInteger(reader, 'state_version', { min: 0, max: Number.MAX_SAFE_INTEGER }),
   leave: (reader: JsonReader): true => {
     const { at } = reader
     reader.skip()
@@ -40,7 +42,8 @@ type NativeItem = PublishItem & Omit<ReturnType<typeof nativeItemFields.read>, k
 
 /** Creates a message for the core. A state or a leave goes to the hidden database of leases. */
 const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): NewMessage => {
-  const { channel: room = '', member, session, state, leave, key } = item
+  const { channel: room = '', member, session, state, state_version: version, leave, key } = item
+  if (version !== undefined && state === undefined) refuse('state_version needs state')
   if ((state ?? leave) === undefined) return toNewMessage(item, source, defaults)
   const { options, subject } = source
   if (member === undefined || !isPresenceName(room))
@@ -52,9 +55,11 @@ const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): N
   // The announcer parses and writes lists, so a state must be in the form that `JSON.stringify` gives it.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
   if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
-  const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : 'update')
+  // A state with a version repeats an earlier update. It is stored as a copy, which cannot replace a later update.
+  const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
+  const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : kind)
   const ttl = (2 * options.presenceTimeoutMs) / 1000
-  const record = { channel, key, message: { head: '', tail, ownId: undefined }, ttl }
+  const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
   return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)
 }
 
@@ -100,6 +105,12 @@ const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
   return `{${known},"duplicates":[${duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))}]}`
 }
 
+/** Nobody can subscribe to states and leaves, so their ids are not cursors but the versions that lists show. */
+const withVersions =
+  (format: PublishFormat): PublishFormat =>
+  (outcome) =>
+    format({ ...outcome, ids: outcome.ids.map((id) => `${parseCursor(id, Number.POSITIVE_INFINITY)?.time ?? 0}`) })
+
 /**
  * Handles `POST /{database}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the
  * engine reports the outcome.
@@ -122,6 +133,10 @@ export const publish = (
   }
   const header = headerKey(headers)
   if (ack === 'local' && minCopies > 1) refuse('ack "local" waits for one copy only: leave out ack or min_copies')
+  const send = (messages: NewMessage[], format: PublishFormat): void => {
+    const isPresence = isLeaseDatabase(messages[0]?.database ?? '')
+    request.publish({ messages, ack, minCopies, format: isPresence ? withVersions(format) : format })
+  }
   if (items) {
     if (
       item.channel !== undefined ||
@@ -142,12 +157,12 @@ export const publish = (
     const { messagesPerRequest } = source.options
     if (countNames(messages) > messagesPerRequest)
       refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
-    request.publish({ messages, ack, minCopies, format: publishedMany })
+    send(messages, publishedMany)
     return
   }
   if (header !== undefined && item.key !== undefined && item.key !== header) {
     throw new BusError('bad_key', 'key and the Idempotency-Key header differ')
   }
   item.key ??= header
-  request.publish({ messages: [toMessage(item, source, defaults)], ack, minCopies, format: publishedOne })
+  send([toMessage(item, source, defaults)], publishedOne)
 }

@@ -1,10 +1,10 @@
 // Reads the query string with which an event stream or a WebSocket names its channels and its start.
 import type { From } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
+import { checkChannel } from '../../http/names.js'
 import { decoded } from '../../http/router.js'
 import { parseFrom } from '../../http/stream.js'
 import { refuse } from '../../json/fields.js'
-import { checkChannel } from '../../http/names.js'
 import type { Interest } from '../subscribing.js'
 
 /** The channels, patterns, membership and start position in the query string of an event stream or WebSocket. */

@@ -15,8 +15,8 @@ import { Fields, readInteger, readString, refuse, wrongType } from '../../json/f
 import { toByteString } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
 import { authorize } from '../subscribing.js'
-import { readQuery, type StreamQuery } from './query.js'
 import { publish } from './publish.js'
+import { readQuery, type StreamQuery } from './query.js'
 import { promisesToResume, readSubscriptionId, readWanted, Subscriptions, type Wanted } from './subscriptions.js'
 import { encodeFrame, type FrameListener, FrameReader, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 

@@ -41,7 +41,7 @@ class BaseClient:
 
     def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_copies: int, ttl: float | None,
                          traceparent: str | None, field: bytes = b'message',
-                         **member: str) -> tuple[Call | None, Callable[[JsonObject], list[Published]]]:
+                         **member: object) -> tuple[Call | None, Callable[[JsonObject], list[Published]]]:
         """Return the call that publishes `messages`, if there are any, and the function that reads its response.
 
         The state or the leave of a `member` goes into another `field`. Nodes number those apart from messages.
@@ -80,14 +80,18 @@ class BaseClient:
         body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES})
         return self._call('/poll', body, ['messages', 'cursor'], timeout, wait=wait, **terms)
 
-    def _prepare_presence(self, room: JsonObject, field: bytes, value: object, timeout: float) -> Any:
+    def _prepare_presence(self, room: JsonObject, field: bytes, value: object, timeout: float, version: int | None) -> Any:
         if 'member' not in room:
             raise ValueError('only a member has a state: pass `member` to presence()')
         return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
-                                     member=room['member'], session=room['session'])
+                                     member=room['member'], session=room['session'], state_version=version)
+
+    def _to_plain(self, value: object) -> object:
+        """Return a copy of `value` as the program's JSON encoder writes it."""
+        return decode(encode(value, self._dumps))
 
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
-        plain_info = None if info is None else decode(encode(info, self._dumps))
+        plain_info = None if info is None else self._to_plain(info)
         return omit_none(channels=[f'presence:{room}'], member=member, session=member and uuid.uuid4().hex, info=plain_info)
 
 

@@ -186,8 +186,7 @@ class Presence(RoomReader, _Iterator[Change]):
 
     def update(self, state: object, timeout: float = 30) -> None:
         """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
-        self._send(b'state', state, timeout)
-        self._state = state
+        self._state = self._send(b'state', state, timeout), self._client._to_plain(state)
 
     def close(self) -> None:
         """End the iteration, and leave the room. Returns when a node has confirmed that, or after 3 seconds."""
@@ -195,10 +194,10 @@ class Presence(RoomReader, _Iterator[Change]):
         if 'member' in self._interest and not was_closed:
             self._send_quietly(b'leave', True)
 
-    def _send(self, field: bytes, value: object, timeout: float) -> None:
-        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout)
-        read_results(self._client._run(call))
+    def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
+        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout, version)
+        return int(read_results(self._client._run(call))[0].message_id)
 
-    def _send_quietly(self, field: bytes, value: object) -> None:
+    def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         with contextlib.suppress(CarillonError):
-            self._send(field, value, LEAVE_SECONDS)
+            self._send(field, value, LEAVE_SECONDS, version)

@@ -84,8 +84,8 @@ class RoomReader(Reader[Change]):
         self.count = 0
         self.members: dict[str, dict[str, Any] | None] = {}
         self.states: dict[str, dict[str, Any]] = {}
-        # The latest state of the own member, which is set again if the cluster loses it.
-        self._state: object = None
+        # The version and the content of the own member's latest state, which is sent again if a list lacks it.
+        self._state: tuple[int, object] = (0, None)
         self._reread_at = 0.0
         # The states in the last list that named its members, and the newest list, which the program may not have seen.
         self._known: dict[str, object] = {}
@@ -103,13 +103,15 @@ class RoomReader(Reader[Change]):
         if not self._is_behind and (page['messages'] or is_fresh):
             self._newest = page['messages'][-1]['message'] if page['messages'] else {'count': 0, 'members': []}
             for own in (each for each in self._newest.get('members', ()) if each['id'] == self._interest.get('member')):
-                self._state = own.get('state', self._state)
-                if 'state' not in own and self._state is not None:
-                    self._send_quietly(b'state', self._state)
+                (version, state), listed = self._state, (own.get('state_version', 0), own.get('state'))
+                if listed[0] >= version or listed[1] == state:
+                    self._state = listed
+                else:
+                    self._send_quietly(b'state', state, version)
         if is_first:
             self._first = self._take() or Change([], [])
 
-    def _send_quietly(self, field: bytes, value: object) -> None:
+    def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         """Publish a state or a leave, and ignore a failure: the next list or the end of the lease makes up for it."""
         raise NotImplementedError
 

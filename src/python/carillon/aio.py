@@ -222,8 +222,7 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
 
     async def update(self, state: object, timeout: float = 30) -> None:
         """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
-        await self._send(b'state', state, timeout)
-        self._state = state
+        self._state = await self._send(b'state', state, timeout), self._client._to_plain(state)
 
     def close(self) -> None:
         """End the iteration, and leave the room in the background. Closing the client waits for that."""
@@ -231,12 +230,12 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
             self._send_quietly(b'leave', True)
         super().close()
 
-    async def _send(self, field: bytes, value: object, timeout: float) -> None:
-        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout)
-        read_results(await self._client._run(call))
+    async def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
+        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout, version)
+        return int(read_results(await self._client._run(call))[0].message_id)
 
-    def _send_quietly(self, field: bytes, value: object) -> None:
-        task = self._session.spawn(self._send(field, value, LEAVE_SECONDS))
+    def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
+        task = self._session.spawn(self._send(field, value, LEAVE_SECONDS, version))
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
 
 

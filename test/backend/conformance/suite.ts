@@ -111,7 +111,12 @@ const keys: Scenario = async (t, desk) => {
   t.match(again, { ids: [first], duplicates: [true] }, 'again, on another node')
   t.match(await world.publish(last, database, [request(2, 'a', 'k')]), { code: 'key_conflict', unknown: false })
   t.match(await world.publish(0, database, [request(1, 'b', 'k')]), { code: 'key_conflict' }, 'another channel')
-  const mixed = await world.publish(last, database, [request(3), request(1, 'a', 'k'), request(4, 'a', 'l'), request(4, 'a', 'l')])
+  const mixed = await world.publish(last, database, [
+    request(3),
+    request(1, 'a', 'k'),
+    request(4, 'a', 'l'),
+    request(4, 'a', 'l'),
+  ])
   t.match(mixed, { duplicates: [false, true, false, true] }, 'among others')
   if (isDone(mixed)) t.equal(mixed.ids[3], mixed.ids[2])
   // Publishes on all nodes at once. The first one in the order wins.

@@ -1,8 +1,8 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
+import type { LogEnd } from '../../../src/core/log/record.js'
 import { type Claim, Piece, type Position, type Record, type ReplicatedRecord } from '../../../src/core/log/record.js'
 import type { Direct, Floor, MemberState, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
-import type { LogEnd } from '../../../src/core/log/record.js'
 
 import { observerMessages } from './observer-messages.js'
 

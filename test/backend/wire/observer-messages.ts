@@ -1,9 +1,8 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { refusalLimits } from '../../../src/core/errors.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import type { OwnedMessage, Record } from '../../../src/core/log/record.js'
+import type { LogEnd, OwnedMessage, Record } from '../../../src/core/log/record.js'
 import type { ObserverMessage, ObserverState } from '../../../src/core/peer-messages.js'
-import type { LogEnd } from '../../../src/core/log/record.js'
 import type { Outcome } from '../../../src/core/step.js'
 
 interface Parts {

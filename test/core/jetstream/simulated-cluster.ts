@@ -1,9 +1,9 @@
 import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
+import type { Now } from '../../../src/core/log/lamport-order.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Answer, Effect, From, Input, Outcome, Poll, Publish, Subscriber } from '../../../src/core/step.js'
-import type { Now } from '../../../src/core/log/lamport-order.js'
 import { textsOf } from '../../support/single-node.js'
 import { FakeLog, Line } from './fake-log.js'
 

@@ -171,7 +171,7 @@ export const leaveOvertakesJoin: Scenario = () => {
 }
 
 const shows = (node: SingleNode, state: object | undefined): string | undefined => {
-  const shown = JSON.stringify(listOf(node)?.members)
+  const shown = JSON.stringify(listOf(node)?.members, ['id', 'state', 'n'])
   return shown === JSON.stringify([{ id: 'ann', state }]) ? undefined : `the list is ${shown}`
 }
 

@@ -245,7 +245,7 @@ class Presence(unittest.TestCase):
         member = Client(SERVERS, token=sign(sub='cy')).presence('restored', 'cy')
         # This is what the member knows after a restart of all nodes.
         reader = getattr(member, 'inner', member)
-        reader._state, reader._reread_at = {'status': 'back'}, 0
+        reader._state, reader._reread_at = (1, {'status': 'back'}), 0
         while not member.states:
             member.get(40)
         self.assertEqual(member.states, {'cy': {'status': 'back'}})

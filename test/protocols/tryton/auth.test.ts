@@ -40,7 +40,8 @@ const channelsOf = async (server: TestServer, headers: readonly string[], asked 
   return server.bus.polls.at(-1)?.channels ?? []
 }
 
-const ask = (server: TestServer, headers: readonly string[]): Promise<Reply> => server.post('/tryton/bus', body, headers)
+const ask = (server: TestServer, headers: readonly string[]): Promise<Reply> =>
+  server.post('/tryton/bus', body, headers)
 
 test('a session is accepted in both forms of the header', async (t) => {
   const { server, trytond } = await scene(t)

@@ -175,7 +175,9 @@ test('values of trytond are passed on as they are', async (t) => {
   const connection = await meeting.open()
   const headers = [`Authorization: Bearer ${token}`]
   const publish = `{"channel":"chat:res.user,1","message":${message}}`
-  const { message_id: id } = JSON.parse((await connection.send('POST', '/tryton/bus/publish', publish, headers).reply()).body)
+  const { message_id: id } = JSON.parse(
+    (await connection.send('POST', '/tryton/bus/publish', publish, headers).reply()).body,
+  )
   const reply = await meeting.ask({ channels: ['chat:res.user,1'] })
   t.equal(reply.body, `{"channel":"chat:res.user,1","message":${message.replace('"0d2f"', JSON.stringify(id))}}`)
 })
