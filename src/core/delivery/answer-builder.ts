@@ -144,8 +144,11 @@ export class AnswerBuilder {
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
     if (all.length > options.lastChannelsMax) return undefined
-    if (start.recentMs !== undefined) return recent(all, page.step.nowMs - start.recentMs, start, page)
-    return newest(all, start.last ?? 1, start, page)
+    const { recentMs, last = 1 } = start
+    const found =
+      recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
+    if (found[0]) start.startAt(found[0])
+    return found
   }
 
   /** Returns the current lists of the presence channels among these, for a subscriber that starts at this cursor. */

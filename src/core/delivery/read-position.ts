@@ -205,6 +205,15 @@ export class ReadPosition {
     return this.#mergeSlots(seqs)
   }
 
+  /**
+   * Counts everything that precedes this message in the total order as read. Taking the message is not enough after a
+   * network split, because its position covers only the side that accepted it.
+   */
+  startAt({ time, origin: { id } }: Entry): void {
+    for (const origin of this.orderedLog.origins)
+      this.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(origin.id < id ? time : time - 1))
+  }
+
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
     const { position } = entry

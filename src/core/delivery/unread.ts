@@ -9,8 +9,6 @@ import { byOrder, precedes } from '../log/lamport-order.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ReadPosition } from './read-position.js'
 
-// Finds the messages that a subscriber gets next, in their order. Afterwards `reading.hasMore` is true if others may be left.
-
 /**
  * The limits of one search: the number of messages, their size, and the work. The first message is returned even if it
  * exceeds `bytes`.

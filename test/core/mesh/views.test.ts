@@ -1,11 +1,14 @@
 import { test } from 'tap'
 import { play } from '../../support/play.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message, textsOf } from '../../support/single-node.js'
 import {
   firstNodeIsRefused,
   nodeIsHeardLate,
   nodeIsRefused,
   oldestNodeJoins,
   outageMeetsViewChange,
+  read,
   wrongClock,
 } from './scenarios.js'
 
@@ -36,5 +39,27 @@ test('a node that another one refuses founds no cluster of its own', (t) => {
 
 test('a node that hears the others late founds no cluster of its own', (t) => {
   play(t, nodeIsHeardLate)
+  t.end()
+})
+
+test('a subscriber that starts with the last messages after a split gets no older ones later', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  for (const [node, text] of [
+    [b, 'old'],
+    [a, 'first'],
+    [a, 'second'],
+  ] as const) {
+    node.publish(message('a', text))
+    net.pass(1000)
+  }
+  net.mend(a, b)
+  net.until(() => a.view === b.view)
+  net.pass(1000)
+  const page = a.answers.get(a.poll({ last: 2 }, ['a'], { limit: 1 }))
+  t.same(page && textsOf(page), ['first'])
+  t.same(read(a, page?.cursor ?? '').texts, ['second'])
   t.end()
 })
