@@ -1,4 +1,7 @@
-// The adapter of one namespace. It turns the calls of a program into entries of the log, and entries into packets.
+// The Socket.IO adapter of one namespace. Socket.IO calls it for each broadcast, join and disconnect. The adapter
+// writes these calls as entries into the log that all servers share, and sends packets to its own clients when it reads
+// the entries back. All clients therefore receive broadcasts in the same order, whichever server they are connected to,
+// and a client that reconnects to another server can be sent exactly the events that it missed.
 import { Adapter, type BroadcastFlags, type BroadcastOptions, type Room, type Session } from 'socket.io-adapter'
 import {
   type AdapterEntry,
@@ -17,42 +20,50 @@ import type { Peers } from './peers.js'
 import type { Held, Sessions } from './sessions.js'
 import { type Namespace, packetTypes, type Socket, type Writer } from './writer.js'
 
-/** What the namespaces of one server share. */
+/** The objects that all namespaces of one Socket.IO server share. */
 export interface Shared {
   readonly log: Log
   readonly peers: Peers
   readonly writer: Writer
-  /** Both are undefined without `connectionStateRecovery`. */
+  /** `history` and `sessions` are undefined unless the server has the option `connectionStateRecovery`. */
   readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
   closed(adapter: CarillonAdapter): Promise<void>
 }
 
-/** Sends something to a client before the log has returned it. */
+/**
+ * A packet that a client has not received yet, because its entry has not been read back from the log. Calling the
+ * function sends the packet without waiting any longer.
+ */
 type Owed = (socket: Socket) => void
 
-/** A connected socket of this server. */
+/** The adapter's record of a socket that is connected to this server. */
 interface Local {
   readonly socket: Socket
   readonly held: Held
-  /** What this server has accepted for the client, in order, and has not sent yet. */
+  /** The packets that the program has emitted to this client and that have not been sent yet, in order. */
   readonly owed: Set<Owed>
   timer?: NodeJS.Timeout
-  /** True if Socket.IO allows the client to return. */
+  /** True if the socket disconnected for a reason after which Socket.IO lets its client recover the session. */
   mayReturn?: true
 }
 
-/** How long requests wait for other servers: Socket.IO's default, and a claim, which may have to outwait a dead one. */
+/**
+ * How long a request waits for the replies of other servers. `requestMs` is Socket.IO's default. `claimMs`, for taking
+ * over a session, is longer, because the session's former server may first have to be declared dead.
+ */
 const timeouts = { requestMs: 5000, claimMs: 30_000 }
 
-/** A client with this offset is told that it has not recovered. */
+/** An offset that names no log position. A client that reconnects with it is told that it has not recovered. */
 const noOffset = ''
 
 /**
- * 1. Every event reaches clients when it returns from the log, so all servers send one order.
- * 2. The receivers of an own event are those at the call. Later packets for them wait behind it, except a disconnect,
- *    which takes it along.
- * 3. A change of rooms is written before any later entry of this server, so a replay knows the rooms at each event.
+ * The adapter of one namespace. It keeps three rules:
+ * 1. An event is sent to clients only when it is read back from the log, so all servers send events in one order.
+ * 2. The local receivers of an event are the sockets that matched when the program called `emit`. Later packets for
+ *    those sockets wait behind the event. A disconnect does not wait, but sends the waiting events first.
+ * 3. A change of a socket's rooms is written before any later entry of this server, so a replay knows which rooms the
+ *    socket was in at each event.
  */
 export class CarillonAdapter extends Adapter {
   declare readonly nsp: Namespace
@@ -60,24 +71,31 @@ export class CarillonAdapter extends Adapter {
   readonly #locals = new Map<string, Local>()
   readonly #byPid = new Map<string, Local>()
   readonly #changed = new Set<Local>()
-  /** Closed sockets that are still owed events, with their last rooms. `io.close()` leaves their connections open for that. */
+  /**
+   * Disconnected sockets that still have events to receive, with the rooms that they were in. `io.close()` keeps their
+   * connections open until those events are sent.
+   */
   readonly #leaving = new Map<Local, ReadonlySet<Room>>()
-  /** Own events that have not returned. */
+  /** The events that this server has written to the log and has not read back yet. */
   readonly #emits = new Map<Owed, { readonly target: BroadcastTarget; readonly receivers: Set<Local> }>()
-  /** Restored sessions whose sockets are not connected yet, by their id. */
+  /** Sessions that were restored, but whose sockets are still passing the program's middlewares, by socket id. */
   readonly #restored = new Map<string, Replay>()
-  /** How many returning clients wait for their claims. */
+  /** The number of reconnecting clients that wait for other servers to hand over their sessions. */
   #claiming = 0
   #isClosed = false
 
   constructor(nsp: Namespace, shared: Shared) {
     super(nsp)
     this.#shared = shared
-    // Socket.IO adds the cleanup to a child namespace just after it has created this adapter.
+    // Wait a moment, because Socket.IO installs its cleanup of an empty child namespace only after creating the
+    // adapter.
     queueMicrotask(() => this.#deferCleanup())
   }
 
-  /** Takes an entry of another server, or an own one that nothing waits for. */
+  /**
+   * Applies a log entry to the sockets of this namespace. It is called for the entries of other servers, and for this
+   * server's own session claims.
+   */
   receive(entry: AdapterEntry, offset: string): void {
     switch (entry.type) {
       case 'event':
@@ -114,7 +132,7 @@ export class CarillonAdapter extends Adapter {
   }
 
   override broadcast(packet: Packet, opts: BroadcastOptions): void {
-    // Only this server knows the id under which a socket waits for its acknowledgement.
+    // An event with an acknowledgement id stays on this server, because the id has no meaning on the others.
     const target = toTarget(packet.id === undefined ? opts : { ...opts, flags: { ...opts.flags, local: true } })
     this.#emit(packet, target, undefined, (receivers, event, offset) => this.#write(receivers, event, offset))
   }
@@ -129,7 +147,7 @@ export class CarillonAdapter extends Adapter {
     const [target, others] = [toTarget(opts), peers.count]
     const request = peers.open(target.flags.timeout ?? 0, (ack) => onAck(writer.unpack(ack)[1]))
     this.#emit(packet, target, request.id, (receivers, event, offset) => {
-      // After its time limit, Socket.IO removes the callbacks with this id.
+      // Set the id on the packet, because Socket.IO uses it to remove the sockets' callbacks after a timeout.
       packet.id = this.#write(receivers, event, offset, onAck)
       request.expect(target.flags.local ? [] : undefined)
       void request.outcome.then(({ values, error }) => {
@@ -174,7 +192,10 @@ export class CarillonAdapter extends Adapter {
     this.#applyEverywhere({ type: 'disconnect', opts: toTarget(opts), close })
   }
 
-  /** A socket joins its own room as it connects. So the adapter knows it before any listener of the program runs. */
+  /**
+   * Adds a socket to rooms. Socket.IO first calls this while a socket connects, with the room that is named after the
+   * socket. That is how the adapter learns of a new socket before the program's `connection` listeners run.
+   */
   override addAll(id: string, rooms: Set<Room>): void {
     const socket = this.nsp.sockets.get(id)
     if (socket && !this.#locals.has(id) && rooms.has(id)) this.#connect(socket)
@@ -187,7 +208,7 @@ export class CarillonAdapter extends Adapter {
     super.del(id, room)
   }
 
-  /** Socket.IO calls this just before `delAll`. */
+  /** Notes that a disconnecting client may recover its session. Socket.IO calls this just before `delAll`. */
   override persistSession({ sid }: Pick<Session, 'sid'>): void {
     const local = this.#locals.get(sid)
     if (local) local.mayReturn = true
@@ -200,13 +221,17 @@ export class CarillonAdapter extends Adapter {
     super.delAll(id)
   }
 
-  /** Both arguments come from a client that nobody has checked. The events follow when its socket is connected. */
+  /**
+   * Returns the session of a reconnecting client, or null if it cannot recover. Both arguments come from an
+   * unauthenticated client, and are validated here. The missed events are sent later, once its socket is connected.
+   */
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     const isWellFormed = /^[\w-]{1,64}$/.test(pid) && /^[a-z\d]{1,12}\.\d{1,9}$/.test(offset)
     this.#claiming++
     const replay = isWellFormed ? await this.#claim(pid, offset) : undefined
     this.#claiming--
-    // Socket.IO cannot tell two sockets with one id apart. It takes null, although its types lack that.
+    // Refuse a second recovery of the same session, because Socket.IO cannot tell two sockets with one id apart.
+    // Socket.IO accepts null here, although its types do not say so.
     if (!replay || this.#restored.has(replay.session.sid)) return null as never
     const { sid, data } = replay.session
     this.#restored.set(sid, replay)
@@ -219,7 +244,10 @@ export class CarillonAdapter extends Adapter {
     await this.#shared.closed(this)
   }
 
-  /** Returns the text of the entry. Throws if it cannot be written as JSON. */
+  /**
+   * Writes an entry to the log, after any pending changes of rooms, and returns its JSON. Throws if it cannot be
+   * encoded.
+   */
   #append(fields: Fields, returned?: Returned): string {
     this.#storeChanged()
     return this.#shared.log.append(this.nsp.name, fields, returned)
@@ -229,14 +257,18 @@ export class CarillonAdapter extends Adapter {
     this.#append({ type: 'reply', to, values })
   }
 
-  /** Own sockets are changed immediately, so that the next event finds them in their new rooms. */
+  /**
+   * Applies a join, leave or disconnect on all servers. This server's sockets are changed immediately, so that the
+   * program's next `emit` finds them in their new rooms.
+   */
   #applyEverywhere(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
     if (!call.opts.flags.local) this.#append(call)
     this.#applyToSockets(call)
   }
 
   #applyToSockets(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
-    // The last rooms of a closed socket may be wrong from here on, so its client gets the rest only by a replay.
+    // This call could change the rooms of a socket that has already disconnected. Stop sending to such a socket: its
+    // client receives the remaining events when it recovers.
     for (const [{ owed }, rooms] of this.#leaving) if (isTarget(call.opts, rooms)) owed.clear()
     const opts = { rooms: new Set(call.opts.rooms), except: new Set(call.opts.except) }
     if (call.type === 'disconnect') super.disconnectSockets(opts, call.close)
@@ -244,7 +276,9 @@ export class CarillonAdapter extends Adapter {
     else super.delSockets(opts, call.rooms)
   }
 
-  /** Appends an event, and calls `deliver` when it has returned, with the receivers that are still waiting for it. */
+  /**
+   * Writes an event to the log. When it is read back, `deliver` is called with the local sockets that still lack it.
+   */
   #emit(
     packet: Packet,
     opts: BroadcastTarget,
@@ -267,7 +301,8 @@ export class CarillonAdapter extends Adapter {
     const { opts, request } = event
     const receivers = this.#findReceivers(opts)
     if (request === undefined) {
-      // A client that is owed a later event must get this one first, or its offset would skip it.
+      // A disconnecting client that still waits for a later event must receive this one first. Otherwise its offset
+      // would move past this event, and a recovery would not replay it.
       for (const [local, rooms] of this.#leaving) if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
       this.#write(receivers, event, offset)
       return
@@ -288,7 +323,10 @@ export class CarillonAdapter extends Adapter {
     return receivers
   }
 
-  /** Sends an event. With `onAck`, it returns the id under which the sockets wait for their acknowledgements. */
+  /**
+   * Sends an event to sockets. With `onAck`, it returns the id under which they wait for their clients'
+   * acknowledgements.
+   */
   #write(
     receivers: Iterable<Pick<Local, 'socket'>>,
     event: AdapterEntry<'event'>,
@@ -308,7 +346,11 @@ export class CarillonAdapter extends Adapter {
     return id
   }
 
-  /** A client takes the last argument of any event for its offset if that is a text. So such a volatile event needs one, too. */
+  /**
+   * Builds the packet of an event, with the offset as its last argument if the event can be replayed. A Socket.IO
+   * client treats any last argument that is a string as its offset, so a volatile event that ends with a string needs
+   * one too.
+   */
   #toPacket({ packet, opts, request }: AdapterEntry<'event'>, offset: string): Packet {
     const data = this.#shared.writer.unpack(packet.data)
     const isPlain = this.#shared.history && packet.id === undefined && request === undefined
@@ -316,15 +358,18 @@ export class CarillonAdapter extends Adapter {
     return { type: packet.type, data: hasOffset ? [...data, offset] : data }
   }
 
-  /** Sends an event of a replay. Without an event, it sends only the offset. */
+  /**
+   * Sends a replayed event with its offset. Without an event, it sends a packet that only updates the client's offset.
+   */
   #sendOffset(socket: Socket, offset: string, event?: AdapterEntry<'event'>): void {
     const packet = event ? this.#toPacket(event, offset) : { type: packetTypes.event, data: [offsetEvent, offset] }
     this.#shared.writer.prepare(this.nsp.name, packet)(socket)
   }
 
   /**
-   * Asks the servers that may have the session to close its socket and to write its latest data. When they have
-   * replied or are dead, this server has read all that the client has, and all that is known about its session.
+   * Takes over a session: asks the servers that may hold it to close its socket and to write its latest data. Once they
+   * have replied or are dead, this server has read every event that the client can have received, and can build the
+   * replay. Returns undefined if the client cannot recover.
    */
   async #claim(pid: string, offset: string): Promise<Replay | undefined> {
     const { log, peers, history, sessions } = this.#shared
@@ -340,11 +385,11 @@ export class CarillonAdapter extends Adapter {
     const { error } = await outcome
     if (error || !isStored) return undefined
     await log.drain()
-    // A client that has given up and tried again meanwhile belongs to its later attempt.
+    // If the client has made a newer attempt to recover in the meantime, that attempt gets the session.
     return history?.findTrail(key)?.claim === id ? history.replay(key, offset) : undefined
   }
 
-  /** With `cleanupEmptyChildNamespaces`, Socket.IO would close this namespace although a client is on its way in. */
+  /** Keeps `cleanupEmptyChildNamespaces` from closing this namespace while a client is still connecting to it. */
   #deferCleanup(): void {
     const { nsp } = this
     const removeAndCleanUp = nsp._remove
@@ -361,7 +406,8 @@ export class CarillonAdapter extends Adapter {
     const local: Local = { socket, held: { nsp: this.nsp.name, sid, pid, epoch, source: socket }, owed: new Set() }
     this.#restored.delete(sid)
     if (this.#isClosed || (replay && !this.#catchUp(local, replay))) {
-      // The client is not told that it has connected. It tries again, and then finds a live namespace and its new state.
+      // Drop the connection before the client learns that it was accepted. It then reconnects, and finds an open
+      // namespace and the current state of its session.
       socket.packet = () => {}
       process.nextTick(() => socket.conn.close())
       return
@@ -377,7 +423,10 @@ export class CarillonAdapter extends Adapter {
     this.#byPid.set(pid, local)
   }
 
-  /** Adds the events that came while middlewares ran. Returns false if the session has changed meanwhile. */
+  /**
+   * Extends a replay by the events that arrived while the program's middlewares ran. Returns false if the session has
+   * ended, changed its rooms or been claimed by another server in that time.
+   */
   #catchUp(local: Local, replay: Replay): boolean {
     const stateOf = ({ claims, rooms }: Replay): string => JSON.stringify([claims, ...rooms])
     const before = stateOf(replay)
@@ -391,7 +440,10 @@ export class CarillonAdapter extends Adapter {
     return true
   }
 
-  /** An acknowledgement also waits until a join is stored. Otherwise the client could recover without that room. */
+  /**
+   * Sends a packet to one socket, behind the events that the socket has yet to receive. The packet also waits until the
+   * socket's latest joins are stored, or a client could see a join acknowledged and then recover without that room.
+   */
   #sendInOrder(local: Local, packet: Packet, flags?: BroadcastFlags): void {
     const { log, writer } = this.#shared
     if (packet.type === packetTypes.disconnect) sendOwed(local)
@@ -402,7 +454,10 @@ export class CarillonAdapter extends Adapter {
     log.afterPending(() => local.owed.delete(send) && send(local.socket))
   }
 
-  /** The changes of one moment share an entry. */
+  /**
+   * Marks a socket's session as changed. All changes within one synchronous run of the program are written as one
+   * entry.
+   */
   #change(local: Local | undefined): void {
     if (!local || !this.#shared.sessions) return
     if (this.#changed.size === 0) queueMicrotask(() => this.#storeChanged())
@@ -424,11 +479,11 @@ export class CarillonAdapter extends Adapter {
     }
   }
 
-  /** Closes the connection, and drops what its client is owed. The client connects again, if it is still there. */
+  /** Closes a socket's connection and discards its unsent packets. The client, if it is still there, reconnects. */
   #release(local: Local, offset?: string): void {
     if (offset !== undefined && this.#shared.history) this.#sendOffset(local.socket, offset)
     local.owed.clear()
-    // A dead connection would close only after its time limit.
+    // Tell the socket directly, because closing a dead connection would only be noticed after the ping timeout.
     local.socket._onclose('transport close')
     local.socket.conn.close()
   }
@@ -439,7 +494,8 @@ export class CarillonAdapter extends Adapter {
     clearTimeout(local.timer)
     this.#locals.delete(socket.id)
     this.#byPid.delete(socket.pid)
-    // Events that leave early have no offset, which would keep a client from recovering.
+    // A client that may recover must wait for its events to return from the log. Sent early, they would have no offset,
+    // and the recovery would fail.
     if (mayReturn) this.#leaving.set(local, new Set(socket.rooms))
     else sendOwed(local)
     this.#shared.sessions?.write(held, mayReturn ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))

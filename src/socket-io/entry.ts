@@ -1,3 +1,4 @@
+// The entries that Socket.IO servers write into their shared log, and their encoding as JSON.
 import { randomBytes } from 'node:crypto'
 import type { BroadcastFlags, Room } from 'socket.io-adapter'
 
@@ -9,7 +10,7 @@ export interface Packet {
   id?: number | undefined
 }
 
-/** The sockets that a call is meant for. No rooms stand for all sockets. */
+/** Selects the sockets that a broadcast is meant for. An empty list of rooms selects all sockets of the namespace. */
 export interface BroadcastTarget {
   readonly rooms: readonly Room[]
   readonly except: readonly Room[]
@@ -17,21 +18,22 @@ export interface BroadcastTarget {
 }
 
 /**
- * A record of one session. `open` has the rooms of its socket from this position on, and `changed` only newer data.
- * After `closed` the client may return. After `ended` it has left, was disconnected, or has missed something.
+ * A log entry that describes one client's session. `open` gives the rooms of its socket from this position on, and
+ * `changed` only updates its data. `closed` means that the client has disconnected and may recover. `ended` means that
+ * it cannot: it left, was disconnected by the program, or missed an event.
  */
 export interface SessionFields {
   readonly type: 'session'
   readonly state: 'open' | 'changed' | 'closed' | 'ended'
   readonly sid: string
   readonly pid: string
-  /** Rises with each recovery, so that late records of the client's former server can be ignored. */
+  /** Increases with each recovery, so that delayed entries from the client's former server can be ignored. */
   readonly epoch: number
   readonly rooms?: readonly Room[] | undefined
   readonly data?: unknown
 }
 
-/** An entry with a `request` id expects a `reply` from the other servers. */
+/** The content of a log entry. An entry with a `request` id expects a `reply` from each of the other servers. */
 export type Fields =
   | {
       readonly type: 'event'
@@ -43,9 +45,12 @@ export type Fields =
   | { readonly type: 'disconnect'; readonly opts: BroadcastTarget; readonly close: boolean }
   | { readonly type: 'fetch'; readonly opts: BroadcastTarget; readonly request: string }
   | { readonly type: 'serverEvent'; readonly args: unknown[]; readonly request?: string | undefined }
-  /** `values` complete the reply of a server. The acknowledgements of its clients follow later, each as an `ack`. */
+  /**
+   * A server's reply to a request has `values`. Acknowledgements from that server's clients follow later, each as an
+   * `ack`.
+   */
   | { readonly type: 'reply'; readonly to: string; readonly values?: unknown[]; readonly ack?: readonly unknown[] }
-  /** The client of this session has returned to the server that writes the claim. */
+  /** Announces that the client of this session has reconnected to the server that writes this entry. */
   | { readonly type: 'claim'; readonly pid: string; readonly request: string }
   | { readonly type: 'heartbeat' | 'goodbye' }
   | SessionFields
@@ -57,10 +62,10 @@ export type AdapterEntry<Type = Fields['type']> = Fields & {
   readonly nsp: string
 }
 
-/** A session belongs to one namespace, whatever a returning client says. */
+/** Returns the key of a session. It includes the namespace, so that a client cannot recover into a different one. */
 export const sessionKey = ({ nsp, pid }: { readonly nsp: string; readonly pid: string }): string => `${pid} ${nsp}`
 
-/** The event that a client gets for each entry of its session. It only carries the offset. */
+/** The name of an event without content, which the adapter sends only to advance a client's recovery offset. */
 export const offsetEvent = 'carillon:offset'
 
 export const isTarget = ({ rooms, except }: BroadcastTarget, own: ReadonlySet<Room>): boolean =>
@@ -74,8 +79,9 @@ const toBuffer = (value: unknown): Buffer | undefined => {
 }
 
 /**
- * Returns an object as JSON. If it holds bytes, they become base64 after a random marker, which no other text can
- * imitate. The result is then a list of the marker and the JSON. With a fixed marker, results can be compared.
+ * Encodes an object as JSON. Binary values become base64 strings that begin with a random marker, so that no ordinary
+ * string can be mistaken for one. The result is then an array of the marker and the JSON. Pass a constant
+ * `createMarker` to get results that can be compared.
  */
 export const encode = (object: object, createMarker = randomId): string => {
   let marker: string | undefined
@@ -88,7 +94,7 @@ export const encode = (object: object, createMarker = randomId): string => {
   return marker === undefined ? json : JSON.stringify([marker, json])
 }
 
-/** Takes the parsed result of `encode`. */
+/** Reverses `encode`, given its result after `JSON.parse`. */
 export const decode = <Decoded extends object>(parsed: Decoded | [string, string]): Decoded => {
   if (!Array.isArray(parsed)) return parsed
   const [marker, json] = parsed

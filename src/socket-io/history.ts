@@ -1,22 +1,33 @@
+// Connection state recovery: keeps the last minutes of the log, and computes which events a reconnecting client has
+// missed. The adapter calls it when a client presents a session id and an offset. A replay is either complete or
+// refused.
 import type { Room } from 'socket.io-adapter'
 import { type AdapterEntry, isTarget, sessionKey } from './entry.js'
 import { decodeEntries, type EntryBatch, formatOffset } from './log.js'
 
 export const historyLimits = {
-  /** Characters of JSON that a server keeps for recovery. Beyond this, the oldest entries go early. */
+  /**
+   * The most characters of JSON that a server keeps for recovery. Beyond this, the oldest entries are dropped early.
+   */
   size: 2 ** 26,
-  /** A session is written again after this time, which also gives its client a new offset. */
+  /**
+   * A connected session is written to the log again at this interval, so that an idle client's offset never gets too
+   * old.
+   */
   refreshMs: 60_000,
 }
 
-/** A batch in the list of all kept ones. */
+/** One element of the linked list of retained batches. */
 interface Kept {
   readonly batch: EntryBatch
-  /** Counts the batches that this server has read. */
+  /** The position of this batch among all batches that this server has read. */
   readonly number: number
-  /** The keys of the sessions that have a position in it. */
+  /** The keys of the sessions for which this batch holds an `open` entry. */
   readonly sessions: string[]
-  /** Set by the first replay. Until then only the text is kept, which costs the garbage collector much less. */
+  /**
+   * The decoded entries, which are filled in by the first replay. Until then only the JSON is kept, which costs the
+   * garbage collector much less.
+   */
   entries?: readonly AdapterEntry[]
   next?: Kept
 }
@@ -36,21 +47,23 @@ const isAfter = (kept: Kept, index: number, other: RecoveryPosition): boolean =>
 
 /** Follows one session through the log, and collects the events that its client has missed. */
 export class Replay {
-  /** The offsets that the client has missed, each with its event. A record of the session has no event. */
+  /** The offsets that the client has missed, each with its event. The offset of a session entry has no event. */
   readonly missed: { readonly offset: string; readonly event: AdapterEntry<'event'> | undefined }[] = []
   session: AdapterEntry<'session'>
   rooms: Set<Room>
-  /** How often the client has returned to a server since the start of the replay. */
+  /** The number of times that a server has claimed this session within the replayed part of the log. */
   claims = 0
-  /** When a server noticed that the client had gone, in calendar milliseconds. */
+  /** The wall-clock time, in milliseconds, at which a server noticed that the client had disconnected. */
   closedAt = Number.POSITIVE_INFINITY
   hasEnded = false
-  /** The server whose local events are meant for the client. */
+  /**
+   * The server that holds the session at the current position. Only its `local` broadcasts are meant for the client.
+   */
   #owner: string
   #kept: Kept
   #index: number
 
-  /** `start` has an entry of the session. The client has the events up to `offset`. */
+  /** `start` is the position of an `open` entry of the session. The client has received all events up to `offset`. */
   constructor(
     start: RecoveryPosition,
     private readonly offset: RecoveryPosition,
@@ -62,7 +75,7 @@ export class Replay {
     this.#owner = this.session.uid
   }
 
-  /** Reads on to the end of what this server has. */
+  /** Continues the replay up to the newest batch that this server has read. */
   advance(): void {
     for (;;) {
       const [entries, next] = [entriesIn(this.#kept), this.#kept.next]
@@ -89,7 +102,7 @@ export class Replay {
         this.#owner = entry.uid
         this.claims++
         break
-      // These calls also apply to a client that is away.
+      // `socketsJoin`, `socketsLeave` and `disconnectSockets` also apply to a client that is disconnected at the time.
       case 'join':
       case 'leave':
         if (!isTarget(entry.opts, this.rooms)) break
@@ -112,7 +125,10 @@ export class Replay {
     this.missed.push({ offset: formatOffset(this.#kept.batch, this.#index), event })
   }
 
-  /** A former server may still write about a session, if it was wrongly taken for dead. Only an end counts then. */
+  /**
+   * Applies an entry about the replayed session. A server that was wrongly declared dead may still write entries with
+   * an old epoch. Those are ignored, unless they end the session.
+   */
   #takeSession(entry: AdapterEntry<'session'>): void {
     this.hasEnded ||= entry.state === 'ended'
     if (entry.epoch < this.session.epoch) return
@@ -125,18 +141,21 @@ export class Replay {
   }
 }
 
-/** What a server knows about one session without reading its entries again. */
+/** An index of one session's entries, so that a recovery need not search the log. */
 interface Trail {
-  /** Where the session was written with its rooms. A replay starts at one of these. */
+  /** The positions of the session's `open` entries, which list its rooms. A replay starts at one of them. */
   readonly positions: RecoveryPosition[]
   epoch: number
-  /** The server of that epoch, and those that have claimed the session since. Any of them may have its socket. */
+  /**
+   * The servers that may still hold the session's socket: the one that wrote `epoch`, and all that have claimed it
+   * since.
+   */
   holders: string[]
   /** The request id of the latest claim. */
   claim?: string
 }
 
-/** The recent batches of all servers. Each server keeps its own copy, so a returning client costs the bus no read. */
+/** The recent batches of all servers. Each server keeps its own copy, so a recovery needs no request to the bus. */
 export class RecoveryHistory {
   readonly #byKey = new Map<string, Kept>()
   readonly #trails = new Map<string, Trail>()
@@ -144,7 +163,7 @@ export class RecoveryHistory {
   #newest: Kept | undefined
   #size = 0
 
-  /** `awayMs`: how long a client may be away. */
+  /** `awayMs` is how long a client may be disconnected and still recover. */
   constructor(private readonly awayMs: number) {}
 
   add(batch: EntryBatch, entries: readonly AdapterEntry[]): void {
@@ -164,7 +183,10 @@ export class RecoveryHistory {
     while (this.#oldest) this.#drop(this.#oldest)
   }
 
-  /** Returns the replay up to now. Returns nothing if the offset is unknown, or if the session cannot go on from there. */
+  /**
+   * Returns what a session has missed since `offset`, or undefined if the offset is unknown or the session has ended or
+   * expired.
+   */
   replay(session: string, offset: string): Replay | undefined {
     const [key = '', digits] = offset.split('.')
     const [kept, index] = [this.#byKey.get(key), Number(digits)]

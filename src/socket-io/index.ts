@@ -1,3 +1,5 @@
+// The entry point `carillon/socket.io`: an adapter that connects the Socket.IO servers of an application through one
+// Carillon channel.
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import type { Adapter } from 'socket.io-adapter'
 import type { Bus } from '../client/public.js'
@@ -11,21 +13,24 @@ import { Sessions } from './sessions.js'
 import { type Namespace, Writer } from './writer.js'
 
 export interface AdapterOptions {
-  /** The channel of all servers of one application. Default: `socket.io`. */
+  /** The channel that all servers of one application share. Default: `socket.io`. */
   readonly channel?: string | undefined
   /** A busy server publishes its events together, at most once in this many milliseconds. Default: 10. */
   readonly batchMs?: number | undefined
-  /** Gets errors of the bus and of listeners. Default: the console. */
+  /** Receives errors from the bus and from the program's listeners. Default: they are written to the console. */
   readonly onError?: ((error: unknown) => void) | undefined
 }
 
-/** A node also tells when the node of another server has left. */
+/** A client or an embedded node. An embedded node also emits an event when another node joins or leaves the cluster. */
 type AnyBus = Bus & Partial<Pick<Node, 'name' | 'on' | 'off'>>
 
 /** How long `io.close()` waits for a bus that does not respond. */
 const closeMs = 5000
 
-/** One server of Socket.IO. Its namespaces share one subscription, from the first one until the last one closes. */
+/**
+ * The adapter's state for one Socket.IO server. Its namespaces share one subscription, which ends when the last of them
+ * closes.
+ */
 class SocketIoServer implements Shared {
   readonly log: Log
   readonly peers: Peers
@@ -33,7 +38,10 @@ class SocketIoServer implements Shared {
   readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
   readonly adapters = new Map<string, CarillonAdapter>()
-  /** Closed adapters whose last sockets may still be owed events, and so need the earlier events of other servers. */
+  /**
+   * Closed adapters whose last sockets still wait for events. They keep receiving other servers' events, to preserve
+   * the order.
+   */
   readonly #draining = new Set<CarillonAdapter>()
   #closing: Promise<void> | undefined
 
@@ -77,7 +85,10 @@ class SocketIoServer implements Shared {
     await this.#closing
   }
 
-  /** Without this, requests such as `fetchSockets` would wait for a dead server until its heartbeats are overdue. */
+  /**
+   * Forgets a server as soon as its embedded node has left the cluster. Otherwise requests such as `fetchSockets` would
+   * wait until its heartbeats are overdue.
+   */
   readonly #memberLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
   #receive(entry: AdapterEntry, offset: string): void {
@@ -95,7 +106,10 @@ class SocketIoServer implements Shared {
     }
   }
 
-  /** Returns true if the server that claims this session waits for this one. */
+  /**
+   * Hands a session over to the server that has claimed it. Returns true if that server waits for a reply from this
+   * one.
+   */
   #handOver(key: string): boolean {
     return Boolean(this.sessions?.handOver(key) || this.history?.findTrail(key)?.holders.includes(this.log.uid))
   }
@@ -109,7 +123,7 @@ class SocketIoServer implements Shared {
       await this.log.drain()
     }
     await Promise.race([store(), sleep(closeMs, undefined, { ref: false })])
-    // Engine.IO discards what it has not written yet.
+    // Give Engine.IO a turn to flush, because it discards unwritten packets when it closes.
     await nextTurn()
     this.bus.off?.('memberLeft', this.#memberLeft)
     this.bus.off?.('memberJoined', this.peers.beat)

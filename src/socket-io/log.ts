@@ -1,17 +1,22 @@
+// The log that the Socket.IO servers of an application share. It packs each server's entries into batches, publishes
+// them on one channel, and hands the entries of all servers to its listener in the order of the bus. It gives each
+// entry an offset for recovery, and tells the listener whenever entries may have been lost.
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bus, Event, Subscription } from '../client/public.js'
 import { type AdapterEntry, decode, encode, type Fields, randomId } from './entry.js'
 
-/** A message on the channel: the entries that one server wrote in one moment, or a part of their text. */
+/**
+ * One message on the channel: a batch of one server's entries, or a part of a batch that is too large for one message.
+ */
 interface BatchPart {
   readonly uid: string
-  /** The node inside the process of that server, if it has one. */
+  /** The name of the Carillon node that is embedded in that server's process, if there is one. */
   readonly node: string | undefined
-  /** The number of the first entry among those of its server. */
+  /** The sequence number of the batch's first entry. Each server numbers its own entries. */
   readonly first: number
   readonly tag: number
-  /** Calendar time in milliseconds. */
+  /** The wall-clock time at which the batch was published, in milliseconds. */
   readonly at: number
   readonly index: number
   readonly count: number
@@ -19,50 +24,64 @@ interface BatchPart {
 }
 
 export interface EntryBatch extends Pick<BatchPart, 'uid' | 'node' | 'at'> {
-  /** Equal at two servers only if both have read the same batches up to this one. */
+  /**
+   * Identifies the batch's position in the log. Two servers compute the same key only if they have read the same
+   * batches before it.
+   */
   readonly key: string
-  /** The JSON of its entries. */
+  /** The entries of the batch, as a JSON array. */
   readonly text: string
 }
 
-/** Gets an own entry when it returns from the log, or nothing if it may be lost. */
+/**
+ * Is called when an entry that this server wrote is read back from the log, or without arguments if it may have been
+ * lost.
+ */
 export type Returned = (entry?: AdapterEntry, offset?: string) => void
 
 interface AdapterLogOptions {
   readonly channel: string
-  /** Shortest time between two batches. It limits the messages that the channel must keep. */
+  /** The shortest time between two batches. It limits the number of messages that the channel must keep. */
   readonly batchMs: number
-  /** How long a client may be away and still recover. A new server needs no older entries than its sessions have. */
+  /** How long a client may be disconnected and still recover. It decides how far back a starting server reads. */
   readonly awayMs: number
 }
 
 export interface LogListener {
-  /** Gets every batch ahead of its entries. `isLive` is false for those from before the start. */
+  /**
+   * Receives each batch before its entries are passed on. `isLive` is false for batches from before this server
+   * started.
+   */
   batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
-  /** Gets the new entries of other servers. */
+  /** Receives each entry that another server has written since this server started. */
   entry(entry: AdapterEntry, offset: string): void
-  /** The next batch does not follow the previous one. */
+  /** Is called when the bus reports a gap, so that batches are missing before the next one. */
   gap(): void
-  /** Clients have missed entries: because of a gap, or because own ones could not be published. */
+  /** Is called when clients have missed events: after a gap, or when this server could not publish its own entries. */
   lost(): void
   error(error: unknown): void
 }
 
 export const logLimits = {
-  /** Characters in one message. As JSON they take at most 384 KiB. */
+  /** The most characters of a batch that go into one message. Escaped as JSON, they take at most 384 KiB. */
   partSize: 2 ** 17,
-  /** A server that was silent for this long no longer counts in keys. Running servers write every 5 s. */
+  /**
+   * A server that has been silent for this long no longer contributes to batch keys. Running servers write every 5 s.
+   */
   activeMs: 60_000,
-  /** The pause after the bus has refused a publish or the subscription. */
+  /** How long to wait before retrying after the bus has refused a publish or the subscription. */
   retryMs: 1000,
-  /** Clients wait through such a refusal for this long. Then they are told that they have missed events. */
+  /** If the bus keeps refusing for this long, clients are disconnected and told that they have missed events. */
   refusedMs: 30_000,
 }
 
-/** Sums of tags below this are exact. */
+/** The upper bound of a batch's random tag. It is small enough that the sum of two tags is a safe integer. */
 const tagsMax = 2 ** 48 - 1
 
-/** A refusal may pass, as when a reload of the nodes has lacked a key. One that is about the request itself does not. */
+/**
+ * True if a retry can help after this refusal, as when the nodes were briefly configured without the application's API
+ * key. An invalid or oversized request would only be refused again.
+ */
 const mayPass = (error: unknown): boolean =>
   Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)
 
@@ -72,17 +91,17 @@ export const decodeEntries = ({ text }: EntryBatch): readonly AdapterEntry[] =>
 export const formatOffset = ({ key }: EntryBatch, index: number): string => `${key}.${index}`
 
 /**
- * The entries of all servers on one channel, in the order of the bus.
- * 1. One batch of this server is on its way at a time. Entries that are written meanwhile form the next one.
- * 2. It begins a few minutes in the past. Entries before its own first batch are history, and have no effect.
- * 3. It outlasts refusals: only closing the log or the bus ends it.
+ * Writes and reads the entries of all servers on one channel.
+ * 1. This server publishes one batch at a time. Entries that are appended meanwhile form the next batch.
+ * 2. Reading starts a few minutes in the past. Entries before this server's first batch only fill the recovery history.
+ * 3. A refusal by the bus is retried. The log ends only when it or the bus is closed.
  */
 export class Log {
   readonly uid = randomId()
   #subscription: Subscription<unknown> | undefined
-  /** Own entries that have not returned, by their number. */
+  /** The callbacks of this server's entries that have not been read back yet, by sequence number. */
   readonly #pending = new Map<number, Returned>()
-  /** The parts so far of the latest batch of each server. */
+  /** For each server, the parts that have arrived of a batch that is still incomplete. */
   readonly #parts = new Map<string, BatchPart[]>()
   /** The last batch of each server. */
   readonly #last = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
@@ -105,7 +124,7 @@ export class Log {
       })
   }
 
-  /** Returns the text of the entry. Throws if it cannot be written as JSON. */
+  /** Queues an entry for the next batch, and returns its JSON. Throws if it cannot be encoded. */
   append(nsp: string, fields: Fields, returned: Returned = () => {}): string {
     const text = encode({ uid: this.uid, nsp, ...fields })
     this.#unsent.push(text)
@@ -115,7 +134,7 @@ export class Log {
     return text
   }
 
-  /** Calls back when all own entries so far have returned, or may be lost. */
+  /** Calls `callback` once all entries that were appended so far have been read back, or given up as lost. */
   afterPending(callback: () => void): void {
     const last = this.#pending.get(this.#written - 1)
     if (!last) callback()
@@ -126,7 +145,7 @@ export class Log {
       })
   }
 
-  /** Resolves when all own entries so far have returned, or may be lost. */
+  /** Resolves once all entries that were appended so far have been read back, or given up as lost. */
   drain(): Promise<void> {
     return new Promise((resolve) => this.afterPending(resolve))
   }
@@ -136,9 +155,10 @@ export class Log {
     await this.#subscription?.close()
   }
 
-  /** Subscribes again after each error, from where the last subscription ended. */
+  /** Reads the channel until the log is closed. After an error it subscribes again from the last cursor. */
   async #read(): Promise<void> {
-    // A session is written once a minute, and the keys of its offsets depend on the minute before that.
+    // Read two extra minutes: a session is written once a minute, and the key of a batch depends on the minute before
+    // it.
     let from = `last:${Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)}s`
     let refusedAt = Number.POSITIVE_INFINITY
     while (!this.#hasEnded) {
@@ -171,7 +191,10 @@ export class Log {
     this.#isSending = false
   }
 
-  /** Returns false if the batch may be lost. A refused batch was not stored whole, so it is safe to repeat. */
+  /**
+   * Publishes a batch, and retries after a refusal. Returns false if the batch may be lost. A retry is safe, because
+   * readers ignore a batch of which some part was refused.
+   */
   async #publishPatiently(first: number, text: string): Promise<boolean> {
     const endMs = performance.now() + logLimits.refusedMs
     while (!this.#hasEnded) {
@@ -211,23 +234,26 @@ export class Log {
     if (!part) {
       this.#parts.clear()
       this.listener.gap()
-      // At the start, a gap only says that old messages are gone.
+      // A gap at start-up only means that old history is gone. No client of this server has missed anything.
       if (this.#isLive) this.#lose()
       return
     }
     const { uid, node, at, first } = part
-    const text = this.#encode(part)
+    const text = this.#assemble(part)
     if (text === undefined) return
-    const batch = { uid, node, at, key: this.#keyOf(part), text }
+    const batch = { uid, node, at, key: this.#computeKey(part), text }
     const entries = decodeEntries(batch)
-    // The first own batches may have been in that gap.
+    // If this server's earliest batches never came back, they were lost in a gap at start-up.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
     this.listener.batch(batch, entries, this.#isLive)
     if (this.#isLive) for (const [i, entry] of entries.entries()) this.#pass(entry, formatOffset(batch, i), first + i)
   }
 
-  /** Listeners of the program run here. One that throws must not keep the next entries from others. */
+  /**
+   * Passes one entry on. The program's listeners run in this call, so an exception is caught to let later entries
+   * through.
+   */
   #pass(entry: AdapterEntry, offset: string, number: number): void {
     const returned = entry.uid === this.uid ? this.#pending.get(number) : undefined
     if (returned) this.#pending.delete(number)
@@ -239,8 +265,8 @@ export class Log {
     }
   }
 
-  /** Returns the text of a batch when all its parts have come. */
-  #encode(part: BatchPart): string | undefined {
+  /** Collects the parts of a batch, and returns its text once all of them have arrived. */
+  #assemble(part: BatchPart): string | undefined {
     const before = this.#parts.get(part.uid) ?? []
     const parts = before[0]?.tag === part.tag ? [...before, part] : [part]
     const isLast = part.index === part.count - 1
@@ -250,10 +276,11 @@ export class Log {
   }
 
   /**
-   * After a network split, servers have read the same batch after different ones. A client must then not go on from
-   * its offset at another server. So the key adds up the random tags of the last batch of each server.
+   * Computes the key of a batch: the sum of the random tags of each server's latest batch. After a network split, two
+   * servers may have read the same batch after different ones. Their keys then differ, so a client cannot recover at
+   * the other server and silently miss events.
    */
-  #keyOf({ uid, tag, at }: BatchPart): string {
+  #computeKey({ uid, tag, at }: BatchPart): string {
     let sum = tag
     this.#last.set(uid, { tag, at })
     for (const [other, last] of this.#last) {

@@ -1,8 +1,9 @@
-// The other servers of the application, and the requests that wait for their replies.
+// Tracks the application's other Socket.IO servers by their heartbeats, and collects their replies to requests such as
+// `fetchSockets`.
 //
-// A request waits for the servers that are known at its own position in the log. By then this server has read all
-// earlier heartbeats, so even its very first request finds everyone. Every server replies, also one that lacks the
-// namespace, and one that stops or dies is no longer waited for.
+// A request waits for the servers that are known when it is read back from the log. By then this server has read all
+// earlier heartbeats, so even its very first request finds every server. Each server replies, even one that lacks the
+// namespace. A server that stops or dies is no longer waited for.
 import { type AdapterEntry, randomId } from './entry.js'
 import type { EntryBatch, Log } from './log.js'
 
@@ -16,9 +17,9 @@ export const peerLimits = {
 }
 
 interface Peer {
-  /** The node inside its process, if it has one. */
+  /** The name of the Carillon node that is embedded in that server's process, if there is one. */
   readonly node: string | undefined
-  /** In calendar milliseconds. */
+  /** The wall-clock time, in milliseconds, after which the server counts as dead unless it is heard from again. */
   deadAt: number
 }
 
@@ -29,7 +30,10 @@ interface Outcome {
 }
 
 interface Request {
-  /** The servers that were asked, and those of them that have not replied. Unknown until the request has returned. */
+  /**
+   * The servers that were asked, and those that have not replied yet. Both are set when the request is read back from
+   * the log.
+   */
   asked?: readonly string[]
   missing?: Set<string>
   readonly values: unknown[]
@@ -41,7 +45,7 @@ export class Peers {
   readonly #peers = new Map<string, Peer>()
   readonly #requests = new Map<string, Request>()
   readonly #timers: readonly NodeJS.Timeout[]
-  /** When the latest own batch returned from the log. */
+  /** The wall-clock time at which this server last read one of its own batches back from the log. */
   #returnedAt = 0
   #isClosed = false
 
@@ -52,7 +56,10 @@ export class Peers {
     this.beat()
   }
 
-  /** While the own heartbeats of this server are overdue, the silence of the others says nothing about them. */
+  /**
+   * True if this server's own heartbeats are not coming back. The bus is then stalled, so the silence of other servers
+   * does not mean that they are dead.
+   */
   get #isStalled(): boolean {
     return Date.now() - this.#returnedAt > peerLimits.heartbeatMs + peerLimits.greetingMs
   }
@@ -66,8 +73,9 @@ export class Peers {
   }
 
   /**
-   * Prepares a request. Write its `id` into an entry, and call `expect` when that entry has returned, with the servers
-   * that have to reply. With `onAck`, the request takes acknowledgements until its time is up.
+   * Starts a request to other servers. The caller writes the returned `id` into a log entry, and calls `expect` with
+   * the servers that must reply once it has read that entry back. With `onAck`, the request also accepts the
+   * acknowledgements of clients until `timeoutMs` has passed.
    */
   open(timeoutMs: number, onAck?: Request['onAck']) {
     const [id, values] = [randomId(), [] as unknown[]]
@@ -91,16 +99,17 @@ export class Peers {
     return { id, expect, outcome }
   }
 
-  /** Any batch shows that a known server is alive. */
+  /** Updates the list of servers from a batch of the log. Any batch counts as a sign of life from a known server. */
   read({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
     if (uid === this.log.uid) return void this.#noteOwnBatch()
     const isNew = !this.#peers.has(uid)
-    // Only a heartbeat introduces a server, because the last batches of a dead one may come after the news of its death.
+    // Only a heartbeat adds a server to the list, because the last batches of a dead server may arrive after it was
+    // removed.
     if (this.#isClosed || (isNew && !entries.some(({ type }) => type === 'heartbeat'))) return
     if (isNew && isLive) this.beat()
     const deadAt = (isLive ? Date.now() : at) + peerLimits.silenceMs
     if (deadAt > Date.now()) this.#peers.set(uid, { node, deadAt })
-    // The rest of a live batch is passed on first, because it may have replies.
+    // Remove a departing server only after the rest of its batch was processed, because that may hold replies.
     if (entries.some(({ type }) => type === 'goodbye')) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
@@ -120,7 +129,7 @@ export class Peers {
     }
   }
 
-  /** From now on this server is alone, so requests of its last handlers get the local result. */
+  /** Says goodbye to the other servers and forgets them, so that later requests return only this server's result. */
   close(): void {
     this.#isClosed = true
     for (const timer of this.#timers) clearInterval(timer)
@@ -128,7 +137,11 @@ export class Peers {
     this.remove(() => true)
   }
 
-  /** At the start, living servers answer the first heartbeat promptly. After a stall, they need a moment to be heard. */
+  /**
+   * Notes that the bus works, and resets the deadlines of other servers if it had not. At start-up they are shortened,
+   * because running servers answer the first heartbeat promptly. After a stall they are extended, so that servers have
+   * time to be heard again.
+   */
   #noteOwnBatch(): void {
     const choose = this.#returnedAt === 0 ? Math.min : Math.max
     if (this.#isStalled)
@@ -136,7 +149,7 @@ export class Peers {
     this.#returnedAt = Date.now()
   }
 
-  /** Stops waiting for one server. */
+  /** Stops waiting for the reply of one server, and finishes the request if that was the last one. */
   #excuse(request: Request, uid: string): void {
     request.missing?.delete(uid)
     if (request.missing?.size === 0) request.finish()

@@ -1,23 +1,25 @@
-// The sessions that this server answers for: those of its sockets, and those of its clients that are away.
+// Writes the sessions that this server is responsible for to the log: those of its connected sockets, and those of its
+// disconnected clients that may still recover.
 //
-// A program may change `socket.data` at any time, also after a disconnect, and Socket.IO does not say when. So the
-// data is compared with its last record at intervals, and once more when another server claims the session.
+// A program may change `socket.data` at any time, even after a disconnect, and Socket.IO does not report that. So the
+// data is compared with its last stored copy at intervals, and once more when another server claims the session.
 import type { Room } from 'socket.io-adapter'
 import { encode, type SessionFields, sessionKey } from './entry.js'
 import type { Log, Returned } from './log.js'
 
 export const sessionLimits = {
-  /** After a crash, `socket.data` is at most this old. */
+  /** How often `socket.data` is checked for changes. After a crash, a recovered socket's data is at most this old. */
   checkMs: 2000,
 }
 
+/** A session for which this server is responsible. */
 export interface Held extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
   readonly nsp: string
-  /** The socket. After a disconnect, only its data is kept. */
+  /** The socket. After a disconnect it is replaced by an object with only its data, so that the socket can be freed. */
   source: { readonly data: unknown }
-  /** The data in the last record. */
+  /** The encoded data as it was last written to the log. */
   snapshot?: string
-  /** When its client can no longer return, in calendar milliseconds. */
+  /** The wall-clock time, in milliseconds, after which the disconnected client can no longer recover. */
   expiresAt?: number
   /** True if its client may have missed an event that is not in the log. */
   isSpoilt?: true
@@ -27,21 +29,27 @@ export interface Held extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
 export class Sessions {
   readonly #all = new Map<string, Held>()
 
-  /** `awayMs`: how long a client may be away. */
+  /** `awayMs` is how long a client may be disconnected and still recover. */
   constructor(
     private readonly log: Log,
     private readonly awayMs: number,
     private readonly onError: (error: unknown) => void,
   ) {}
 
-  /** Each session has a timer of its own, so that the checks of many sessions are spread over time. */
+  /**
+   * Takes responsibility for a session. Each one gets its own timer, so that the checks of many sessions are spread
+   * out.
+   */
   hold(held: Held): void {
     this.#drop(this.#all.get(sessionKey(held)))
     this.#all.set(sessionKey(held), held)
     held.timer = setInterval(() => this.#check(held), sessionLimits.checkMs).unref()
   }
 
-  /** A session whose data cannot be written ends, because it must not return with older data. */
+  /**
+   * Writes a session to the log. If its data cannot be encoded, the session ends, because it must not recover with
+   * older data.
+   */
   write(held: Held, state: SessionFields['state'], rooms?: readonly Room[], returned?: Returned): void {
     const { nsp, sid, pid, epoch, source, isSpoilt } = held
     const head = { type: 'session', sid, pid, epoch } as const
@@ -56,11 +64,14 @@ export class Sessions {
     if (state === 'ended') this.#drop(held)
     if (state !== 'closed') return
     held.expiresAt = Date.now() + this.awayMs
-    // The listeners for `disconnect` run first, and may replace the data.
+    // Release the socket only after the program's `disconnect` listeners have run, because they may replace its data.
     queueMicrotask(() => Object.assign(held, { source: { data: source.data } }))
   }
 
-  /** Writes the latest data of a session, and stops answering for it. Returns false if this server did not have it. */
+  /**
+   * Writes the latest data of a session, and gives up responsibility for it. Returns false if this server did not hold
+   * it.
+   */
   handOver(key: string): boolean {
     const held = this.#all.get(key)
     if (held) this.#check(held)

@@ -50,9 +50,9 @@ export const packetTypes = { connect: 0, disconnect: 1, event: 2 }
 /** Encodes a packet, and adds its WebSocket frame to `options`, so that all receivers share that work. */
 const encodeOnce: (packet: Packet, options: object) => unknown[] = Object(Adapter.prototype)._encode
 
-/** The writer of one server. */
+/** Encodes packets and writes them to the clients of one Socket.IO server. */
 export class Writer {
-  /** The connections that have taken packets in this turn of the event loop. */
+  /** The connections that have accepted packets during the current turn of the event loop. */
   readonly #flushed = new Set<Connection>()
   readonly #watched = new WeakSet<Connection>()
 
@@ -64,7 +64,7 @@ export class Writer {
     connection.on('flush', (packets: readonly unknown[]) => {
       if (this.#flushed.size === 0) setImmediate(() => this.#flushed.clear())
       this.#flushed.add(connection)
-      // The events of a batch leave in one system call. Engine.IO would make one for each.
+      // Cork the socket, so that the events of a batch are written in one system call instead of one each.
       const stream = packets.length > 1 ? connection.transport.socket?._socket : undefined
       stream?.cork()
       if (stream) process.nextTick(() => stream.uncork())
@@ -72,8 +72,9 @@ export class Writer {
   }
 
   /**
-   * Encodes a packet now, and returns a function that sends it. A volatile packet is dropped only for a client that is
-   * still busy with an earlier turn. Socket.IO's own rule would drop all but the first event of each batch.
+   * Encodes a packet once, and returns a function that sends it to a socket. A volatile packet is dropped only if the
+   * connection is still busy from an earlier turn of the event loop. Socket.IO's own rule would drop all but the first
+   * volatile event of each batch.
    */
   prepare(nsp: string, packet: Packet, { volatile, compress }: BroadcastFlags = {}): (socket: Socket) => void {
     const options = { preEncoded: true, compress }
@@ -83,7 +84,10 @@ export class Writer {
     }
   }
 
-  /** Returns the arguments of an event as they travel in the log. A program's own parser may carry more than JSON can. */
+  /**
+   * Encodes the arguments of an event for the log. If the program has its own parser, that is used, because it may
+   * support values that JSON does not.
+   */
   pack(data: readonly unknown[] = []): readonly unknown[] {
     return this.server._opts.parser ? this.server.encoder.encode({ type: packetTypes.event, nsp: '/', data }) : data
   }
