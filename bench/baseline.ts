@@ -8,7 +8,7 @@ import { median } from './histogram.js'
 import { type Settings, sum } from './plan.js'
 import { type BenchReport, type BenchResult, collect, type Figure, reportFormat, selectRows } from './result.js'
 
-/** One figure of one row, before and now. */
+/** Compares one measurement, such as p99 at one rate, between the baseline and the new result. */
 export interface Comparison {
   /** The planned rate of the row. Undefined for the result of a search. */
   readonly rate: number | undefined

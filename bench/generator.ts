@@ -21,9 +21,15 @@ import {
 } from './subscriber.js'
 
 const limits = {
-  /** Subscribers that connect concurrently. An overflowing accept queue would delay each of them by a second. */
+  /**
+   * The most subscribers that connect at the same time. If a node's accept queue overflowed, each would be delayed by a
+   * second.
+   */
   openingMax: 100,
-  /** Unacknowledged messages, and their bytes. Beyond these, later messages wait, but their latency counts. */
+  /**
+   * The most messages, and bytes, that may await their acknowledgement. Further messages wait, and that time counts as
+   * latency.
+   */
   pendingMax: 20_000,
   pendingBytesMax: 2 ** 24,
   /** How long after the end of a step its delayed operations may still start. */
@@ -189,7 +195,8 @@ class LoadGenerator implements Calls {
     await subscriber.ready
     subscriber.close()
     counts.delivered += read
-    // Some retention times after its last message, a node no longer knows that a channel had any, and reports no gap.
+    // Count an empty history as evicted. A node reports no gap for a channel whose last message expired several
+    // retention times ago.
     if (read === 0 && this.#job.workload === 'catch-up') this.#faults.evicted += historyLength
     else subscriber.check.settle(this.#published)
     if (this.#job.workload === 'connect') counts.delivered++
@@ -246,7 +253,10 @@ class LoadGenerator implements Calls {
   }
 }
 
-/** Limits by which a busy node slows its clients down. Clients retry, and the delay shows as latency. */
+/**
+ * Matches the names of limits with which a busy node applies back-pressure. Clients retry, and the delay shows as
+ * latency.
+ */
 const backPressure = /^(publish_queue|request_memory|\w+_bytes)$/
 
 const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --database.'

@@ -69,7 +69,9 @@ export const checkUserSubject = (claims: RawClaims): void => {
 
 const quoted = (channel: string): string => JSON.stringify(channel)
 
-/** Maximum size of a subject that each of its messages carries. */
+/**
+ * The longest `sub`, in bytes, that a token with the claim `sender` may have. Each of its messages carries that text.
+ */
 export const senderBytes = 256
 
 /** What one token or API key permits. */
@@ -96,7 +98,8 @@ export class Permissions implements Identity {
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.subject ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
-    // The databases of the token count, and not that of a request. Otherwise one token could have many budgets.
+    // Identify the user by the databases in the token, and not by the database of a request. Otherwise one token could
+    // use a separate budget in each database.
     this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
   }
 

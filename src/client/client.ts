@@ -51,7 +51,7 @@ export interface History<Events = Event> {
   readonly messages: readonly Exclude<Events, Gap>[]
   /** The position after these messages. A subscription from this cursor receives exactly the later messages. */
   readonly cursor: string
-  /** Present if messages are missing before or between these. */
+  /** Set if the history is incomplete, because messages before or between the returned ones are no longer available. */
   readonly gap?: Gap
 }
 
@@ -117,7 +117,8 @@ const watchPage = (signal: AbortSignal, changed: (state: PageState) => void): vo
     if (type.startsWith('page')) isLeft = type === 'pagehide'
     changed(isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active')
   }
-  // The last two are events of the document that do not bubble, so the window must capture them.
+  // Listen in the capture phase, because `freeze` and `resume` are fired at the document and do not bubble to the
+  // window.
   for (const type of ['pagehide', 'pageshow', 'freeze', 'resume'])
     (globalThis as Partial<EventTarget>).addEventListener?.(type, listener, { capture: true, signal })
 }
@@ -137,7 +138,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
-  /** By channel and member. */
+  /** The presence sessions that this client has open, by channel and member id. */
   readonly #sessions = new Map<string, Session>()
   readonly #closed = new AbortController()
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -295,7 +296,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (typeof room !== 'string') throw new TypeError('room must be a name')
     if (member !== undefined && typeof member !== 'string') throw new TypeError('member must be a string')
     if (member === undefined && options.info !== undefined) throw new TypeError('info needs a member')
-    // Each request sends it again, so later changes of the object must not count.
+    // Copy `info`, because it is sent with every reconnect and must not follow later changes of the caller's object.
     const info: unknown = options.info === undefined ? undefined : JSON.parse(JSON.stringify(options.info))
     if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
       throw new TypeError('info must be an object')

@@ -53,7 +53,7 @@ export interface SubscribeOptions {
  */
 export type Handler<Events = Event> = (event: Events) => unknown
 
-/** What a subscription needs of its client. */
+/** The parts of `Client` that a subscription uses. */
 export interface Owner {
   step(input: ClientInput): void
   /**

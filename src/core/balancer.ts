@@ -47,8 +47,9 @@ export const balancerLimits = {
    */
   movesPerSecond: 200,
   /**
-   * A node moves at most this many times its share, and regains half of what it has spent in `halfLifeMs`. Otherwise a
-   * client that carries many connections from node to node could keep all others moving.
+   * A node moves at most `shares` times its fair number of subscribers, and regains half of the used allowance every
+   * `halfLifeMs`. Otherwise an attacker who carries many connections from node to node could keep all other clients
+   * moving.
    */
   allowance: { shares: 4, halfLifeMs: 600_000 },
   /** After the load has been even for this long, a node resets its back-off. */
@@ -69,7 +70,10 @@ export const measureSkew = (loads: readonly Load[]): number =>
     return difference > balancerLimits.slack ? Math.max(skew, difference / share) : skew
   }, 0)
 
-/** Returns how many subscribers the nodes that were below their share have gained, beyond their part of any growth. */
+/**
+ * Measures whether a round has helped. Returns how many subscribers the underloaded nodes have gained since `before`,
+ * not counting their part of any growth in the total.
+ */
 const measureGain = (before: readonly Load[], loads: readonly Load[]): number => {
   // Clients that are still reconnecting lower the total. That alone must not look like a gain.
   const growth = Math.max(0, countAll(loads) - countAll(before))

@@ -30,7 +30,7 @@ export interface LogContext {
   readonly results: Results
   readonly usage: Usage
   readonly onPresence: PresenceListener
-  /** Takes a poll again that the log has made wait, as if it had just arrived. */
+  /** Processes a poll that the log has postponed, as if it had just arrived. */
   readonly resume: (poll: Poll) => void
 }
 
@@ -50,7 +50,10 @@ export type LogState = Omit<Status, 'id' | 'name' | 'ready' | 'times'>
 export interface ReplicatedLog {
   /** The messages that this node keeps. The mesh has one store, JetStream one for each database. */
   readonly stores: readonly MessageStore[]
-  /** Those that the current step may have changed, if the log has many. `nextMs` then covers all their subscribers. */
+  /**
+   * The stores that the current step may have changed. Only a log with many stores sets this, and its `nextMs` must
+   * then include the deadlines of all subscribers.
+   */
   readonly touchedStores?: readonly MessageStore[]
   /** True while the node stops. The engine then refuses all requests. */
   draining: boolean
@@ -64,11 +67,20 @@ export interface ReplicatedLog {
   readonly serves: boolean
   /** When the log next needs a call of `tick`, on the monotonic clock. */
   readonly nextMs: number
-  /** Set on the one node that publishes the lists of presence. It changes with the nodes that share its order. */
+  /**
+   * Set only on the announcer, the one node that publishes the member lists of rooms. The value changes with each new
+   * view.
+   */
   readonly announcerTerm: string | undefined
-  /** Present if each database has an announcer of its own. True if that is this node. */
+  /**
+   * True if this node publishes the member lists of this database. Only JetStream has this, where each database has its
+   * own announcer.
+   */
   announces?(database: string): boolean
-  /** Returns the messages of this database, if the node has them. With `open`, it begins to read them for `payer`. */
+  /**
+   * Returns the message store of a database, if this node has it open. With `open`, the node starts reading the
+   * database, and charges that to `payer`.
+   */
   storeOf(database: string, open?: boolean, payer?: string): MessageStore | undefined
   /** Starts a step. */
   begin(now: Now): void
@@ -239,7 +251,10 @@ export class Engine {
     else this.#log.publish(publish)
   }
 
-  /** Reserves the channels of a publish. For a state, the client also pays for the copy that the announcer will make. */
+  /**
+   * Checks a publish against the quotas and reserves its channels. For a presence state, the publisher is also charged
+   * for the copy that the announcer will make.
+   */
   #admit({ messages, payer }: Publish): Refusal | undefined {
     const database = messages[0]?.database ?? ''
     if (!isLeaseDatabase(database)) return payer === undefined ? undefined : this.#reserve(database, messages, payer)
@@ -249,7 +264,10 @@ export class Engine {
     return this.#reserve(database, [...messages, ...copies], payer)
   }
 
-  /** Refuses leases and states of an observer that may have waited through a long pause of this node. */
+  /**
+   * Refuses presence leases and states that an observer has forwarded, if this node has just woken from a long pause.
+   * They may be outdated, and would bring back a member that has left.
+   */
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false
     const { observer, number, messages } = input.message
@@ -300,7 +318,8 @@ export class Engine {
 
   #publishPresence(nowMs: number): void {
     this.#leases.check(nowMs, this.#ownPublishes)
-    // After a long pause, another node has probably announced, and this one would bring back who has left meanwhile.
+    // Do not publish member lists just after a long pause. Another node has probably taken over, and this node's lists
+    // would bring back members that have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm
     this.#rooms.announce(term, nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)

@@ -176,7 +176,8 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
 )
 
-// A replica may serve a reading before it has all messages: `findings/nats-consumer-misses-confirmed-messages.sh`.
+// A NATS replica may serve a consumer before it has all messages. See
+// `findings/nats-consumer-misses-confirmed-messages.sh`.
 
 /**
  * Returns the highest sequence number that the stream may have deleted. A later message that does not arrive
@@ -186,7 +187,7 @@ export const deletedUpTo = ({ first, last, messages }: StreamDescription): numbe
   messages > last - first ? first - 1 : last
 
 /**
- * Returns the first sequence number of the stream messages that may have the same idempotency key or producer's number
- * as this one, and that its sender had not read. Equals `seq` if there are none.
+ * Returns the first stream message that the publishing node had not read when it checked this message's idempotency
+ * key. The messages from there up to this one may carry the same key. Equals `seq` if there are none.
  */
 export const unseenFrom = ({ seq, batch }: StreamMessage): number => (batch ? batch.seen + 1 : seq)

@@ -8,7 +8,10 @@ export const coreDefaults = {
   address: '127.0.0.1:7500',
   /** Base URL for clients. */
   url: 'http://127.0.0.1:7400',
-  /** An observer that is further behind the members serves no clients. Nor does a database on JetStream. */
+  /**
+   * An observer that lags behind the members by more than this refuses clients. So does a database that lags behind its
+   * JetStream stream.
+   */
   observerLagMs: 10_000,
   /**
    * True if the node has no other node to join, and so is ready immediately. Otherwise it waits up to `bootstrapMs` for
@@ -89,10 +92,13 @@ export const coreDefaults = {
   patternChannelsMax: 256,
   /** The maximum number of channels from which one request with `from=last` may take messages. */
   lastChannelsMax: 10_000,
-  /** A member stays this long after the last sign of its client, and this long after its connection has closed. */
+  /**
+   * A room member stays listed for `presenceTimeoutMs` after the last sign of its client, and for `presenceGraceMs`
+   * after its connection has closed.
+   */
   presenceTimeoutMs: 60_000,
   presenceGraceMs: 10_000,
-  /** A list with more members has their count only. */
+  /** A room with more members than this is announced with their count only, and without their ids. */
   presenceMembersMax: 100,
 }
 

@@ -102,7 +102,7 @@ export interface StreamStatus {
 export interface FeedStatus {
   readonly database: string
   readonly state: 'connecting' | 'listening' | 'waiting'
-  /** Notifications that were received, and how many were invalid or published. */
+  /** The number of PostgreSQL notifications that were received, and how many of them were invalid or published. */
   readonly heard: number
   readonly refused: number
   readonly published: number

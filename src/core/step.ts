@@ -58,7 +58,10 @@ export type From =
 export interface Membership {
   readonly channel: string
   readonly id: string
-  /** Names one stay of the member, such as one tab, across its connections. Clients without one share a lease. */
+  /**
+   * Identifies one stay of the member in the room, such as one tab, across reconnects. All of a member's clients
+   * without a session share one lease.
+   */
   readonly session?: string | undefined
   /** The member as lists show it: a JSON object with one character for each byte. */
   readonly entry: string

@@ -13,7 +13,10 @@ const hopByHop = new Set(['Connection', 'Keep-Alive'])
 
 let lastHead = { text: '', status: 0, headers: [] as string[] }
 
-/** Returns the status, and names and values of the headers in turn. Within a second, most responses have the same head. */
+/**
+ * Parses a response head into its status and a flat list of header names and values. The last result is cached, because
+ * most responses within a second have the same head.
+ */
 const parseHead = (text: string): typeof lastHead => {
   if (text === lastHead.text) return lastHead
   const [statusLine = '', ...lines] = text.split('\r\n')
@@ -92,7 +95,10 @@ const isEncrypted = ({ socket }: IncomingMessage): boolean => 'encrypted' in soc
 const addressOf = ({ remoteAddress, destroyed }: Socket): string | undefined =>
   remoteAddress ?? (destroyed ? undefined : '127.0.0.1')
 
-/** Puts a head back before the input of its socket, so that another server can read it. */
+/**
+ * Pushes a parsed request head back into its socket's input, so that another server can read the request from the
+ * start.
+ */
 const unread = ({ socket, method, url, httpVersion, headers }: IncomingMessage, rest: Buffer): void => {
   const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
   const head = `${method} ${url} HTTP/${httpVersion}\r\n${lines.join('')}\r\n`
@@ -103,7 +109,9 @@ const unread = ({ socket, method, url, httpVersion, headers }: IncomingMessage, 
 type Serve = (incoming: IncomingMessage, output: ServerResponse | Socket, rest?: Buffer) => void
 
 const servePort = (port: HttpServer): Serve => {
-  /** The relays of each connection of the program. Only pipelined requests need more than one. */
+  /**
+   * The `ResponseRelay` objects of each connection to the program's server. Only pipelined requests need more than one.
+   */
   const relaysBySocket = new WeakMap<Socket, Set<ResponseRelay>>()
   const openRelay = (socket: Socket, response: ServerResponse): ResponseRelay => {
     const relays = relaysBySocket.get(socket) ?? new Set()
@@ -142,7 +150,8 @@ const intercept = (server: Server): Map<string, Serve> => {
   server.on('upgrade', (incoming, socket, rest) => {
     if (server.listenerCount('upgrade') === 1) ignoreUpgrade(incoming, socket as Socket, rest)
   })
-  // A closing server waits for its connections, and a subscriber never leaves by itself.
+  // Track the open responses in order to end them when the program closes its server. That server waits for its
+  // connections, and a subscriber never disconnects by itself.
   const outputs = new Map<Socket, Socket | ServerResponse>()
   let wasClosed = false
   const close = server.close.bind(server)

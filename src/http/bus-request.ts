@@ -153,8 +153,9 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Admits the client anew, with another token or else with the credentials that it has. The subject and the
-   * `info` of a member must stay the same, and the client must still have a right to `wanted`. Otherwise this rejects with a BusError, and nothing changes.
+   * Authenticates an open connection again, with a new token or else with its original credentials. The subject, and
+   * the `info` of a room member, must stay the same, and the client must still be allowed what it has subscribed to
+   * (`wanted`). Otherwise this rejects with a BusError, and nothing changes.
    */
   async readmit(right: Right, token: string | undefined, wanted: Authorized & { hasMember: boolean }): Promise<void> {
     const { authenticator } = this.context
@@ -171,7 +172,8 @@ export abstract class BusRequest implements ResultHandler {
       })
       if (identity.subject !== this.identity.subject)
         throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
-      // Lists show the `info` with which a member has subscribed.
+      // A member whose `info` has changed must reconnect, because member lists show the `info` with which it
+      // subscribed.
       if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
         throw new BusError('forbidden', 'this token has another claim info: open a new connection with it')
       checkAccess(identity, wanted)
@@ -208,7 +210,10 @@ export abstract class BusRequest implements ResultHandler {
     bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
   }
 
-  /** A state or a leave needs the same rights as being present. */
+  /**
+   * Throws BusError unless the client may publish these messages. Updating or ending a presence needs the same rights
+   * as joining the room.
+   */
   #authorizePublish(messages: Publish['messages']): void {
     const names = messages.flatMap(({ channel }) => namesIn(channel))
     const members = isLeaseDatabase(messages[0]?.database ?? '') ? names.map(splitPresenceName) : undefined

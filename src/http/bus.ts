@@ -29,6 +29,9 @@ export interface NodeHandle {
 
 /** Receives the results of a request from the core. Every subscriber and publisher of the client port implements it. */
 export interface ResultHandler extends Subscriber {
-  /** Takes one of the effects `answer`, `push`, `subscribed`, `deferred`, `refuse` and `published`. */
+  /**
+   * Delivers a result of the core to the request that waits for it: an effect of type `answer`, `push`, `subscribed`,
+   * `deferred`, `refuse` or `published`.
+   */
   settle(effect: Effect): void
 }

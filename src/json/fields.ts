@@ -26,8 +26,8 @@ export class Fields<Values extends object, Source> {
   }
 
   /**
-   * Reads one object. Unknown members are skipped, because newer clients may send them.
-   * A known member that occurs twice is an error, because JSON parsers differ on which one counts.
+   * Reads one object. Unknown properties are skipped, because newer clients may send them. A known property that occurs
+   * twice is an error, because JSON parsers differ on which one counts.
    */
   read(reader: JsonReader, what: string, source: Source, values: Partial<Values> = {}): Partial<Values> {
     if (reader.kind !== 'object') wrongType(reader, `${what} must be an object`)

@@ -127,7 +127,7 @@ export class JsonReader {
     this.#isFirst = true
   }
 
-  /** Moves to the value of the next member. Returns false at the end of the object. */
+  /** Moves to the value of the object's next property. Returns false at the end of the object. */
   nextMember(): boolean {
     if (!this.nextItem(closeBrace)) return false
     this.#skipString()

@@ -41,7 +41,7 @@ export interface Interest {
   readonly patterns?: readonly string[] | undefined
   readonly member?: string | undefined
   readonly session?: string | undefined
-  /** As JSON. */
+  /** What other members of the room see of this one, as the text of a JSON object. */
   readonly info?: string | undefined
 }
 
@@ -85,7 +85,10 @@ export const checkMember = (id: string, session: string | undefined, { memberByt
   if (session !== undefined && !/^[\w-]{1,64}$/.test(session)) refuse('session is 1 to 64 letters, digits, - or _')
 }
 
-/** Returns the member as lists show it. A user cannot choose what others read about them. */
+/**
+ * Encodes a member as the JSON object that member lists show. With access control, `info` comes from the token, so that
+ * users cannot choose what others read about them.
+ */
 const encodeMember = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
   const { infoBytes } = context.options
   if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
@@ -111,7 +114,10 @@ const createMemberships = (
   return rooms.map((channel) => ({ channel, id: member, session, entry }))
 }
 
-/** Returns what the core takes of a subscriber. Throws BusError if that is invalid, or the client lacks a right. */
+/**
+ * Validates what a client wants to subscribe to, checks its rights, and returns the channels and memberships for the
+ * core. Throws BusError if either fails.
+ */
 export const authorize = (request: BusRequest, interest: Interest): Authorized => {
   const memberships = createMemberships(request, interest)
   return {

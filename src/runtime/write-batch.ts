@@ -12,15 +12,15 @@ export interface PendingWrite {
 /** Responses closer together than this are batched. */
 const batchGapMs = 0.05
 
-/** A batch of this size is written at once, so that the first responses do not wait for the last. */
+/** A batch that reaches this size is written immediately, so that its first responses do not wait for the last. */
 const batchMax = 256
 /** Maximum bytes written without a pause, so that large fan-outs do not block other requests. */
 const portionBytes = 2 ** 18
 
 /**
- * Decides when responses are written. A single response is written at once.
- * Many responses are written together after all input is read. Alternating between reading and writing would empty
- * the CPU caches each time.
+ * Decides when responses are written. A single response is written immediately. Under load, many responses are written
+ * together after all input is read, because alternating between reading and writing would empty the CPU caches each
+ * time.
  */
 export class WriteBatch {
   readonly #onError: (error: unknown) => void

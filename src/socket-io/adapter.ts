@@ -151,7 +151,8 @@ export class CarillonAdapter extends Adapter {
       packet.id = this.#write(receivers, event, offset, onAck)
       request.expect(target.flags.local ? [] : undefined)
       void request.outcome.then(({ values, error }) => {
-        // Socket.IO expects one count from each server that `serverCount` knew at the call, whoever has replied since.
+        // Socket.IO expects one client count from each server that `serverCount` reported. Servers may have come or
+        // gone since, so report zero for each of them and then the total once.
         for (let i = 0; i < others; i++) onCount(0)
         if (!error) onCount(values.reduce((sum: number, count) => sum + Number(count), receivers.size))
       })

@@ -100,7 +100,8 @@ class SocketIoServer implements Shared {
         for (const old of this.#draining) if (old.nsp.name === entry.nsp) old.receive(entry, offset)
       adapter?.receive(entry, offset)
     } finally {
-      // A listener for `disconnect` that throws must not keep a returning client waiting.
+      // Reply even if one of the program's `disconnect` listeners has thrown, or a reconnecting client would wait for
+      // this server.
       const mustReply = entry.type === 'claim' ? this.#handOver(sessionKey(entry)) : !adapter
       if (to && mustReply) this.log.append(entry.nsp, { type: 'reply', to })
     }
@@ -116,7 +117,8 @@ class SocketIoServer implements Shared {
 
   async #close(): Promise<void> {
     const store = async (): Promise<void> => {
-      // Listeners for `disconnect` may still emit, ask other servers, or change the data of their sockets.
+      // Drain the log before saying goodbye, because the program's `disconnect` listeners may still emit, ask other
+      // servers, or change `socket.data`.
       await this.log.drain()
       this.sessions?.handOverAll()
       this.peers.close()

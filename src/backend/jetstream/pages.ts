@@ -19,7 +19,10 @@ import { formatStreamName, formatSubject, streamFrom } from './streams.js'
 export const pageLimits = {
   /** The maximum number of stream messages in one scanned page. */
   scanned: 1000,
-  /** A subscriber of more channels is served by scans, because each page would begin with a lookup for each channel. */
+  /**
+   * The most channels that are read by lookups. A subscriber with more is served by scans, because each page would
+   * begin with one lookup per channel.
+   */
   channels: 64,
   /** The time after which a page of lookups is returned with the messages found so far. */
   lookupMs: 250,
@@ -74,7 +77,8 @@ const lookUp = async (
     if (messages.push(message) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
       return undefined
     bytes += data.length
-    // The core scans the messages before one whose key another channel may have used first. Later ones would be wasted.
+    // Stop at a message whose idempotency key may have been used before on another channel. The core must scan the
+    // messages before it to find out, so looking up later ones would be wasted.
     const needsScan =
       unseenFrom(message) < seq && message.batch?.messages.some(({ claim }) => claim?.digest !== undefined)
     if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
@@ -118,8 +122,8 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
 }
 
 /**
- * Returns the scanned messages up to the first deleted one. Throws if a replica that is behind has returned none,
- * because that would look as if they were deleted.
+ * Builds a page from scanned messages, ending before the first one that was deleted. Throws if a lagging replica has
+ * returned no messages, because that would look as if they had been deleted.
  */
 export const toPage = (
   scanned: readonly StreamMessage[],

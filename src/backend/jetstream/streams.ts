@@ -150,7 +150,7 @@ export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescri
   duplicateMs: config.duplicate_window / nanosPerMs,
 })
 
-/** An event of a database without the database's name. */
+/** Removes the property `database` from each member of a union of event types. */
 type WithoutDatabase<Event> = Event extends unknown ? Omit<Event, 'database'> : never
 export type DatabaseResult = WithoutDatabase<DatabaseEvent>
 

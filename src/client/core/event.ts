@@ -113,12 +113,12 @@ const splitJson = (text: string): readonly string[] => {
   return parts.filter(Boolean)
 }
 
-/** Returns the text of a member of an object that a node has written. */
+/** Returns the JSON text of one property of an object, exactly as the node has sent it. */
 export const extractProperty = (text: string, name: string): string | undefined => {
   const parts = splitJson(text)
   return parts.find((_, i) => i % 2 === 1 && parts[i - 1] === `"${name}"`)
 }
 
-/** Returns the text of each element of the array in the member `name`. */
+/** Returns the JSON text of each element of the array in the property `name`. */
 export const extractElements = (text: string, name: string): readonly string[] =>
   splitJson(extractProperty(text, name) ?? '')

@@ -28,8 +28,9 @@ export interface SubscriptionInterest {
   readonly session?: string | undefined
   readonly info?: unknown
   /**
-   * True if only the newest message counts, as in a room. Each connection then starts from `last`, because a cursor
-   * would keep what a dead node has said. A gap with the reason `empty` says that the node has no message.
+   * True if only the channel's newest message matters, as for a room's member list. Each new connection then starts
+   * from `last` and not from a cursor, because the previous node may have died with a list that the others never saw.
+   * If the node has no message, the subscriber receives a gap with the reason `empty`.
    */
   readonly isState?: true
 }
@@ -37,7 +38,10 @@ export interface SubscriptionInterest {
 /** `left`: the browser keeps the page for its back button. `frozen`: the browser has stopped a tab in the background. */
 export type PageState = 'active' | 'frozen' | 'left'
 
-/** A subscription as the shell hands it over. */
+/**
+ * A subscription as `Client` passes it to this state machine: what it asks for, and the backlog that receives its
+ * events.
+ */
 export interface FeedSubscriber extends SubscriptionInterest {
   readonly backlog: Backlog
   /** True if each message should also carry its raw JSON text. */
@@ -75,7 +79,10 @@ interface FeedEntry {
   readonly callsBefore: number
   /** The number of the call to the token function that must finish before this subscription is requested again. */
   awaitedCall: number
-  /** Only for a state: when it was last requested from `last`, and whether the answer to that is still to come. */
+  /**
+   * For a subscription with `isState`: when it last asked for the newest message, and whether that answer is still
+   * pending.
+   */
   stateMs?: number
   awaitsState?: boolean
 }
@@ -116,7 +123,10 @@ const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== u
 
 const noState: Gap = { type: 'gap', reason: 'empty' }
 
-/** `from` is the position before the frame. A subscription from `now` starts at the present. */
+/**
+ * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
+ * position before the frame; one that starts from `now` is caught up from the beginning.
+ */
 const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
   from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)
 
@@ -223,7 +233,10 @@ export class Feed {
     this.review()
   }
 
-  /** Leaves this server if it is in use: for an observer, or because of a failure. */
+  /**
+   * Closes the connection if it goes to this server, either because the server has failed or in order to move to an
+   * observer.
+   */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
     // Ignore a timeout while messages are still arriving: on a slow line, other requests wait behind those messages.
@@ -344,7 +357,8 @@ export class Feed {
   #request(connection: Pick<FeedConnection, 'entries' | 'numbers'>, entry: FeedEntry): object {
     const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
     const { now, options } = this.network
-    // Behind a proxy, any poll may reach another node. But a poll from `last` cannot wait, so it is only sent now and then.
+    // Ask for the newest message again from time to time, because behind a proxy any poll may reach a different node.
+    // It cannot be done on every poll, because a poll from `last` returns immediately.
     const isDue = !entry.server || entry.server !== this.#server || now.ms >= (entry.stateMs ?? 0) + options.waitMs
     if (isState && (isDue || this.#transports[this.#level] !== 'poll'))
       Object.assign(entry, { stateMs: now.ms, awaitsState: true })
@@ -393,7 +407,8 @@ export class Feed {
       // cursor and misses nothing.
       const isKnown = [...wanted].every(({ server }) => server === attempt.server)
       if (isKnown) for (const entry of wanted) entry.state = 'on'
-      // A poll that waits would not tell a subscription that it has caught up.
+      // A poll may wait only if all its subscriptions have caught up. Otherwise they would not learn that until a
+      // message arrives.
       const isCurrent = ({ subscriber, awaitsState }: FeedEntry): boolean =>
         subscriber.backlog.hasReachedPresent && !awaitsState
       const ms = isKnown && [...wanted].every(isCurrent) ? waitMs : 0

@@ -36,7 +36,10 @@ export class ClientMachine {
   readonly #tokens: Tokens
   readonly #feed: Feed
   readonly #outbox: Outbox
-  /** States and leaves need requests of their own, and must not wait behind other messages. */
+  /**
+   * A second outbox for presence updates and leaves. Nodes accept them only in separate requests, and they must not
+   * wait behind other messages.
+   */
   readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery
 
@@ -105,7 +108,8 @@ export class ClientMachine {
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
     this.#discovery.evaluate(!this.#outbox.isEmpty)
-    // The last subscription may have ended in this step, after it had asked for a later one.
+    // Cancel the timer once nothing is open. A subscription that ended in this step may have requested a tick before
+    // that.
     if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty)
       network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()

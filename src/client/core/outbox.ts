@@ -50,7 +50,9 @@ export interface PublishCall {
   readonly channel: string | readonly string[]
   /** The message as JSON text. */
   readonly json: string
-  /** Set for a state or a leave of this member. `json` is then the value of that field. */
+  /**
+   * Set if this publish updates a member's presence instead of sending a message. `json` is then the value of `field`.
+   */
   readonly presence?:
     | {
         readonly field: 'state' | 'leave'
@@ -70,9 +72,14 @@ interface QueuedMessage {
   key: string | undefined
   /** The message's sequence number under the current producer id. It is assigned when the message is first sent. */
   number: number | undefined
-  /** The members of the message's JSON object without its key, up to the colon before its content. */
+  /**
+   * The start of the message's entry in a request: its JSON properties except the idempotency key, up to the colon
+   * before the payload.
+   */
   readonly text: string
-  /** JSON members that apply to a whole request. Only messages with equal ones share a request. */
+  /**
+   * The JSON properties that apply to a whole request, such as `ack`. Messages share a request only if these are equal.
+   */
   readonly terms: string
   readonly endMs: number
   /** True if an earlier attempt may have stored the message. */
@@ -81,12 +88,12 @@ interface QueuedMessage {
   hasRenewed: boolean
 }
 
-/** Characters of a message in a request beside its `text` and content, if it has a short key. */
+/** The characters that a message adds to a request besides its `text` and payload, assuming a short idempotency key. */
 const itemOverhead = 53
 
 const isNumbered = ({ number }: QueuedMessage): boolean => number !== undefined
 
-/** Returns the defined fields as JSON members, each after a comma. */
+/** Encodes the fields that are not undefined as JSON properties, each preceded by a comma. */
 const toMembers = (fields: { readonly [name: string]: unknown }): string => {
   let members = ''
   for (const name in fields) if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`
@@ -98,7 +105,7 @@ export const outboxLimits = {
   batchCount: 1000,
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
-  /** A request also holds no more than the uplink is expected to carry in this time. */
+  /** A request is limited to the messages that the client's uplink is expected to carry in this time. */
   batchMs: 1000,
   /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
   queueCount: 100_000,
@@ -126,9 +133,9 @@ const causedByOne = new Set([400, 403, 409, 413])
 /**
  * Publishes messages in order, and each of them once, however often a request is repeated.
  *
- * The client is a producer that numbers its messages, and the cluster drops a number that it has stored. Messages that
- * are published while a request is in progress form the next request. If they fill it, it is sent at once, and the node
- * holds it back until the one before is stored.
+ * The client is an idempotent producer: it numbers its messages, and the cluster drops a number that it has already
+ * stored. Messages that are published while a request is in progress form the next request. If they fill it, it is sent
+ * immediately, and the node holds it back until the previous request is stored.
  */
 export class Outbox {
   /** The messages that have not been resolved or rejected yet, in the order in which they were published. */

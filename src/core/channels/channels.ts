@@ -30,9 +30,10 @@ const sweepCount = 4000
 const patternIdleMs = 60_000
 
 /**
- * What one payer may have at a node: leases and patterns together, and patterns that overlap. The node renews each
- * lease again and again, and tests each new channel against all patterns whose text before the star begins its name.
- * States and tombstones count as well, but only `withStates` refuses them, so that a member can always leave its rooms.
+ * Limits on the long-lived objects that one user may have at a node. `count` limits presence leases and pattern
+ * subscriptions together, because the node keeps renewing each lease and tests new channels against patterns.
+ * Overlapping patterns have a limit of their own. Presence states and leaves are counted too, but are refused only at
+ * `withStates`, so that a member at the limit can still leave its rooms.
  */
 export const standingLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
@@ -55,7 +56,7 @@ const heapOf = ({ attributes, channelRef }: Entry): number => {
 /** Anything that names a channel which must exist: a message to be published, or a room membership. */
 type ChannelUser = { readonly channel: string }
 
-/** Learns of each change of a lease or a list. `isKept`: the channel has a message. */
+/** Is called whenever a presence lease or a member list changes. `isKept` is false if the channel's message is gone. */
 export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
@@ -230,7 +231,10 @@ export class Channels extends ChannelMap {
     this.addHeap(channel, -channel.heapBytes)
   }
 
-  /** Gives back all that this store is charged for. On JetStream, its database is closed or its stream was deleted. */
+  /**
+   * Releases this store's share of the node's quotas. It is called on JetStream, when a database is closed or its
+   * stream was deleted.
+   */
   close(): void {
     for (const origin of this.orderedLog.origins) this.claims.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
@@ -468,7 +472,10 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Returns the floors of these origins for another node, in ascending order. */
+  /**
+   * Returns, for each of these origins, the sequence numbers up to which channels have evicted its messages, in
+   * ascending order. A joining node needs them to report gaps.
+   */
   collectFloors(origins: ReadonlySet<OriginLog>): Map<OriginLog, Floor[]> {
     const floors = new Map<OriginLog, Floor[]>([...origins].map((origin) => [origin, []]))
     for (const channel of this.all()) {

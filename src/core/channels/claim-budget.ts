@@ -3,12 +3,15 @@
 import type { Results } from '../results.js'
 
 /**
- * Where the holders of a claim lie in the record store, by ascending sequence number. A single holder needs no array,
- * which saves a fifth of the memory of a key.
+ * The record-store cells of the records that hold one idempotency key or producer id, by ascending sequence number. A
+ * single record needs no array, which saves a fifth of a key's memory.
  */
 export type Holders = number | number[]
 
-/** The claims of one subject in one database. Publishers without a subject count as one. */
+/**
+ * The idempotency keys or producers of one token subject in one database. All publishers without a subject share one
+ * owner.
+ */
 export interface ClaimOwner {
   /** The key of this owner in its budget: the database, a null character and the subject. */
   readonly name: string

@@ -20,13 +20,19 @@ import type { Claim, NewMessage } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ClaimBudget, ClaimOwner, Holders } from './claim-budget.js'
 
-/** A holder is kept this much longer than its claim lasts, so that all nodes still recognize a repeat that was under way. */
+/**
+ * The record of an idempotency key is kept this long after the key expires, so that all nodes still recognize a retry
+ * that was in flight.
+ */
 const graceMs = 10_000
 
-/** The most holders of one producer. Only a producer that skips numbers or never settles them comes near it. */
+/**
+ * The most records that are kept to remember one producer's sequence numbers. Only a producer that skips numbers or
+ * never settles them comes near it.
+ */
 export const holdersMax = 4096
 
-/** The stored message that another one repeats. */
+/** The result of finding a duplicate: the message that was stored first. */
 export interface Repeat {
   readonly id: string
   /** Set if the publish must be refused: the two messages differ, or the id of the first one is forgotten. */
@@ -36,38 +42,50 @@ export interface Repeat {
 const listCells = (holders: Holders | undefined): number[] =>
   typeof holders === 'number' ? [holders] : (holders ?? [])
 
-/** Ends the role of a holder. Its record stays only if a ring keeps it. */
+/** Stops keeping a record for the sake of its idempotency key. It is freed unless a channel's ring still holds it. */
 const letGo = (entry: Entry): void => {
   entry.isHolder = false
   entry.claim = undefined
   if (!entry.kept) entry.origin.drop(entry.seq)
 }
 
-/** True if the ids of the two records differ only by one in time and number, so that `idBefore` can restore the first. */
+/**
+ * True if `entry` directly follows `previous` in Lamport time and sequence number. The id of `previous` can then be
+ * computed from that of `entry` with `idBefore`, so `previous` need not be kept.
+ */
 const continues = (previous: Entry, entry: Entry): boolean =>
   previous.positionSource === entry.positionSource &&
   previous.number + 1 === entry.number &&
   previous.seq + 1 === entry.seq &&
   previous.time + 1 === entry.time
 
-/** Compares in place, because the first messages of one batch may have hundreds of megabytes. */
+/**
+ * True if a retry has another channel or payload than the stored message. It compares without copying the payload,
+ * because one batch may repeat hundreds of megabytes of stored messages.
+ */
 const differs = (first: Entry, { channel, tail }: NewMessage): boolean => {
   if (first.contentBytes === 0) return false
   const stored = first.borrow().tail
   return stored.length !== tail.length || first.channel !== channel || `${stored}` !== `${tail}`
 }
 
-/** How many holders are searched for the one that knows the id of a number. Only a split leaves more than one. */
+/**
+ * The most records that are searched to find the message id of a producer's sequence number. More than one record
+ * covers a number only after a network split.
+ */
 const searchedMax = 16
 
 interface ClaimsContext {
   readonly orderedLog: OrderedLog
   readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
-  /** How long a record holds its claim if it does not say so itself, as on JetStream. */
+  /** How long an idempotency key is remembered if its record gives no time of its own, as on JetStream. */
   readonly holdMs: number
 }
 
-/** Returns a function that adds `seen` and `holdMs` to claims. Consecutive messages with the same claim object get one copy. */
+/**
+ * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share
+ * a claim object also share the copy.
+ */
 export const completeClaims = (seen: number, holdMs?: number): ((claim: Claim | undefined) => Claim | undefined) => {
   let given: Claim | undefined
   let completed: Claim | undefined
@@ -181,7 +199,8 @@ export class Claims {
     }
     entry.isHolder = true
     cells.splice(index, rival ? 1 : 0, entry.cell)
-    // There may be a million keys. To save memory, this copy leaves out `seen` and shares the owner's string.
+    // There may be a million keys. To save memory, the stored claim leaves out `keyCheckedUpTo` and shares the owner's
+    // subject string.
     if (claim.digest !== undefined)
       entry.claim = { subject: owner.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
     const settled = isNewRequest && claim.settled ? this.#takeSettled(cells, claim.settled) : []
@@ -212,8 +231,9 @@ export class Claims {
   }
 
   /**
-   * Removes the holders of numbers that the producer will not repeat, as in RIFL (Lee et al., SOSP 2015). A later
-   * holder still covers these numbers. So an old attempt that wakes up in a paused node is refused, and not stored.
+   * Releases the records of sequence numbers that the producer has declared settled and will not retry, as in RIFL (Lee
+   * et al., SOSP 2015). A later record still covers those numbers, so an old attempt that wakes up in a paused node is
+   * refused instead of stored.
    */
   #takeSettled(cells: number[], settled: number): number[] {
     const taken: number[] = []

@@ -44,12 +44,16 @@ export const publicDatabaseOf = (database: string): string =>
   isLeaseDatabase(database) ? database.slice(0, -1) : database
 
 /**
- * What a channel in the database of leases holds. A session has a `lease`, and a tombstone once it has `left`. A member
- * has the latest `update` of its state, and the announcer's `copy` of that update.
+ * The kinds of channels in the hidden lease database. A session has a `lease`, and after leaving a tombstone, `left`. A
+ * member has the latest `update` of its state, and a `copy` of that update, which is rewritten to keep it from
+ * expiring.
  */
 export type PresenceKind = 'lease' | 'left' | 'update' | 'copy'
 
-/** The name of such a channel in its parts. The session is empty if a client names none, and for a state. */
+/**
+ * The parts of a channel's name in the lease database. The session is empty for a member's state, and if the client
+ * gave none.
+ */
 export type PresenceName = readonly [room: string, member: string, session: string, kind: PresenceKind]
 
 export const joinPresenceName = (...parts: PresenceName): string => parts.join('\0')
@@ -59,6 +63,9 @@ export const splitPresenceName = (name: string): PresenceName => name.split('\0'
 export const leaseName = ({ channel, id, session = '' }: Membership): string =>
   joinPresenceName(channel, id, session, 'lease')
 
-/** Returns the name of the channel of another kind that belongs to the same session or state. */
+/**
+ * Given the name of one channel in the lease database, returns that of the channel of another kind for the same member
+ * and session.
+ */
 export const siblingName = (name: string, kind: PresenceKind): string =>
   name.slice(0, name.lastIndexOf('\0') + 1) + kind

@@ -7,7 +7,10 @@ export interface Retention {
   readonly count: number
   /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
   readonly isState: boolean
-  /** Set for the channels of presence. Other messages never push theirs out; they stay this long. */
+  /**
+   * Set for presence channels, whose messages are kept for this long and are never evicted to make room for other
+   * messages.
+   */
   readonly pinnedMs?: number
 }
 
@@ -23,7 +26,8 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
 export const createRetentionLookup = (options: CoreOptions): ((database: string, name: string) => Retention) => {
   const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
   const usual = { count: options.retentionCount, isState: false }
-  // A tombstone must outlast the connections of its session, and a proxy may hold those open for two timeouts.
+  // Keep the record of a leave for two presence timeouts. A proxy may hold the member's connection open that long, and
+  // its lease must not be renewed.
   const lease = { count: 1, isState: true, pinnedMs: 2 * options.presenceTimeoutMs }
   const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
   return (database, name) => {

@@ -182,7 +182,7 @@ export class Usage {
   messageHeap = 0
   readonly messageHeapMax: number
   readonly #subscribers: SharedLimit
-  /** The part of a database's room for subscribers that one payer may use, from 0 to 1. */
+  /** The fraction, from 0 to 1, of a database's subscriber quota that one user may take. */
   readonly #payerShare: number
   readonly #accounts = new Map<string, PayerAccount>()
 
@@ -252,7 +252,10 @@ export class Usage {
     else this.#accounts.delete(payer)
   }
 
-  /** Returns the leases and patterns of a payer. The caller may change the set while the payer is charged for them. */
+  /**
+   * Returns the set of presence leases and patterns that count against this user's limit. The caller adds to and
+   * removes from it.
+   */
   standingOf(payer: string | undefined): Set<ChannelRef> | undefined {
     const account = payer === undefined ? undefined : this.#accounts.get(payer)
     if (account) account.standing ??= new Set()

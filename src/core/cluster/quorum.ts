@@ -25,7 +25,7 @@ export interface QuorumRules {
 export interface Quorum {
   /** Absent nodes that may hold acknowledged messages. The view must wait until they return or are removed. */
   readonly awaited: readonly NamedNode[]
-  /** The roster of the new view. */
+  /** The nodes that have a vote once the new view is installed. */
   readonly roster: Roster
 }
 

@@ -24,9 +24,14 @@ export interface MessageStoreOptions {
   readonly results: Results
   readonly usage: Usage
   readonly onPresence?: PresenceListener
-  /** True if the subscribers that have waited at `before` must be deferred, because the rings cannot serve them. */
+  /**
+   * True if messages after `before` were evicted from these channels before their waiting subscribers got them. Those
+   * subscribers must then poll again, to read from JetStream.
+   */
   mustPollAgain?(channels: readonly Channel[], before: Position): boolean
-  /** Milliseconds since a node accepted this message, by the clocks of both machines. */
+  /**
+   * Returns the milliseconds since a node accepted this message. It compares the wall clocks of that node and this one.
+   */
   ageMs(entry: Entry): number
 }
 
@@ -139,7 +144,8 @@ export class AnswerBuilder {
     // `last` and `recentMs` are not positions from which a later step could continue, so they get a work budget that is
     // large enough to finish now.
     const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
-    // A pattern also has channels whose messages are gone, for three more retention times.
+    // Allow four times the limit here, because a pattern also matches empty channels, which are remembered for three
+    // more retention times.
     if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
@@ -232,7 +238,8 @@ export class AnswerBuilder {
       gap && (oldest(countMatches(channels) > options.patternChannelsMax ? [] : listed(channels)) ?? entries[0])
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && formatId(first))
     if (!reading.hasMore) return answer
-    // A quiet channel may keep older messages than a busy one has lost. Its later pages must not repeat the gap.
+    // Record in the cursor which losses were reported. A quiet channel may still have messages older than those that a
+    // busy one has evicted, and the following pages must not repeat the gap.
     if (gap || reading.reported || reading.isFresh) reading.reported = lossesAhead(channels, reading)
     const cursor = reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.

@@ -209,7 +209,10 @@ export class Subscribers {
     this.#wait(poll, this.context.channels.openAll(poll), ahead.cursor())
   }
 
-  /** A stream that starts without a cursor would otherwise see no members until the next change. */
+  /**
+   * Sends the current member lists to a stream that starts without a cursor. It would otherwise see no members until
+   * the next change.
+   */
   #pushLists(subscriber: Subscriber, channels: readonly Channel[], cursor: string): void {
     if (!channels.some(hasList)) return
     for (const list of this.builder.lists(channels, cursor))
@@ -217,8 +220,8 @@ export class Subscribers {
   }
 
   /**
-   * Counts a subscriber in all quotas while it reads from elsewhere, and offers it no messages until it polls again.
-   * Returns false if it is refused.
+   * Registers a subscriber whose messages are being read from JetStream, so that it counts towards all quotas. It is
+   * offered no new messages until it polls again. Returns false if a quota refuses it.
    */
   park(poll: Poll): boolean {
     const subscription = this.#openStream(poll)
@@ -226,7 +229,10 @@ export class Subscribers {
     return subscription !== undefined
   }
 
-  /** Returns the subscription of this stream, a new one if it has other channels now, or none if it is refused. */
+  /**
+   * Returns the waiting subscription of a stream. It is replaced if the stream's channels have changed. Returns
+   * undefined if a quota refuses it.
+   */
   #openStream(poll: Poll): WaitingSubscription | undefined {
     const { subscriber, channels } = poll
     const known = subscriber.subscription

@@ -16,7 +16,10 @@ import { type SharedState, StreamHistory } from './history.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { outageMs, StreamReader } from './stream-reader.js'
 
-/** After a lease could not be written, new members are refused for this long. Then the next one makes another attempt. */
+/**
+ * After a presence lease could not be written to NATS, new members are refused for this long. The first join after that
+ * tries again.
+ */
 const joinPauseMs = 5000
 
 /** How long the announcer needs to publish corrected member lists for a database, once it has read the leases. */
@@ -40,13 +43,20 @@ export class StreamDatabase {
   readonly #stores: StoreRequests
   /** When each poll that had to wait was received. */
   readonly #receivedMs = new WeakMap<Poll, number>()
-  /** True once this node has written to the stream. Its leases and lists may replace a deleted stream, but create no first one. */
+  /**
+   * True once this node has written to the stream. Only then may its presence records recreate a deleted stream; they
+   * never create a database's first one.
+   */
   #isWritten = false
-  /** Whom it refused at the last tick. Those who wait must poll again whenever that changes. */
+  /**
+   * Which subscribers the database was refusing at the last tick. Whenever that changes, waiting subscribers are made
+   * to poll again.
+   */
   #refused: 'all' | 'members' | undefined
   /**
-   * While no node had the database open, nobody removed the members whose leases ended. So if it has lists when it is
-   * opened, their readers wait until this time, which is infinite until the leases are known. Otherwise it is 0.
+   * The time until which readers of member lists must wait. While no node had the database open, nobody removed the
+   * members whose leases ended, so its old lists may be wrong. It is infinite until the leases are loaded, and 0 if the
+   * database had no lists.
    */
   #correctedMs = 0
 
@@ -136,7 +146,10 @@ export class StreamDatabase {
     return stream ? Math.floor(stream.replicas / 2) + 1 : Number.POSITIVE_INFINITY
   }
 
-  /** Begins to create the stream if there is none. Returns why this payer may not do that. */
+  /**
+   * Starts creating the database's stream if it has none. Returns a refusal if this user has reached the limit on new
+   * streams.
+   */
   #requireStream(payer: string | undefined): Refusal | undefined {
     const { reader: follow } = this
     if (follow.state !== 'absent' || follow.creates) return undefined
@@ -186,7 +199,7 @@ export class StreamDatabase {
     }
   }
 
-  /** Lets a poll wait for the stream, unless that has failed. */
+  /** Postpones a poll until the stream is loaded, or refuses it if loading has failed. */
   #postpone(poll: Poll): void {
     const { subscribers } = this.log.store
     const { state, reason } = this.reader

@@ -31,15 +31,21 @@ export interface SharedState {
   readonly away: Refusal | undefined
   readonly unconfirmedBytes: number
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
-  /** Returns a new number for a request to JetStream. A database that is opened again must not repeat any. */
+  /**
+   * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened database
+   * cannot reuse one.
+   */
   takeNumber(): number
-  /** True if this node publishes the lists of presence of a database. Opens its leases to find out. */
+  /**
+   * True if this node publishes the member lists of a database. Calling this opens the database's lease stream if
+   * necessary.
+   */
   announces(database: string): boolean
-  /** Counts a new stream for this payer, or returns why it may not create one. */
+  /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
   chargeStream(database: string, payer: string | undefined): Refusal | undefined
 }
 
-/** What the parts of a database share. */
+/** The parts of a `StreamDatabase` that its history and its stream reader use. */
 export interface DatabaseContext {
   readonly name: string
   readonly context: LogContext
@@ -49,7 +55,7 @@ export interface DatabaseContext {
 }
 
 export const historyLimits = {
-  /** Pages of one database that are fetched at the same time. Each payer gets one of them. */
+  /** The most pages of one database that are fetched from NATS at the same time. Each user gets at most one of them. */
   pages: 4,
   /**
    * A read that has made progress is answered after this time at the latest, with a cursor from which the client
@@ -58,7 +64,7 @@ export const historyLimits = {
   sliceMs: 1000,
   /** A read that gets no page for this long ends, before the client library gives up on its node. */
   waitMs: 3000,
-  /** The size of the messages that a `last` may hold while it looks for newer ones. */
+  /** The most bytes of messages that a `last:N` read may collect while it searches the stream. */
   heldBytes: 4 * 2 ** 20,
   /**
    * `from=last` first searches this many of the newest stream messages, and then earlier windows that grow by this
@@ -74,7 +80,10 @@ const unreadable = (reason: string): Refusal => ({
   reason: `JetStream cannot return old messages now: ${reason}`,
 })
 
-/** The reads of one database. Subscribers that ask for the same share one, as thousands do when they fall behind together. */
+/**
+ * Serves the subscribers of one database that need messages older than this node keeps. Subscribers with the same
+ * request share one read, because thousands may fall behind together.
+ */
 export class StreamHistory {
   /**
    * The reads in progress, keyed by what they ask for. A read moves to the end of the map after each page, so that the
@@ -82,7 +91,7 @@ export class StreamHistory {
    */
   readonly #reads = new Map<string, Read>()
   readonly #bySubscriber = new WeakMap<Subscriber, Read>()
-  /** The pages under way, by the number of their request. JetStream answers each request, at least with a failure. */
+  /** The page requests in flight, by request id. Each gets a response, if only a failure. */
   readonly #pages = new Map<
     number,
     { readonly read: Read; readonly payer: string | undefined; readonly until: number }
@@ -170,7 +179,10 @@ export class StreamHistory {
   }
 }
 
-/** A message for the answer. A newer message may still replace it on some or all of its channels. */
+/**
+ * A message that is a candidate for the answer. In a `last:N` read, newer messages may still displace it on some or all
+ * of its channels.
+ */
 interface Found {
   readonly message: OwnedMessage
   readonly place: number
@@ -181,14 +193,14 @@ const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
   head.length + tail.length + (isJoined(channel) ? channel.length : 0)
 
 /**
- * Collects one answer. It reads a window of the stream forwards, page after page.
+ * Collects one answer by reading a range of the stream forwards, page after page.
  *
- * For a cursor, `earliest` and a time, the window reaches to the present. For `last:N`, NATS cannot read backwards, so
- * the read takes ever larger windows further back, until each channel has N messages. A pattern may match unknown
- * channels, so its one window is the whole stream.
+ * For a cursor, `earliest` or a time, the range extends to the present. NATS cannot read backwards, so for `last:N` the
+ * read tries ever larger ranges further back, until each channel has N messages. A pattern may match unknown channels,
+ * so its range is the whole stream.
  *
- * The cursor of an unfinished `last` says: after this place, the last N messages up to a second place, and all later
- * ones. Any node can continue from it. A search that runs out of time lowers the second place and N.
+ * A `last:N` read that runs out of time returns a cursor with two positions. It means: the last N messages between
+ * these positions, and then all later ones. Any node can continue from such a cursor.
  */
 class Read {
   readonly polls = new Map<Subscriber, Poll>()
@@ -285,7 +297,7 @@ class Read {
     return { from, until: seqAfter(this.#end) - 1, channels, bytes }
   }
 
-  /** True for a `last` that has not yet found out where its messages begin. */
+  /** True while a `last:N` read is still searching backwards for its oldest message. */
   get #isSearching(): boolean {
     return this.#last !== undefined && this.#globs.length === 0 && this.#names.size > 0
   }

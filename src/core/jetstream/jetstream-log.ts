@@ -43,9 +43,12 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
    */
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
-  /** The open databases, and those of their leases. */
+  /** The open databases by name, including the hidden ones that hold their presence leases. */
   readonly #databases = new Map<string, StreamDatabase>()
-  /** The databases that the current step has used. A step must not take longer when more databases are open. */
+  /**
+   * The databases that the current step has used. Only these are checked afterwards, so that a step does not get slower
+   * as more databases are open.
+   */
   #touched: StreamDatabase[] = []
   /** When the databases that the current step has not touched next need a tick. */
   #nextMs = Number.POSITIVE_INFINITY
@@ -196,7 +199,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return undefined
   }
 
-  /** The open databases that clients can name. */
+  /** The open databases, without the hidden ones for presence leases. */
   get #public(): readonly StreamDatabase[] {
     return [...this.#databases.values()].filter(({ name }) => !isLeaseDatabase(name))
   }
@@ -351,14 +354,17 @@ const othersMax = 4096
 
 interface Other {
   announcement: Announcement
-  /** The databases of the announcement, by name. */
+  /** The databases that the node had open when it last announced itself, by name. */
   databases: ReadonlyMap<string, OpenDatabase>
   heardMs: number
   /** True once this node has logged that the other node has gone silent. */
   isLost?: true
 }
 
-/** The other nodes on the same log. Clients spread over them, and one of them announces the members of each database's rooms. */
+/**
+ * Tracks the other nodes that use the same NATS streams, by their announcements. The list is used to balance clients,
+ * and to choose which node publishes each database's member lists.
+ */
 class KnownNodes {
   readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY

@@ -35,35 +35,40 @@ export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
 /** Returns the sequence number of the first stream message that a subscriber at this place has not read completely. */
 export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)
 
-/** Stands for the stream of a database that has none yet. Its cursors continue at the beginning of the first stream. */
+/**
+ * A placeholder id for a database that has no stream yet. A cursor with this id continues at the beginning of the
+ * stream once it is created.
+ */
 const noStream = makeStreamId(0, 0)
 
-/** A cursor of a stream that is gone. It gives a gap, and then the messages from the oldest one on. */
+/**
+ * A cursor that names no existing stream. A subscriber that presents it receives a gap, and then all messages from the
+ * oldest on.
+ */
 export const lostCursor = formatPosition({ time: 1, origins: [makeStreamId(0, 1)], seqs: [1] })
 
-/** A message in the order, and the message whose key it repeats. */
+/** A committed message, together with the earlier message that it duplicates, if there is one. */
 export interface CommittedMessage {
   readonly entry: Entry
   readonly first: Repeat | undefined
 }
 
 /**
- * The order of one database: a stream, and its newest messages, which this node keeps.
- *
- * 1. The number and the time of a record are its place in the stream. They are equal on all nodes.
- * 2. The log alone decides which keys are repeated (`Claims`), so all nodes decide alike. The node that stored
- *    a record knew all messages up to `seen`.
- * 3. The stream may still have older messages: see `History`.
+ * The ordered log of one database: a JetStream stream, whose newest messages this node keeps in memory.
+ * 1. A record's sequence number and Lamport time are both its position in the stream, so they are equal on all nodes.
+ * 2. Duplicates are recognized from the stream's content alone (see `Claims`), so all nodes decide alike. The node that
+ *    stored a record had read the stream up to the record's `seen`.
+ * 3. The stream may have older messages than this node. `StreamHistory` reads those.
  */
 export class StreamLog {
   readonly store: MessageStore
   origin: OriginLog
   /** True if the cursor last passed to `before` names a newer stream than the one that this node is reading. */
   metNewer = false
-  /** The last stream message that the subscriber with that cursor has read. */
+  /** The last stream message that was read by the subscriber most recently passed to `before`. */
   lastRead = 0
   #defersAll = false
-  /** Age of the message that is being read, by the clocks of the servers and of this node. */
+  /** The age of the message that is being committed, in milliseconds, by the clock of the NATS servers. */
   #ageMs = 0
 
   constructor(readonly context: LogContext) {
@@ -87,7 +92,10 @@ export class StreamLog {
     this.missed(0)
   }
 
-  /** The database has got its first stream. The subscribers that have waited for it keep waiting, and miss nothing. */
+  /**
+   * Switches to the database's first stream when it is created. Subscribers that were already waiting keep waiting, and
+   * miss nothing.
+   */
   adopt(stream: NodeId): void {
     this.store.orderedLog.remove(noStream)
     this.origin = this.store.orderedLog.add(stream)
@@ -141,8 +149,8 @@ export class StreamLog {
   }
 
   /**
-   * Returns where this poll starts, if the stream may have messages for it that the rings lack. `first` is the first
-   * message of the stream.
+   * Returns the poll's start position if it needs messages that this node has evicted and the stream may still have.
+   * Returns undefined if memory suffices. `first` is the stream's oldest sequence number.
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
     this.metNewer = false
@@ -162,7 +170,10 @@ export class StreamLog {
     return start
   }
 
-  /** True if the poll wants only the newest messages, and the rings have these. The stream has none up to `place`. */
+  /**
+   * True if the poll asks only for the newest or recent messages, and this node has all of them in memory. The stream
+   * has no messages up to `place`.
+   */
   #keepsNewest(poll: Poll, { last = 0, recentMs }: ReadPosition, place: number): boolean {
     if (last === 0 && recentMs === undefined) return false
     if (poll.channels.every((name) => isPresenceName(plainName(name)))) return true

@@ -18,8 +18,9 @@ import type { DatabaseContext } from './history.js'
  */
 const silentMs = 3500
 /**
- * How often to check whether the stream is still the same, which messages it has, and that it has a leader. Without a
- * leader no lease can be renewed, which the announcer must notice before it removes a member.
+ * How often the stream's state is requested, to notice that it was replaced, has deleted messages or has no leader.
+ * Lease streams are checked more often: without a leader no lease can be renewed, and the announcer must know that
+ * before it removes a member.
  */
 const checkMs = { messages: 5000, leases: 1000 }
 /** The first and the longest pause before a failed stream is opened again. */
@@ -49,8 +50,8 @@ interface StreamListener extends DatabaseContext {
 }
 
 /**
- * Reads a stream message by message. If a reading breaks off, a new one starts after the last message. A missing
- * message is either read again, if it was lost on the way, or reported as a gap, if the stream has deleted it.
+ * Follows a stream in order through a NATS consumer. If the consumer fails, a new one starts after the last message
+ * read. A missing message is read again if it was lost in transit, or reported as a gap if the stream has deleted it.
  */
 export class StreamReader {
   state: StreamStatus['state'] = 'opening'
@@ -66,7 +67,7 @@ export class StreamReader {
   isLoaded = false
   /** Why the stream cannot be read at present, for the refusals that clients get. */
   reason = 'it has not been opened yet'
-  /** True if a request has failed since the last successful start of a reading. */
+  /** True if a request to NATS has failed since the current consumer started. */
   #hasFailed = false
   #epoch = 0
   #delivery = 0
@@ -75,7 +76,7 @@ export class StreamReader {
   #pauseMs = pauseMs.first
   /** When the pending `open` request was sent. Undefined if none is pending. */
   #openingMs: number | undefined
-  /** Number of messages that were in the stream when the reading began. */
+  /** The number of messages that were waiting when the current consumer started. */
   #pending = Number.POSITIVE_INFINITY
   /** How far the clock of the servers is ahead of this node's monotonic clock. */
   #offsetMs = 0
@@ -141,8 +142,9 @@ export class StreamReader {
   }
 
   /**
-   * True if a stream with one replica did not reach this message at its last check, and this node has not read it.
-   * If someone had read it before that check, the server has lost it. A new leader of several replicas may only be late.
+   * True if NATS must have lost the message `seq`, which a subscriber has already read elsewhere: the stream ended
+   * before it at the last check, and this node has not read it either. That is only certain for a stream with one
+   * replica, because a new leader of several may merely lag.
    */
   endsBefore(seq: number): boolean {
     return this.stream?.replicas === 1 && seq > Math.max(this.stream.last, this.next - 1)
@@ -196,7 +198,7 @@ export class StreamReader {
     this.open()
   }
 
-  /** The engine ticks four times a second, which is precise enough for these timers. */
+  /** Runs the reader's timers. The engine calls this four times a second, which is precise enough for them. */
   tick(): void {
     const nowMs = this.#nowMs
     if (this.#openingMs !== undefined) {
@@ -223,7 +225,8 @@ export class StreamReader {
         break
       case 'idle':
         this.#heardMs = this.#nowMs
-        // A reading that has not got all its pending messages by now never will: the stream has deleted them.
+        // Restart the consumer if deliveries were lost, or if it is idle without having delivered all messages that
+        // were pending. In that case the stream has deleted them.
         if (event.delivery > this.#delivery || this.state === 'loading') this.#again()
         else if (this.next > (this.stream?.last ?? 0)) this.#reach(0)
         break
@@ -242,7 +245,8 @@ export class StreamReader {
       this.#openingMs = undefined
       this.#checkAtMs = this.#nowMs + this.#checkMs
       this.reason = ''
-      // After a power failure, a single server may lack its newest messages, and gives their numbers to new ones.
+      // After a power failure, a single NATS server may have lost its newest messages, and then reuses their sequence
+      // numbers.
       const hasShrunk = stream?.replicas === 1 && stream.last < this.#readAtOpen
       if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
       if (stream) this.#follow(stream)
@@ -259,7 +263,10 @@ export class StreamReader {
     this.database.reset()
   }
 
-  /** The database has no stream, and so no messages. If it gets one, this node reads it from its first message. */
+  /**
+   * Treats the database as empty, because it has no stream. Once a stream is created, this node reads it from its first
+   * message.
+   */
   #awaitStream(): void {
     this.state = 'absent'
     this.isLoaded = true
@@ -300,7 +307,7 @@ export class StreamReader {
     this.#ask({ type: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
 
-  /** Starts a new reading, because a message was lost on the way. */
+  /** Starts a new consumer, because a message was lost between NATS and this node. */
   #again(): void {
     this.database.shared.counters.stream_restarts++
     this.#read()

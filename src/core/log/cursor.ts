@@ -15,8 +15,8 @@ import { type Entry, isRun } from './record-store.js'
 export interface Cursor extends Position {
   readonly marks: readonly OriginMark[]
   /**
-   * The subscriber has heard of the losses up to this position, which it has yet to reach. On JetStream, a `time` above
-   * 0 says that it wants only so many of the newest messages of each channel up to there: see `jetstream/history.ts`.
+   * The subscriber has already received a gap for all losses up to this position, which lies ahead of it. On JetStream,
+   * a `time` above 0 instead marks an unfinished `last:N` read: see `jetstream/history.ts`.
    */
   readonly reported?: Position
 }

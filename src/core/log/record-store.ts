@@ -172,9 +172,10 @@ export class RecordStore {
 }
 
 /**
- * The positions of consecutive records of one origin: the list of all origins, followed by the committed number of each.
- * These positions differ only in the number of their own origin, which each record supplies, so they share one vector.
- * If nodes publish in turn, every record has a run of its own. A flat array takes a third less memory than an object.
+ * The log position that consecutive records of one origin share: the list of all origins, followed by each origin's
+ * committed sequence number. Such records differ only in their own origin's number, which each record stores itself. It
+ * is a flat array, because that takes a third less memory than an object, and if nodes publish in turn every record
+ * needs its own.
  */
 export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
 

@@ -504,7 +504,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return peer.state.leaving ? 'left' : peer.refused ? 'down' : 'suspect'
   }
 
-  /** Only tests call this. I2 and I4 are checked where they could break, and reported as `invariant_broken`. */
+  /**
+   * Returns the invariants that are broken; only tests call this. Invariants I2 and I4 of ARCHITECTURE.md are instead
+   * checked at run time, and reported as `invariant_broken`.
+   */
   override audit(): readonly string[] {
     const { promised, view, frozen } = this.viewChange
     const order = compareViews(promised, view.id)

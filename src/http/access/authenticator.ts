@@ -46,7 +46,10 @@ export interface Identity {
   readonly subject?: string | undefined
   /** True if subscribers see its subject as the `sender` of its messages. */
   readonly isSender?: boolean
-  /** Names the user for its budgets. Equal subjects of different databases are different users. */
+  /**
+   * The key under which this user's work and memory are counted. The same subject in different databases counts as
+   * different users.
+   */
   readonly payer?: string | undefined
   /** The longest time that this client's poll may wait, so that its session is checked again with the next poll. */
   readonly waitMaxMs?: number

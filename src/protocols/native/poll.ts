@@ -50,7 +50,7 @@ export const poll: Route['handle'] = (request, body) => {
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout } = fields
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
-  // A member whose network is gone stays present while its poll waits.
+  // Limit the wait of a room member's poll. A member stays listed while its poll waits, even if its network is gone.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)

@@ -160,7 +160,7 @@ export class Frames {
 
   constructor(private readonly framing: Framing) {}
 
-  /** Returns one frame. `object` is JSON, whose members follow the type and the subscription. */
+  /** Returns one frame. `object` is a JSON object, whose properties are written after `type` and `subscription`. */
   one(type: string, subscription: number | undefined, object: string): Output {
     const builder = new RopeBuilder()
     addFrame(this.framing, builder, frameStart(type, subscription), object)

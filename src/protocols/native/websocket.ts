@@ -268,7 +268,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
   #addSubscription(data: Buffer): void {
     this.#subscriptions ??= new Subscriptions(this.streams, this.#stream, frames)
     const wanted = readWanted(this.#read(data))
-    // The rights in a token never change. Those of a session may have grown since the program was last asked.
+    // Check again before refusing, if the client has a session from `authenticate`. Unlike a token, a session may have
+    // gained rights since the last check.
     const mayHaveGrown = Number.isFinite(this.request.context.authenticator?.validMs)
     this.#subscriptions.add(wanted, mayHaveGrown ? () => void this.#addWithCurrentRights(wanted) : undefined)
   }

@@ -77,7 +77,8 @@ export class SessionCheck {
 
   async check(question: SessionQuestion, signal: AbortSignal): Promise<SessionVerdict> {
     const { database, host } = question
-    // Version 8 tries for 30 s to open a missing database, so do not ask about a session in one.
+    // Make sure that the database exists before checking a session, because trytond 8 spends 30 s trying to open a
+    // missing one.
     if (!this.#databases.has(database)) {
       const listed = await this.#ask((path) => this.trytond.askDatabases(host, path, signal))
       if (listsOthers(listed, database)) return 'invalid'

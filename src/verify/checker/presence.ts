@@ -6,14 +6,20 @@ import { type Finding, formatSeconds, type Violation, type ViolationKind } from 
 /** What nodes with the default options promise about presence, in milliseconds. */
 export const presenceTimes = {
   join: 2000,
-  /** Until a member leaves: after its connection has closed, and after a poll or the failure of its node. */
+  /**
+   * The longest time until a member is removed from the lists: after its connection has closed, and after its last poll
+   * or the failure of its node.
+   */
   leave: 12_000,
   expire: 62_000,
-  /** A member may reconnect this much later without leaving. */
+  /** A member that reconnects within this time must not be shown as having left. */
   reconnect: 8000,
-  /** Until lists are right after a split. */
+  /** The longest time until all lists are correct after a network split has healed. */
   heal: 3000,
-  /** Until they are right after any fault or change of views, because a new announcer removes nobody at first. */
+  /**
+   * The longest time until all lists are correct after any other fault or view change. A new announcer removes nobody
+   * at first.
+   */
   recover: 13_000,
   /** Added to each limit, for a machine that also runs all nodes and clients. */
   slack: 5000,
