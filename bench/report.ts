@@ -1,4 +1,5 @@
-// Puts the results of a benchmark into words and tables. The terminal and the HTML page show the same ones.
+// Puts the results of a benchmark into words and tables. `command.ts` prints them and `html.ts` renders the same ones,
+// so the terminal and the page never disagree. The text claims only what the run has checked.
 
 import { formatCount } from '../src/admin/page/format.js'
 import { bold, whole, wrapped } from '../src/cli/terminal.js'

@@ -1,4 +1,6 @@
 // Measures one run: a series of steps, each at a fixed rate, against the same nodes and with the same clients.
+// `command.ts` creates a `Runner` for each repetition. Every step starts without a backlog, and the run ends at the
+// first message that was lost, repeated or reordered.
 
 import { randomBytes } from 'node:crypto'
 import { availableParallelism, cpus } from 'node:os'

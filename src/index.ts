@@ -1,3 +1,5 @@
+// The entry point `carillon`: a node inside a program, the client library, and `signToken`.
+
 export type { Authenticate, SessionRequest } from './auth/sessions.js'
 export { type SignOptions, signToken, type TokenClaims } from './auth/sign-token.js'
 export * from './client/core/errors.js'

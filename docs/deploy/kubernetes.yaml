@@ -2,14 +2,14 @@
 #
 #   kubectl create secret generic carillon \
 #     --from-literal=peer-secret="$(openssl rand -base64 32)" --from-literal=jwt-secret="$(openssl rand -base64 48)" \
-#     --from-literal=tokens="$(printf '%s name=backend publish=* subscribe=* patterns\n%s name=prometheus admin\n' $(openssl rand -hex 16) $(openssl rand -hex 16))"
+#     --from-literal=api-keys="$(printf '%s name=backend publish=* subscribe=* patterns\n%s name=prometheus admin\n' $(openssl rand -hex 16) $(openssl rand -hex 16))"
 #   kubectl apply -f kubernetes.yaml
 #   kubectl rollout status statefulset/carillon
 #
-# Backends in the cluster use http://carillon:7400 with the first API key of tokens. Prometheus reads /metrics at the port
+# Backends in the cluster use http://carillon:7400 with the first key in api-keys. Prometheus reads /metrics at the port
 # http of each pod with the second one: docs/operate.md shows its configuration. This prints the keys:
 #
-#   kubectl get secret carillon -o jsonpath='{.data.tokens}' | base64 -d
+#   kubectl get secret carillon -o jsonpath='{.data.api-keys}' | base64 -d
 #
 # For browsers, route /push of your site to the service, without that prefix, by an Ingress or a Gateway with TLS. Turn off
 # its buffering, and let its timeouts be longer than 300 seconds. Pages then use servers: ['/push']. If the nodes get a
@@ -116,7 +116,7 @@ spec:
             - { name: CARILLON_SECRET_FILE, value: /etc/carillon/peer-secret }
             - { name: CARILLON_AUTH, value: jwt }
             - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }
-            - { name: CARILLON_TOKEN_FILE, value: /etc/carillon/tokens }
+            - { name: CARILLON_TOKEN_FILE, value: /etc/carillon/api-keys }
             # Pages on a developer's machine, through kubectl port-forward. Add your site if it has another origin.
             - { name: CARILLON_CORS_ORIGIN, value: "http://localhost:*" }
             # The Ingress has a private address. The nodes take the address of each client from its X-Forwarded-For.

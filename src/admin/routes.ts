@@ -42,7 +42,8 @@ const withoutPeerFields = (name: string, value: unknown): unknown =>
   name === 'settings' || name === 'removed' ? undefined : value
 
 const observerReason = ({ source, behindMs }: ObserverStatus): string => {
-  const where = source === '' ? 'no node to follow is linked' : `it follows ${source}`
+  const where =
+    source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
   return behindMs === undefined
     ? `the observer has not caught up yet: ${where}`
     : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
@@ -293,7 +294,8 @@ export class Admin {
    */
   #stop(request: HttpRequest): PageView {
     const { headers, query } = request
-    if (!this.stopNode) throw new BusError('not_found', 'only a trial cluster, run by `carillon cluster`, has this')
+    if (!this.stopNode)
+      throw new BusError('not_found', 'this route exists only in a trial cluster that `carillon cluster` runs')
     const isOwnPage =
       this.context.allowedHosts.isSafe(headers.host) && isSameOrigin(headers.origin ?? '', headers, false)
     if (!isLocal(request) || !isOwnPage)

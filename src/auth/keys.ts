@@ -159,7 +159,10 @@ export class RemoteKeys implements KeySource {
     if (!this.#set) throw this.#failure
     const keys = matchingKeys(this.#set, header)
     if (keys.length > 0 || this.#checkedIds.has(id)) return keys
-    throw new BusError('auth_unavailable', 'the key of the token is not known yet, and the node cannot look for it now')
+    throw new BusError(
+      'auth_unavailable',
+      'the key that signed the token is unknown, and the node cannot fetch the key set now: try again',
+    )
   }
 
   /** Requests the key set, or waits for the request that is already in progress. Rejects with KeysUnavailable. */

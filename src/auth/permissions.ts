@@ -56,7 +56,7 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
   const value = claims[name] ?? undefined
   if (value === undefined || typeof value === 'string') return value
   if (Number.isSafeInteger(value)) return String(value)
-  throw invalidToken(`the claim ${name} must be a string or a whole number`)
+  throw invalidToken(`the claim ${name} must be a string or an integer`)
 }
 
 /**

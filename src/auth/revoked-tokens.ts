@@ -1,3 +1,4 @@
+// Parses the list of revoked tokens, and checks tokens against it.
 import { BusError } from '../core/errors.js'
 
 /** Claims that identify a token for revocation. */

@@ -1,3 +1,4 @@
+// The secrets that a node works with, as they are passed between its parts.
 import type { KeyObject } from 'node:crypto'
 import type { NatsLogin } from '../backend/backend.js'
 import type { Tls } from '../runtime/tls.js'

@@ -1,3 +1,4 @@
+// `signToken`, with which a backend issues the tokens that its users present to the nodes.
 import { KeyObject } from 'node:crypto'
 import { sign } from './jwt.js'
 

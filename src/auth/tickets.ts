@@ -1,3 +1,4 @@
+// Tickets: short-lived stand-ins for tokens, for clients such as `EventSource` that can only send a URL.
 import { hkdfSync, randomBytes } from 'node:crypto'
 import type { Ticket } from '../http/access/authenticator.js'
 import { readTimeClaim, sign, Verifier } from './jwt.js'

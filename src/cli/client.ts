@@ -46,7 +46,7 @@ export const adminAdvice = 'set CARILLON_TOKEN to an API key, or give the addres
 export const adminAdviceFor: Where = ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined)
 
 const tokenHint =
-  '\nSet the variable CARILLON_TOKEN to a token or key. `carillon cluster` prints one, `carillon token` makes one.'
+  '\nSet the variable CARILLON_TOKEN to a token or an API key. `carillon cluster` prints one, `carillon token` makes one.'
 
 const startHint =
   '\nStart a cluster with `npm start` in the folder of Carillon, or name a running one with --server URL.'

@@ -55,7 +55,7 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
     const first = await response.body?.getReader().read()
     if (/^event: ?end$/m.test(new TextDecoder().decode(first?.value)))
       return [wrong(`${url} is not ready, so it refuses subscribers. Its /readyz says why.`)]
-    return [ok(`Events arrive at once through ${url}.`)]
+    return [ok(`Events arrive without delay through ${url}.`)]
   } catch (error) {
     const { name, message, cause } = error as Error
     if (name !== 'TimeoutError')
@@ -172,14 +172,14 @@ const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[
     'Give all nodes the same --secret-file. If you are changing it, reload them all before you remove the old secret.',
     'If a node is not yours, replace the secret on your nodes and reload them: that disconnects it.',
   ]
-  return [wrong(`The nodes prove different secrets (${list}). ${advice.join(' ')}`)]
+  return [wrong(`The nodes use different secrets (${list}). ${advice.join(' ')}`)]
 }
 
 const checkMajority = ({ minMembers = 1, view }: DoctorReport): readonly DoctorFinding[] =>
   minMembers > 1 && 2 * minMembers <= view.members.length
     ? [
         check(
-          `--min-members ${minMembers} is no majority of ${view.members.length} nodes: a split can give two orders.`,
+          `--min-members ${minMembers} is not a majority of ${view.members.length} nodes: a split can give two orders.`,
         ),
       ]
     : []

@@ -1,3 +1,4 @@
+// `carillon notify`: shows a notification to a user of Tryton.
 import type { Command } from 'commander'
 import { messagesFor, type Notification } from '../protocols/tryton/notification.js'
 import { awaitOutcome, clientFor } from './client.js'

@@ -1,3 +1,4 @@
+// `carillon presence`: shows who is in a room, and can join the room as a member.
 import type { Command } from 'commander'
 import type { Member, PresenceOptions, Room } from '../client/index.js'
 import { awaitOutcome, clientFor, statusReporter } from './client.js'
@@ -51,8 +52,8 @@ export const command = (): Command =>
   ])
     .description('Print who is in a room, as one JSON line.')
     .argument('<room>')
-    .option('--watch', 'go on, and print a line after each change', false)
-    .option('--member <id>', 'be present under this id, and watch')
+    .option('--watch', 'keep running, and print a line after each change', false)
+    .option('--member <id>', 'join the room under this id, and keep watching')
     .option('--info <json>', 'what others see of this member', objectFrom)
     .option('--state <json>', 'the status of this member, which others see beside its info', objectFrom)
     .action(presence)

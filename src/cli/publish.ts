@@ -221,7 +221,7 @@ export const command = (): Command =>
     .option('--ttl <seconds>', 'nobody receives the message after this time', secondsFrom(0.001, 31_536_000))
     .option('--key <text>', 'idempotency key: repeated publishes deliver the message once')
     .addOption(
-      new Option('--ack <when>', 'all: when every member holds the message; local: at once')
+      new Option('--ack <when>', 'all: when every member holds the message; local: without waiting')
         .choices(['all', 'local'])
         .default('all'),
     )

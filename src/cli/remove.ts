@@ -16,7 +16,7 @@ const askStatus = async (servers: readonly string[], timeoutMs: number): Promise
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
   const own = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)
   if (own?.id === id)
-    throw new CommandError(1, `${name} is running, but cut off from the others: mend the network or stop it`)
+    throw new CommandError(1, `${name} is running, but cut off from the others: repair the network, or stop the node`)
 }
 
 const remove = async (names: readonly string[], { server, timeout }: ServerFlags): Promise<void> => {

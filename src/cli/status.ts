@@ -1,4 +1,5 @@
-// `carillon status`: prints the state of a cluster as one node reports it, once or repeatedly.
+// `carillon status`: asks nodes for `/cluster`, and prints their members, load and health as a table or as JSON. It
+// changes nothing, and gives the same reason for an unready node as `/readyz`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { duration } from '../admin/page/format.js'

@@ -1,3 +1,4 @@
+// `carillon token`: signs a token on the command line, for trying out access control.
 import { createPrivateKey, type KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken } from '../auth/sign-token.js'

@@ -103,8 +103,8 @@ const meanings: { readonly [kind in ViolationKind]: string } = {
   'another id': 'ids differ between subscribers',
   'wrong outcome': 'a repeated key was not recognised, or too few copies',
   'ready and deaf': 'a node served polls, but lacked an old message',
-  ghost: 'a member was listed long after it had left',
-  'false leave': 'a member was missing from a list while it was present',
+  ghost: 'a room member was listed long after it had left',
+  'false leave': 'a room member was missing from a list while it was present',
   'node failed': 'a node crashed',
   stuck: 'the cluster or a subscriber did not recover',
 }
@@ -270,7 +270,11 @@ export const command = (): Command =>
     )
     .addOption(databaseOption)
     .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)
-    .option('--min-members <number>', 'of the nodes; with a majority, a split excuses nothing', numberFrom(1, 15, true))
+    .option(
+      '--min-members <number>',
+      'passed to the nodes; with a majority, the guarantees must hold in a network split, too',
+      numberFrom(1, 15, true),
+    )
     .option('--observers <number>', 'observers to start', numberFrom(0, 15, true), 0)
     .addOption(
       new Option('--server <url,…>', 'URLs of all nodes of a running cluster to test instead')

@@ -1,3 +1,5 @@
+// The types and errors that both entry points of the client library export, for Node.js and for browsers.
+
 export {
   type AnyChannels,
   type Bus,

@@ -196,7 +196,7 @@ const publishing = {
   publishRate: { kind: 'count', default: http.publishRate, min: 0, max: 1_000_000_000,
     help: 'Messages and joins of rooms per second for one client, after its --publish-burst; 0 sets no limit. A client is the subject of its token, else its address.' },
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
-    advanced: true, help: 'Messages that one client may publish at once under --publish-rate. A larger batch is taken after a pause, and the client then waits for the rest.' },
+    advanced: true, help: 'Messages that one client may publish in a burst under --publish-rate. A larger batch is accepted if the client has been idle, and its next publish then waits longer.' },
   trytonListen: { kind: 'databases', default: [], masked: true,
     help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes; repeatable.' },
 } as const satisfies Specs
@@ -204,13 +204,13 @@ const publishing = {
 // biome-ignore format: a table with two lines per option
 const subscribing = {
   presenceMembers: { kind: 'count', default: core.presenceMembersMax, min: 1, max: 1000,
-    help: 'Members in the list of a presence channel. A larger list has their count only.' },
+    help: 'Most room members that a list names. For a larger room, the list has only their count.' },
   presenceTimeout: { kind: 'seconds', default: core.presenceTimeoutMs / 1000, min: 2, max: 3600,
-    advanced: true, help: 'How long a member stays after its last poll, or after its node has failed. At most --retention-seconds counts.' },
+    advanced: true, help: 'How long a room member stays listed after its last poll, or after its node has failed. Capped at --retention-seconds.' },
   presenceGrace: { kind: 'seconds', default: core.presenceGraceMs / 1000, min: 0.5, max: 3600,
-    advanced: true, help: 'How long a member stays after its last connection has closed.' },
+    advanced: true, help: 'How long a room member stays listed after its last connection has closed.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
-    advanced: true, help: 'Longest wait of a poll, and the wait of Tryton clients.' },
+    advanced: true, help: 'Longest time that a poll may wait for a message. The polls of Tryton clients wait this long.' },
   maxStreams: { kind: 'count', default: http.streamsMax, min: 1, max: 10 * million,
     help: 'Maximum open event streams and WebSockets.' },
   streamHeartbeat: { kind: 'seconds', default: http.heartbeatMs / 1000, min: 1, max: 3600,

@@ -260,7 +260,7 @@ const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
   if ((tlsCert === '') !== (tlsKey === ''))
     refuse('tlsCert', 'and tlsKey need each other: give both --tls-cert and --tls-key')
   if (peerCa !== '' && tlsCert === '')
-    refuse('peerCa', 'needs tlsCert and tlsKey: peers prove themselves to each other')
+    refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
 }
 
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const

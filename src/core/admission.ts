@@ -78,7 +78,7 @@ export class PendingPublish {
       return { ok: false, code: 'too_few_copies', reason, unknown: true }
     }
     if (!ids.includes(undefined)) return { ok: true, ids: ids as string[], copies, duplicates }
-    const reason = 'the other nodes went on while this node was away: retry with the same key'
+    const reason = 'the other nodes continued while this node was cut off: retry with the same key'
     return { ok: false, code: 'outcome_unknown', reason, unknown: true }
   }
 }
@@ -162,7 +162,7 @@ const late: Refusal = {
 
 const outOfOrder = overloaded(
   'publish_queue',
-  'the previous request of this producer is not stored: repeat that first, or settle it',
+  'the previous request of this producer is not stored: repeat that first, or raise settled',
 )
 
 /**
@@ -215,7 +215,11 @@ export class Publishing {
     else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
     else if (this.#context.isOpen()) this.#append(publish, sinceMs, repeats)
     else if (this.queue.size < options.queueMax) this.queue.addPublish(publish, sinceMs)
-    else results.refuse(publish, overloaded('publish_queue', 'too many publishes wait until this node can take them'))
+    else
+      results.refuse(
+        publish,
+        overloaded('publish_queue', 'too many publishes are waiting for this node to accept them'),
+      )
   }
 
   /**

@@ -1,3 +1,5 @@
+// The interface between the pure core and NATS JetStream: the requests that `core/jetstream` emits, and the events with
+// which `backend/jetstream` answers them.
 import type { Refusal } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { OwnedMessage } from './log/record.js'

@@ -1,3 +1,5 @@
+// The limits and timeouts of the client port, with their defaults.
+
 /**
  * The limits and settings of the client port, with their defaults. The limits bound the memory and time that one
  * client, and all clients together, can take.

@@ -80,7 +80,7 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
     const { presenceTimeoutMs, heartbeatMs } = this.request.context.options
     if (this.stream.probedMs === undefined || performance.now() - this.#sinceMs + heartbeatMs < 2 * presenceTimeoutMs)
       return
-    this.end(createErrorResponse('timeout', 'the stream of a member ends now and then: connect again'))
+    this.end(createErrorResponse('timeout', 'the event stream of a room member is ended regularly: connect again'))
   }
 
   end(why: StreamEnd): void {

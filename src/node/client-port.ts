@@ -1,3 +1,4 @@
+// Assembles the HTTP server that clients talk to from the routes of all protocols.
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
 import type { Authenticator } from '../http/access/authenticator.js'

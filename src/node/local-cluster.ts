@@ -1,3 +1,4 @@
+// Runs the nodes of `carillon cluster`, `bench` and `verify` as child processes.
 import { type ProcessEvents, type ProcessPlan, SupervisedProcess } from '../runtime/supervised-process.js'
 
 /** The command that starts a node, and the URL of that node. */

@@ -1,3 +1,4 @@
+// Parses and normalizes `host:port` texts and IP addresses.
 import { BlockList, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 
 export interface Address {

@@ -1,3 +1,4 @@
+// Opens a server's port on all addresses of a host name.
 import { randomInt } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'

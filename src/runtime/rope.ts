@@ -1,3 +1,5 @@
+// Builds large responses from many strings without copying the payloads of messages.
+
 /** The body of a response or frame, as latin1 text with one byte per character, so that `length` counts bytes. */
 export type Output = string | Rope
 

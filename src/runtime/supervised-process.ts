@@ -1,3 +1,4 @@
+// Runs a child process, and restarts it when it crashes.
 import { type ChildProcess, type Serializable, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 

@@ -1,3 +1,4 @@
+// Decodes text files in the encodings that editors and shells write, which are recognized by their byte order mark.
 import { readFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { TextDecoder } from 'node:util'

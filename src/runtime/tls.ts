@@ -1,3 +1,4 @@
+// The TLS certificates of a node, and the warnings before they expire.
 import { X509Certificate } from 'node:crypto'
 import type { Socket } from 'node:net'
 

@@ -1,3 +1,4 @@
+// Collects the responses of one event-loop turn, so that they are written together.
 import { performance } from 'node:perf_hooks'
 import { Queue } from './queue.js'
 

@@ -1,3 +1,4 @@
+// What the publishers and subscribers of one `carillon verify` run share.
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createWriteStream, openSync, type WriteStream } from 'node:fs'

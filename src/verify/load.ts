@@ -1,3 +1,4 @@
+// Creates the publishers and subscribers of a `carillon verify` run.
 import { lastOf, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
 import { CheckedPublisher } from './publisher.js'

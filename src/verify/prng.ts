@@ -1,3 +1,5 @@
+// Seeded random numbers, with which a run or a simulation can be repeated.
+
 /** Hashes text to 32 bits. Three such values seed a generator. */
 const hash = (text: string, salt: number): number => {
   let hash = 0x9e3779b9 ^ salt

@@ -1,3 +1,6 @@
+// The publishers of `carillon verify`, which `Workload` creates. They publish over HTTP and WebSockets to random nodes,
+// and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
+// receive.
 import { AttemptFailed, askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
 import { messageOf } from '../runtime/error-message.js'

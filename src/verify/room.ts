@@ -1,3 +1,4 @@
+// The presence workload of `carillon verify`: members that come and go, and watchers that record the lists.
 import { once } from 'node:events'
 import { type Client, connect, type Presence, type TransportName } from '../client/index.js'
 import { presenceTimes } from './checker/presence.js'

@@ -1,3 +1,4 @@
+// The subscribers of `carillon verify`, which move between nodes and transports and record all that they receive.
 import type { Message } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { messageOf } from '../runtime/error-message.js'

@@ -1,3 +1,4 @@
+// Records which view each node reports during a `carillon verify` run.
 import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
 import type { Status } from '../core/status.js'

@@ -1,3 +1,4 @@
+// The table of channels on the status page.
 import type { ChannelList, ListedChannel } from '../../core/status.js'
 import { el, elementById, Keyed, setCells, setMessage } from './dom.js'
 import { duration, formatCount, perSecond, visible, whole } from './format.js'

@@ -1,3 +1,4 @@
+// Draws the nodes of the cluster and the links between them on the status page.
 import { elementById, Keyed, setAttributes, setText, svg } from './dom.js'
 import { type Standing, sentence, shortened, standings } from './format.js'
 import { between, layout, type Spot } from './layout.js'

@@ -1,3 +1,4 @@
+// Small helpers with which the status page creates and updates its elements.
 import type { Attributes } from './chart.js'
 import type { Tone } from './format.js'
 import type { PollerPorts } from './poller.js'

@@ -1,3 +1,4 @@
+// Turns the figures and states of nodes into the words that the status page shows.
 import type { MemberStatus, Status } from '../../core/status.js'
 
 export const whole = (count: number): string => Math.round(count).toLocaleString('en')

@@ -1,3 +1,5 @@
+// Computes where the nodes and links go in the status page's picture of the cluster.
+
 export interface Spot {
   readonly x: number
   readonly y: number

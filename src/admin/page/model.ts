@@ -1,3 +1,4 @@
+// Combines the reports of all nodes into the data that the status page shows.
 import type { MemberStatus } from '../../core/status.js'
 import { describeStanding, type Standing } from './format.js'
 import type { NodeReport, Poller } from './poller.js'

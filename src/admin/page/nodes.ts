@@ -1,3 +1,4 @@
+// The table of nodes on the status page.
 import { el, elementById, Keyed, setCells, setText, setTone } from './dom.js'
 import { bytes, duration, perSecond, standings, whole } from './format.js'
 import type { NodeModel } from './model.js'

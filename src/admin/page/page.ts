@@ -1,3 +1,4 @@
+// The entry point of the status page: connects the poller to the tables, the charts and the picture of the cluster.
 import { ChannelTable } from './channels.js'
 import { type CreateElement, drawChart } from './chart.js'
 import { ClusterGraph } from './cluster-graph.js'

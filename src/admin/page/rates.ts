@@ -1,3 +1,4 @@
+// Computes rates and latencies for the status page from two successive reports of a node.
 import type { HistogramData, Status } from '../../core/status.js'
 
 /** What a node did between two of its reports: messages per second, and a latency in milliseconds. */

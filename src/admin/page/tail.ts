@@ -1,3 +1,4 @@
+// The part of the status page that shows the messages of a channel as they arrive.
 import { type Client, connect, RefusedError } from '../../client/browser.js'
 import type { Event, Status } from '../../client/public.js'
 import { el, elementById, setMessage, setText } from './dom.js'

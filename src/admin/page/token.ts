@@ -1,3 +1,4 @@
+// The form in which the status page asks for an admin token or an API key.
 import { elementById, setText } from './dom.js'
 
 const key = 'carillon-token'

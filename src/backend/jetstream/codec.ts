@@ -1,3 +1,4 @@
+// Encodes batches and node announcements as the payloads of NATS messages, and decodes them.
 import { type Announcement, messagesMax, type OpenDatabase, type StreamBatch } from '../../core/jetstream-messages.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'

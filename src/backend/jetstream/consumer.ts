@@ -1,3 +1,4 @@
+// Receives the new messages of one JetStream stream from NATS.
 import type { ConsumerConfig } from '@nats-io/jetstream'
 import type { Msg, Subscription } from '@nats-io/transport-node'
 import type { Delivery, StreamStart } from '../../core/jetstream-messages.js'

@@ -1,3 +1,4 @@
+// Loads the optional NATS packages, and builds the options for connecting to NATS.
 import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'

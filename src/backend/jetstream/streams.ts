@@ -188,14 +188,14 @@ export const store = async (
   const data = encodeBatch(batch)
   const bytesMax = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
   if (data.length > bytesMax)
-    return refused(`the log takes ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`)
+    return refused(`NATS accepts ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`)
   const headers = nats.transport.headers()
   headers.set('Nats-Msg-Id', id)
   try {
     const reply = await connection.request(subject, data, { timeout: confirmMs, headers })
     const { seq, error }: Confirmation = reply.json()
     if (seq !== undefined) return { type: 'stored', ticket, seq }
-    const reason = error?.description ?? 'the log has refused it'
+    const reason = error?.description ?? 'NATS has refused it'
     return error?.err_code === tooLarge ? refused(reason) : { type: 'store_failed', ticket, reason, sure: true }
   } catch (error) {
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()

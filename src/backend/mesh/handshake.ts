@@ -125,7 +125,7 @@ export class PeerHandshake {
 /** Compares two proofs in constant time, so that the timing reveals nothing about the right one. */
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => a.length === b.length && timingSafeEqual(a, b)
 
-const tooManyBytes = (): PeerError => badFrame('too many bytes before the proof')
+const tooManyBytes = (): PeerError => badFrame('too many bytes before authentication')
 
 export interface HandshakeSessionEvents {
   /** Called when the peer has sent its hello, which is not verified yet. Returning an error ends the handshake. */

@@ -1,3 +1,5 @@
+// The time limits and size limits of the links between nodes.
+
 /**
  * The limits of the peer port, with their defaults. The first three apply to unauthenticated peers, and the rest to
  * all.

@@ -1,3 +1,4 @@
+// Holds the events that a subscription has received and the program has not processed yet.
 import type { Event } from './event.js'
 
 interface BacklogEntry {

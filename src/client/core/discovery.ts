@@ -1,3 +1,4 @@
+// Learns the addresses of the other nodes from `/cluster`, so that a client can fail over to them.
 import { type Failure, parseJson } from './failure.js'
 import type { Feed } from './feed.js'
 import type { Attempt, Exchange, Network } from './network.js'

@@ -1,3 +1,5 @@
+// The errors that the client library reports to programs.
+
 /** Base class of all errors of the client. Programs can rely on `code`; `message` is for people. */
 export class CarillonError extends Error {
   override readonly name: string = 'CarillonError'

@@ -1,3 +1,4 @@
+// The events of a subscription, and how they are read from the frames that a node sends.
 import { parseJson } from './failure.js'
 
 /** The type of a message for which the application has not declared a type: any JSON object. */

@@ -1,3 +1,4 @@
+// Decides at which node, and after what delay, the client repeats a request that has failed.
 import { type CarillonError, RefusedError, UnknownOutcomeError, UnreachableError } from './errors.js'
 import { type Failure, tooFast } from './failure.js'
 import type { Attempt, Network } from './network.js'

@@ -1,3 +1,4 @@
+// The client library's state machine. Like the core of a node, it takes inputs and returns effects, and does no I/O.
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
 import { Feed, type FeedSubscriber, type PageState } from './feed.js'

@@ -1,3 +1,4 @@
+// The options of `connect`, with their defaults and their validation.
 import type { CarillonError } from './errors.js'
 
 /** How messages arrive: by WebSocket, server-sent events or long polls. */

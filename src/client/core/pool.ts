@@ -1,3 +1,5 @@
+// The nodes that a client knows, and the choice between them.
+
 /** A node in the response of `/cluster`. */
 export interface ReportedMember {
   readonly url: string

@@ -1,3 +1,4 @@
+// Gets a client's token from the program, and replaces it before it expires or after a node has refused it.
 import { CarillonError } from './errors.js'
 import { messageOf, parseJson } from './failure.js'
 import type { Network } from './network.js'

@@ -1,3 +1,5 @@
+// Matches names against patterns in which `*` stands for any characters.
+
 /**
  * A pattern in which each `*` matches any characters, or none. Token rights, subscriptions and retention rules all use
  * it. Each part between two stars is searched only once, so matching never backtracks.

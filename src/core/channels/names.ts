@@ -1,6 +1,6 @@
+// The internal forms of channel names: for patterns, for messages on several channels, and for presence. Clients cannot
+// put control characters into names, so the node uses them as separators.
 import type { Membership } from '../step.js'
-
-// Clients cannot put control characters into names, so the node uses them for its own purposes.
 
 const patternMark = '\u0003'
 

@@ -1,3 +1,4 @@
+// Finds the pattern subscriptions that match a channel's name.
 import type { Pattern } from './channel.js'
 
 /**

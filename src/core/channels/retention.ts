@@ -1,3 +1,4 @@
+// Decides how many messages each channel keeps, from the rules of `--channel-retention`.
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isLeaseDatabase, isPresenceName } from './names.js'

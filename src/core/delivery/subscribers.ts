@@ -20,7 +20,7 @@ import { WaitingList } from './waiting-list.js'
  */
 const gapDueMs = 1000
 
-const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is not one that this bus issues' }
+const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is invalid: send one from a response, unchanged' }
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)
 

@@ -102,7 +102,7 @@ function* members(bucket: TimeoutBucket): Generator<WaitingSubscription> {
 }
 
 /**
- * Adds and removes waiting subscriptions everywhere at once: in the timing wheel, in their channels, and in the node's
+ * Adds and removes waiting subscriptions in all places together: in the timing wheel, in their channels, and in the node's
  * limits.
  */
 export class WaitingList extends Timeouts {

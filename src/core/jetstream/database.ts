@@ -120,7 +120,7 @@ export class StreamDatabase {
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.reader
     if (isLeaseDatabase(this.name) && this.reader.isOpen) return undefined
-    return state === 'lost' ? notReady(`JetStream does not take the message: ${reason}`) : this.failure
+    return state === 'lost' ? notReady(`JetStream did not accept the message: ${reason}`) : this.failure
   }
 
   /**
@@ -134,7 +134,7 @@ export class StreamDatabase {
     const { failure, state, reason } = this.reader
     const why = state === 'lost' && !this.reader.isOpen ? reason : failure
     if (why === undefined && !(isStalled && results.nowMs < triedMs + joinPauseMs)) return undefined
-    return notReady(`JetStream does not take the leases of presence: ${why ?? this.#stores.reason}`)
+    return notReady(`JetStream cannot store presence leases: ${why ?? this.#stores.reason}`)
   }
 
   /**
@@ -426,7 +426,7 @@ class StoreRequests implements PublishLog {
     if (stored) this.#remove(stored)
     const why = stored?.reason ? ` (${stored.reason})` : ''
     if (hasFailed) {
-      const reason = `JetStream does not take the message${why}; nothing was published`
+      const reason = `JetStream did not accept the message${why}; nothing was published`
       return { ok: false, code: 'not_ready', reason, unknown: false }
     }
     const reason = `JetStream has not confirmed the message in time${why}; it may yet be delivered: retry with the same key`

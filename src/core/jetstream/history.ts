@@ -153,7 +153,7 @@ export class StreamHistory {
       if (nowMs < read.pageMs + historyLimits.waitMs) continue
       const [fetch] = [...this.#pages].find(([, page]) => page.read === read) ?? []
       this.#pages.delete(fetch ?? 0)
-      this.#end(read, read.hasAdvanced ? undefined : fetch ? unreadable('the log does not answer') : busy)
+      this.#end(read, read.hasAdvanced ? undefined : fetch ? unreadable('NATS does not respond') : busy)
     }
     this.#fetch(this.#reads.values())
   }

@@ -1,4 +1,6 @@
-// The order of one database on JetStream: the places of its messages, and the newest of them in this node's rings.
+// Commits the messages of one JetStream stream to this node's in-memory store. `StreamDatabase` passes it each stream
+// message in order. Every node derives the same ids from a message's position in the stream, so a cursor is valid at
+// any node.
 
 import type { Channel } from '../channels/channel.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'

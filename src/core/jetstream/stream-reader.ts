@@ -202,7 +202,7 @@ export class StreamReader {
   tick(): void {
     const nowMs = this.#nowMs
     if (this.#openingMs !== undefined) {
-      if (nowMs >= this.#openingMs + silentMs) this.#failed('the log does not answer')
+      if (nowMs >= this.#openingMs + silentMs) this.#failed('NATS does not respond')
     } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) this.#failed('the log is silent')
     else if (nowMs >= this.#checkAtMs) this.open()
   }

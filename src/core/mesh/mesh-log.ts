@@ -367,7 +367,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const { id, state, reported } = peer
       if (reported === 'forgotten' || members.isAlive(peer, nowMs)) continue
       peer.reported = 'lost'
-      const why = peer.refused || peer.superseded ? 'its process has ended without a goodbye' : 'it is silent'
+      const why = peer.refused || peer.superseded ? 'its process ended unexpectedly' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, why })
       // A silent node is dialled indefinitely, so that even a very long network split heals. A node that has left

@@ -257,8 +257,10 @@ export class Replication {
 
   #fault(origin: OriginLog, { first, row, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.#mesh.origin
-    if (row.length !== this.#origins.length) return 'a row of another length than the view'
-    if ((row[this.#matrixClock.indexOf(own.id)] ?? 0) > own.received) return 'a row that holds more than was ever sent'
+    if (row.length !== this.#origins.length)
+      return 'a row of acknowledgements whose length differs from the size of the view'
+    if ((row[this.#matrixClock.indexOf(own.id)] ?? 0) > own.received)
+      return 'an acknowledgement of more messages than were ever sent'
     let time = 0
     for (const [i, record] of records.entries()) {
       if (record.seq !== first + i) return 'records with a hole'

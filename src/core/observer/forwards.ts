@@ -103,7 +103,10 @@ export class Forwards {
     const { options, results } = this.#observer
     const bytes = sizeOfAll(forward.messages)
     if (this.bytes + bytes > options.unacknowledgedBytes) {
-      const refusal = overloaded('unacknowledged_bytes', 'too much waits for confirmation by the members')
+      const refusal = overloaded(
+        'unacknowledged_bytes',
+        'too many messages are waiting for confirmation by the members',
+      )
       results.published(publisher, { ok: false, ...refusal, unknown: false })
       return
     }

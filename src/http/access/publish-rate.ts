@@ -87,7 +87,7 @@ export class PublishRate {
   #rateError(missing: number): BusError {
     const { publishRate } = this.options
     const retryAfterSeconds = Math.max(1, Math.ceil(missing / publishRate - tolerance))
-    const words = `at most ${publishRate} messages and joins a second are taken from one client`
+    const words = `at most ${publishRate} messages and joins a second are accepted from one client`
     return new BusError('too_many_requests', words, { limit: 'publish_rate', retryAfterSeconds })
   }
 }

@@ -23,7 +23,7 @@ const ignore = (): void => {}
 
 /**
  * Starts one TLS handshake in each turn of the event loop, taking the clients' addresses in rotation. A handshake takes
- * about a millisecond, so hundreds at once would stall other clients. A connection that sends nothing gets no TLS
+ * about a millisecond, so hundreds together would stall other clients. A connection that sends nothing gets no TLS
  * state.
  */
 export class Handshakes {

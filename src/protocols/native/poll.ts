@@ -56,7 +56,7 @@ export const poll: Route['handle'] = (request, body) => {
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)
   if (subscriptions) {
     if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
-      refuse('either subscriptions, or channels and cursor')
+      refuse('give either subscriptions, or channels and cursor')
     new PollOfMany(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
     return
   }

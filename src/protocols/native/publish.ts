@@ -1,3 +1,4 @@
+// Reads a publish request of the native API: one message, a batch, or a room member's state or leave.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
 import { BusError } from '../../core/errors.js'
@@ -123,7 +124,7 @@ export const publish = (
   const source = createClaimSource(request)
   const item = publishFields.readBody(body, source)
   const { messages: items, ack = 'all', min_copies: minCopies = 1, producer, sequence, settled = sequence } = item
-  if ((producer === undefined) !== (sequence === undefined)) refuse('producer and sequence belong together')
+  if ((producer === undefined) !== (sequence === undefined)) refuse('give both producer and sequence, or neither')
   if ((settled ?? 0) > (sequence ?? 0)) refuse('settled must not be greater than sequence')
   const defaults: Defaults = {
     traceparent: item.traceparent ?? parseTraceparent(headers.traceparent),
@@ -146,7 +147,7 @@ export const publish = (
       item.leave ||
       item.key !== undefined
     )
-      refuse('either messages, or channel and message')
+      refuse('give either messages, or channel and message')
     if (item.ttl !== undefined) refuse('ttl is for one message: give it to each of messages')
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')

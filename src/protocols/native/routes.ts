@@ -1,3 +1,4 @@
+// The routes of the native API below `/{database}/bus`.
 import { BusError } from '../../core/errors.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { json } from '../../http/response.js'
@@ -10,7 +11,8 @@ import { socketRoute } from './websocket.js'
 /** Exchanges the request's token for a short-lived ticket, which is safe to put into a URL. */
 const issueTicket = async (request: HttpRequest): Promise<void> => {
   const { authenticator } = request.context
-  if (!authenticator?.ticketFor) throw new BusError('not_found', 'this node takes no tokens, so it has no tickets')
+  if (!authenticator?.ticketFor)
+    throw new BusError('not_found', 'this node does not use tokens, so it issues no tickets')
   await request.authenticate('ticket')
   const ticket = await authenticator.ticketFor(request.identity).catch((error) => request.deny('ticket', error))
   request.reportAccess('ticket')

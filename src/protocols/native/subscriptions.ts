@@ -1,3 +1,6 @@
+// Numbered subscriptions, which let one connection carry many subscriptions with separate cursors. WebSockets, event
+// streams and long polls all use this file to read them and to write their frames. An error in one subscription ends
+// only that subscription.
 import { BusError } from '../../core/errors.js'
 import type { Answer, From } from '../../core/step.js'
 import { type Authorized, checkAccess } from '../../http/bus-request.js'
@@ -49,7 +52,7 @@ export const wantedFields = new Fields({
 
 const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
   subscription === undefined
-    ? refuse('each of subscriptions needs its number, subscription')
+    ? refuse('each item of subscriptions needs a number in the field subscription')
     : { subscription, channels, from, ...interest }
 
 const numberField = new Fields({ subscription: readSubscriptionId })
@@ -72,7 +75,7 @@ export const readSubscriptions = (reader: JsonReader, options: HttpOptions): rea
   const all = readList(reader, 'subscriptions', () => readWanted(reader))
   // Refuse the whole request only far above the limit. Slightly above it, only the excess subscriptions get an error.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
-  return all.length > 0 ? all : refuse('subscriptions must hold at least one')
+  return all.length > 0 ? all : refuse('subscriptions must not be empty')
 }
 
 /** Enforces the limits on the number of subscriptions and channels of one connection. */

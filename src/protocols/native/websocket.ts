@@ -63,7 +63,7 @@ const readRequestId = (reader: JsonReader): RequestId => {
     const id = reader.string()
     return id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
   }
-  if (reader.kind !== 'number') wrongType(reader, 'id must be a string or a whole number')
+  if (reader.kind !== 'number') wrongType(reader, 'id must be a string or an integer')
   return readInteger(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
 }
 

@@ -1,4 +1,6 @@
-// Authentication with `--auth trytond=URL`: a client is admitted if trytond, Tryton's server, confirms its session.
+// Access control for `--auth trytond=URL`: admits a client if trytond accepts its session. The HTTP layer calls it for
+// each request. Verdicts are cached and checks are rate-limited, so that clients cannot overload trytond through the
+// nodes.
 import { createHash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'

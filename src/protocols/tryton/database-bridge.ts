@@ -1,3 +1,4 @@
+// Publishes the bus messages that trytond sends through PostgreSQL's `NOTIFY` (`--tryton-listen`).
 import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { detachMessage } from '../../core/log/record-store.js'

@@ -133,7 +133,9 @@ const checkProxies = async (ask: Ask, url: string, path: string): Promise<readon
     return [check('Set num_proxies in [web] of trytond.conf to the number of proxies. This trytond does not show it.')]
   const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
   if (count === 0)
-    return [missing('Set num_proxies = 1 in [web] of trytond.conf. Else trytond takes the proxy for the client.')]
+    return [
+      missing('Set num_proxies = 1 in [web] of trytond.conf. Otherwise trytond mistakes the proxy for the client.'),
+    ]
   const [own, given] = [new URL(location, url), new URL(url)]
   const scheme = new Array(count).fill(given.protocol.slice(0, -1)).join(', ')
   const found = [ok(`trytond.conf has num_proxies = ${count}. This must be the number of proxies before trytond.`)]

@@ -1,3 +1,4 @@
+// A queue that limits how many session checks run at the same time, in total and for each client or database.
 import { BusError } from '../../core/errors.js'
 
 /**

@@ -1,3 +1,5 @@
+// Builds the messages with which Tryton's clients show a notification.
+
 /** A Tryton notification, addressed to a user or to one of the user's client programs. */
 export interface Notification {
   readonly body?: string

@@ -1,3 +1,4 @@
+// Listens for notifications on one PostgreSQL connection.
 import { Socket } from 'node:net'
 import type pg from 'pg'
 import { BusError } from '../../core/errors.js'
@@ -115,7 +116,7 @@ export class PgListener {
   #receive(payload: string): void {
     if (this.#isClosed) return
     const silentMs = performance.now() - this.#aliveMs
-    if (silentMs > this.#options.staleMs) this.#fail('what it says now may be old')
+    if (silentMs > this.#options.staleMs) this.#fail('its waiting notifications may be outdated')
     else this.#listener.received(payload)
   }
 

@@ -54,7 +54,7 @@ const readSpan = (reader: JsonReader, name: string): string => {
  */
 const readId = (reader: JsonReader, name: string): string => {
   if (reader.kind === 'string') return reader.string()
-  if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or a whole number`)
+  if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or an integer`)
   return String(readInteger(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER }))
 }
 

@@ -1,3 +1,4 @@
+// Asks trytond whether a session is valid, and interprets the responses of its different versions.
 import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
 
 export type SessionVerdict = 'valid' | 'invalid'

@@ -1,3 +1,4 @@
+// Works out from a history when the cluster was connected, and when it was split or had faults.
 import type { Fault, HistoryRecord, Start, ViewEvent } from './history.js'
 
 export interface Span {

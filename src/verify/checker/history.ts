@@ -1,3 +1,7 @@
+// The format of the history that `carillon verify` records: one JSON object per line, for each publish, delivery, fault
+// and view. The clients of a run write these records, and the checker reads nothing else, so a saved history can be
+// checked again later.
+
 /**
  * The records of a history, which `carillon verify` writes as one JSON object per line, and which is all that the
  * checker looks at. `at` is in milliseconds from the start of the run. Messages, publishers, subscribers and nodes are

@@ -1,3 +1,4 @@
+// Checks the member lists in a history for ghosts, false leaves and missing members.
 import type { ConnectedPeriods } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'

@@ -1,3 +1,4 @@
+// Describes a broken guarantee, with the events that are evidence of it.
 import type { Deliver } from './history.js'
 import type { HistoryIndex, PublishAttempt } from './history-index.js'
 

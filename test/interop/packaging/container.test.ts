@@ -270,7 +270,7 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     container.ports.map(({ containerPort }) => containerPort),
     [options.listen, options.peerListen].map((address) => Number(address.split(':')[1])),
   )
-  t.equal(options.tokenFile, '/etc/carillon/tokens', 'keys for backends and Prometheus')
+  t.equal(options.tokenFile, '/etc/carillon/api-keys', 'keys for backends and Prometheus')
   t.ok(options.trustProxy.includes('10.0.0.0/8'), 'clients behind the Ingress have their own addresses')
   const policy = objects.find(({ kind }) => kind === 'NetworkPolicy')
   const labels = { podSelector: { matchLabels: set.spec.template.metadata.labels } }

@@ -70,7 +70,7 @@ http:
           - url: http://127.0.0.1:7402
         healthCheck: { path: /readyz, interval: 1s }
         serversTransport: nodes
-        # Else a 503 can arrive as 200. Events still pass at once.
+        # Otherwise a 503 can arrive as 200. Events still pass immediately.
         responseForwarding: { flushInterval: 1h }
 
   serversTransports:

@@ -125,7 +125,7 @@ test('after a long silence nothing is believed to be new', async (t) => {
   postgres.notify('a', { message_id: 'old' })
   await until('it is left', () => feed.status.losses > 0)
   t.equal(feed.status.heard, 0)
-  t.equal(feed.status.lastLoss, 'what it says now may be old')
+  t.equal(feed.status.lastLoss, 'its waiting notifications may be outdated')
 })
 
 test('after close() there is no connection, and none is made', async (t) => {
