@@ -116,7 +116,7 @@ export class ApiKeyAuthenticator implements Authenticator {
   /**
    * Applies a reloaded key file. Keys with an unchanged line keep their object, so that their clients stay connected.
    */
-  renew(secrets: Secrets): void {
+  applyConfig(secrets: Secrets): void {
     const before = this.#keys
     this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
     this.next.renew?.(secrets)

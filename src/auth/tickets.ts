@@ -46,7 +46,7 @@ export class Tickets {
     this.#verifier = new Verifier({ typ, leewaySeconds: options.jwtLeeway })
   }
 
-  renew(secrets: readonly Uint8Array[]): void {
+  applyConfig(secrets: readonly Uint8Array[]): void {
     if (secrets.length > 0) this.#keys = secrets.map(keyFrom)
   }
 

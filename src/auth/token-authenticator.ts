@@ -104,14 +104,14 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /** Applies the keys and revocations of a reloaded configuration. */
-  renew({ jwt, secrets, revoked }: Secrets): void {
+  applyConfig({ jwt, secrets, revoked }: Secrets): void {
     if (jwt) {
       this.#keys.close?.()
       this.#keys = jwt
       this.#watchKeys()
     }
     this.#revoked = revoked
-    this.#tickets.renew(secrets)
+    this.#tickets.applyConfig(secrets)
     this.#startGeneration()
   }
 

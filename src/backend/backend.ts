@@ -56,7 +56,7 @@ export interface Backend {
    * Applies reloaded secrets and certificates. Peers that were admitted by a secret or CA that is now removed lose
    * their links.
    */
-  renew(tls: Tls | undefined, natsLogin?: NatsLogin): void
+  applyConfig(tls: Tls | undefined, natsLogin?: NatsLogin): void
   engine(options: CoreOptions): Engine
   /** Starts connecting to peers or to NATS. It is called once the engine exists. */
   begin(): void

@@ -50,14 +50,17 @@ export const ignoreClosedOutput = (): void => {
   process.stdout.removeAllListeners('error').on('error', ignore)
 }
 
-/** Makes Ctrl-C exit with status 130 as soon as `lastWords` is done. Returns a function that undoes this. */
+/**
+ * Makes Ctrl-C and SIGTERM end the process as soon as `lastWords` is done, with the status 130 or 143. Returns a
+ * function that undoes this.
+ */
 export const onInterrupt = (lastWords: () => unknown): (() => void) => {
-  const end = async (): Promise<void> => {
+  const end = async (signal: NodeJS.Signals): Promise<void> => {
     await lastWords()
-    process.exit(130)
+    process.exit(signal === 'SIGINT' ? 130 : 143)
   }
-  process.once('SIGINT', end)
-  return () => process.removeListener('SIGINT', end)
+  process.once('SIGINT', end).once('SIGTERM', end)
+  return () => process.removeListener('SIGINT', end).removeListener('SIGTERM', end)
 }
 
 /** Makes text bold, if standard output is a terminal whose user allows colours. */

@@ -127,6 +127,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   async update(state: object): Promise<void> {
     if (!this.#session) throw new TypeError('update needs the option member')
     if (this.#isClosed) throw new ClosedError('this room is closed')
+    if (Object(state) !== state) throw new TypeError('state must be an object')
     const json = encodeMessage(state)
     const version = Number((await this.#session.send('state', json, {})).message_id)
     if (version >= (this.#state?.version ?? 0)) this.#state = { json, version }

@@ -72,7 +72,7 @@ export class ClientPort {
     return { port: this.port }
   }
 
-  renew(options: HttpOptions, tls: Tls | undefined): void {
+  applyConfig(options: HttpOptions, tls: Tls | undefined): void {
     this.server.applyConfig(options, tls)
     this.#adminPort?.server.applyConfig({ ...options, ...adminLimits }, tls)
   }

@@ -126,13 +126,13 @@ export const createAuthenticator = (
   secrets: Secrets,
   report: (report: Report) => void,
 ): ApiKeyAuthenticator | undefined => {
-  const { jwt, tls, apiKeys: tokens } = secrets
+  const { jwt, tls, apiKeys } = secrets
   const url = parseTrytondUrl(options.auth)
   const users =
     url === undefined
       ? jwt && new TokenAuthenticator(options, jwt, secrets, report)
       : new TrytondAuthenticator(url, options, tls !== undefined, report)
-  return users && new ApiKeyAuthenticator(tokens, users)
+  return users && new ApiKeyAuthenticator(apiKeys, users)
 }
 
 /**
@@ -383,14 +383,14 @@ export class NodeRuntime implements NodeHandle {
   reload(given: Options): Promise<void> {
     const reloaded = this.#reloading.then(async () => {
       const reload = planReload(this.#options, given)
-      this.renew(reload.options, await rereadSecrets(reload.options, this.#secrets), reload)
+      this.applyConfig(reload.options, await rereadSecrets(reload.options, this.#secrets), reload)
     })
     this.#reloading = reloaded.catch(() => {})
     return reloaded
   }
 
   /** Applies a checked configuration without closing connections. Logs the options that need a restart. */
-  renew(options: Options, secrets: Secrets, { taken = [], left = [] }: Partial<Reload> = {}): void {
+  applyConfig(options: Options, secrets: Secrets, { taken = [], left = [] }: Partial<Reload> = {}): void {
     const files = [...(secrets.files ?? [])].flatMap(([file, text]) =>
       this.#secrets.files?.get(file) === text ? [] : file,
     )
@@ -398,9 +398,9 @@ export class NodeRuntime implements NodeHandle {
     this.#take(secrets)
     this.onChange?.()
     this.#log.level = options.logLevel
-    this.#backend.renew(secrets.tls, secrets.natsLogin)
-    this.#authenticator?.renew(secrets)
-    this.http.renew({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, secrets.tls)
+    this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
+    this.#authenticator?.applyConfig(secrets)
+    this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, secrets.tls)
     this.#log[left.length > 0 ? 'warn' : 'info']({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()
   }

@@ -161,7 +161,7 @@ const followMember = (node: NodeRuntime, listening: () => void): void => {
   process.on('message', (message: PrimaryMessage) => {
     if ('metrics' in message) void member.receive(message)
     else if ('node' in message) handled = handled.then(() => follow(message))
-    else handled = handled.then(async () => node.renew(message.options, await loadSecrets(message)))
+    else handled = handled.then(async () => node.applyConfig(message.options, await loadSecrets(message)))
   })
   setInterval(() => {
     report()

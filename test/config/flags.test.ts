@@ -22,6 +22,8 @@ const others = {
   useradd: '--system --user-group --no-create-home --shell',
   systemctl: '--now',
   gunicorn: '--preload',
+  vite: '--ssr',
+  nats: '--max-age',
   uwsgi: '--enable-threads',
   docker: '--interval --start-period --retries --build --detach --wait',
   kubernetes: '--from-literal CARILLON_PORT',

@@ -38,11 +38,11 @@ const bodies: { readonly [part: string]: (n: number) => string } = {
 /** In what a message is kept: in the log, and, before it is there, where it waits for a view or for the other log. */
 const keepers: { readonly [place: string]: () => (message: NewMessage, n: number) => object } = {
   'the log': () => {
-    const { records: slabs } = new OrderedLog()
-    const origin = new OriginLog(nodeId(1), slabs)
+    const { records } = new OrderedLog()
+    const origin = new OriginLog(nodeId(1), records)
     return (message, n) => {
       const entry = storeRecord(origin, n + 1, n + 1, message, 0)
-      slabs.endStep()
+      records.endStep()
       return entry
     }
   },

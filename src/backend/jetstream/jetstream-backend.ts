@@ -68,7 +68,7 @@ class JetStreamBackend implements Backend {
   async listen(): Promise<undefined> {}
 
   /** Applies reloaded certificates and credentials. An open connection is kept; the next connection uses them. */
-  renew(tls: Tls | undefined, natsLogin?: NatsLogin): void {
+  applyConfig(tls: Tls | undefined, natsLogin?: NatsLogin): void {
     this.#secrets = { tls, natsLogin }
   }
 
@@ -141,7 +141,7 @@ class JetStreamBackend implements Backend {
     for (const consumer of this.#consumers.values()) consumer.close()
     this.#consumers.clear()
     // Clients get this reason with their refusals, so it must not name the addresses of the servers.
-    this.#heard({ type: 'away', reason: 'there is no connection to NATS; the log of the node says why' })
+    this.#heard({ type: 'away', reason: 'there is no connection; see jetstream_disconnected in the log of the node' })
   }
 
   async close(): Promise<void> {
@@ -190,7 +190,7 @@ class JetStreamBackend implements Backend {
   ): Promise<void> {
     let result: DatabaseResult
     try {
-      if (!this.#isConnected) throw new Error('the log is away')
+      if (!this.#isConnected) throw new Error('there is no connection to NATS')
       result = await act()
     } catch (error) {
       result = failed(messageOf(error))
@@ -243,7 +243,7 @@ class JetStreamBackend implements Backend {
 
   get #access(): NatsAccess {
     const { nats } = this.#dependencies
-    if (!this.#connection || !this.#manager) throw new Error('the log is away')
+    if (!this.#connection || !this.#manager) throw new Error('there is no connection to NATS')
     return { nats, connection: this.#connection, manager: this.#manager }
   }
 

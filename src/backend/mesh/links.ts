@@ -108,9 +108,9 @@ export class Links {
    * Applies reloaded secrets and certificates. If a secret or CA was removed, all peers must authenticate again on new
    * links.
    */
-  renew(tls: Tls | undefined): void {
+  applyConfig(tls: Tls | undefined): void {
     if (tls) {
-      this.#listener.renew(tls)
+      this.#listener.applyConfig(tls)
       // Merge instead of replacing, because a worker's `isLocal` flag comes from no file and must survive a reload.
       this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
     }

@@ -128,7 +128,7 @@ export class PeerListener {
     this.#server.on('clientError', (error: ParseError, raw) => this.#answerError(raw as Socket, error))
   }
 
-  renew(tls: Tls): void {
+  applyConfig(tls: Tls): void {
     if (this.#server instanceof SecureServer) this.#server.setSecureContext(peerPort(tls))
   }
 

@@ -83,8 +83,8 @@ export class Mesh implements Backend {
     return new Engine({ options, random, now: clock.now(), Log: this.#observes ? ObserverLog : MeshLog })
   }
 
-  renew(tls: Tls | undefined): void {
-    this.#links.renew(tls)
+  applyConfig(tls: Tls | undefined): void {
+    this.#links.applyConfig(tls)
   }
 
   begin(): void {

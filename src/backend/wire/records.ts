@@ -64,7 +64,7 @@ const details = struct({
   database: optional(name),
   claim: optional(claim),
   number: optional(count),
-  more: optional(below(2 ** 16)),
+  batchRemaining: optional(below(2 ** 16)),
   ttlMs: optional(below(2 ** 31)),
   attributes: optional(text(attributesBytes)),
   headLength: optional(count),

@@ -22,7 +22,7 @@ const nearby = 4
 export class Ring {
   readonly #cells = new Int32Ring()
 
-  constructor(readonly slabs: RecordStore) {}
+  constructor(readonly records: RecordStore) {}
 
   get length(): number {
     return this.#cells.length
@@ -30,7 +30,7 @@ export class Ring {
 
   at(index: number): Entry | undefined {
     const cell = this.#cells.at(index)
-    return cell === undefined ? undefined : this.slabs.entry(cell)
+    return cell === undefined ? undefined : this.records.entry(cell)
   }
 
   insert(entry: Entry): void {
@@ -132,10 +132,10 @@ export class Channel implements ChannelRef {
   constructor(
     readonly database: string,
     readonly name: string,
-    slabs: RecordStore,
+    records: RecordStore,
     readonly retention: Retention,
   ) {
-    this.ring = new Ring(slabs)
+    this.ring = new Ring(records)
   }
 
   /**

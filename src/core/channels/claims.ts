@@ -86,7 +86,10 @@ interface ClaimsContext {
  * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share
  * a claim object also share the copy.
  */
-export const completeClaims = (seen: number, holdMs?: number): ((claim: Claim | undefined) => Claim | undefined) => {
+export const completeClaims = (
+  keyCheckedUpTo: number,
+  holdMs?: number,
+): ((claim: Claim | undefined) => Claim | undefined) => {
   let given: Claim | undefined
   let completed: Claim | undefined
   return (claim) => {
@@ -96,7 +99,7 @@ export const completeClaims = (seen: number, holdMs?: number): ((claim: Claim | 
         key: claim.key,
         digest: claim.digest,
         settled: claim.settled,
-        keyCheckedUpTo: seen,
+        keyCheckedUpTo,
         holdMs,
       }
     given = claim

@@ -15,7 +15,7 @@ export const auditCommitted = (orderedLog: OrderedLog): string[] =>
 
 /** Checks that every payload and every cell belongs to a record. Any other would be a memory leak. */
 export const auditMemory = (orderedLog: OrderedLog): string[] => {
-  const { records: slabs, origins } = orderedLog
+  const { records, origins } = orderedLog
   let bytes = 0
   let count = 0
   for (const origin of origins)
@@ -24,9 +24,9 @@ export const auditMemory = (orderedLog: OrderedLog): string[] => {
       count++
     }
   const broken: string[] = []
-  const { arena } = slabs
+  const { arena } = records
   if (bytes !== arena.bytes) broken.push(`I9: records own ${bytes} of ${arena.bytes} bytes in the arena`)
-  if (count !== slabs.count) broken.push(`I9: records own ${count} of ${slabs.count} cells`)
+  if (count !== records.count) broken.push(`I9: records own ${count} of ${records.count} cells`)
   return broken
 }
 

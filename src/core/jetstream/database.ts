@@ -3,7 +3,13 @@
 // than served from a copy that is known to be outdated.
 
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
-import { isLeaseDatabase, isPatternName, isPresenceName, publicDatabaseOf } from '../channels/names.js'
+import {
+  describeDatabase,
+  isLeaseDatabase,
+  isPatternName,
+  isPresenceName,
+  publicDatabaseOf,
+} from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import type { DatabaseEvent, LogRequest, StreamBatch, StreamMessage } from '../jetstream-messages.js'
@@ -151,12 +157,12 @@ export class StreamDatabase {
    * streams.
    */
   #requireStream(payer: string | undefined): Refusal | undefined {
-    const { reader: follow } = this
-    if (follow.state !== 'absent' || follow.creates) return undefined
+    const { reader } = this
+    if (reader.state !== 'absent' || reader.creates) return undefined
     const refusal = this.shared.chargeStream(publicDatabaseOf(this.name), payer)
     if (refusal) return refusal
-    follow.creates = true
-    follow.check()
+    reader.creates = true
+    reader.check()
     return undefined
   }
 
@@ -171,8 +177,8 @@ export class StreamDatabase {
 
   poll(poll: Poll): void {
     const { subscriber, memberships } = poll
-    const { reader: follow, log: order } = this
-    const { subscribers } = order.store
+    const { reader, log } = this
+    const { subscribers } = log.store
     const leases = memberships?.length ? this.leases : undefined
     this.usedMs = this.context.results.nowMs
     this.publishing.queue.remove(subscriber)
@@ -182,17 +188,17 @@ export class StreamDatabase {
       refusal ??=
         leases.leaseFailure ?? this.#requireStream(subscriber.payer) ?? leases.#requireStream(subscriber.payer)
     if (refusal) subscribers.reject(poll, refusal)
-    else if (!follow.isLoaded || (leases && !(follow.isOpen && leases.reader.isOpen))) this.#postpone(poll)
+    else if (!reader.isLoaded || (leases && !(reader.isOpen && leases.reader.isOpen))) this.#postpone(poll)
     else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)
     else if (subscribers.openPatterns(poll)) {
-      const start = order.before(poll, follow.stream?.first ?? 1)
+      const start = log.before(poll, reader.stream?.first ?? 1)
       // The cursor may come from a stream that another node has just created, so check the stream again before
       // reporting a gap.
       const receivedMs = this.#receivedMs.get(poll) ?? Number.POSITIVE_INFINITY
-      const isLost = follow.endsBefore(order.lastRead)
-      if ((order.metNewer || isLost) && follow.checkedMs < receivedMs) {
+      const isLost = reader.endsBefore(log.lastRead)
+      if ((log.metNewer || isLost) && reader.checkedMs < receivedMs) {
         this.#postpone(poll)
-        follow.check()
+        reader.check()
       } else if (isLost) this.poll({ ...poll, from: { cursor: lostCursor } })
       else if (!start) subscribers.poll(poll)
       else if (subscribers.park(poll)) this.history.read(poll, start)
@@ -219,13 +225,13 @@ export class StreamDatabase {
   }
 
   heard(event: DatabaseEvent): void {
-    const { log: order } = this
-    const before = order.store.orderedLog.position()
+    const { log } = this
+    const before = log.store.orderedLog.position()
     const wasOpen = this.reader.isOpen
     this.reader.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
-    if (order === this.log) order.store.subscribers.wake(before)
+    if (log === this.log) log.store.subscribers.wake(before)
     // Resume queued polls only after `wake`, or they would be offered messages that they have just read.
     if (!wasOpen && this.reader.isOpen) this.changed()
   }
@@ -252,8 +258,8 @@ export class StreamDatabase {
 
   take(message: StreamMessage, ageMs: number): void {
     const committed = this.log.take(message, ageMs, this.shared.now)
-    if (!this.reader.isLoaded && isPresenceName(message.batch?.messages[0]?.channel ?? ''))
-      this.#correctedMs = Number.POSITIVE_INFINITY
+    const isList = !isLeaseDatabase(this.name) && isPresenceName(message.batch?.messages[0]?.channel ?? '')
+    if (isList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
     if (message.batch) this.#stores.committed(message.batch, committed, this.#copies)
   }
 
@@ -287,8 +293,19 @@ export class StreamDatabase {
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
     const committed = Math.max(0, next - 1)
     const lag = Math.max(0, last - committed)
-    const database = isLeaseDatabase(this.name) ? `${publicDatabaseOf(this.name)} (presence)` : this.name
-    return { database, stream: name, state, steady, first, last, messages, bytes, replicas, committed, lag }
+    return {
+      database: describeDatabase(this.name),
+      stream: name,
+      state,
+      steady,
+      first,
+      last,
+      messages,
+      bytes,
+      replicas,
+      committed,
+      lag,
+    }
   }
 }
 
@@ -340,11 +357,11 @@ class StoreRequests implements PublishLog {
   }
 
   append(publish: PendingPublish, messages: readonly NewMessage[]): void {
-    const { name, context, reader: follow, shared: log } = this.database
+    const { name, context, reader, shared } = this.database
     const fresh = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
-    const number = log.takeNumber()
+    const number = shared.takeNumber()
     const token = `${context.self}${number}`
-    const batch = { token, seen: follow.next - 1, messages: fresh }
+    const batch = { token, seen: reader.next - 1, messages: fresh }
     const request = { type: 'store', database: name, ticket: number, id: token, batch } as const
     const bytes = sizeOfAll(messages)
     publish.firstSeq = number

@@ -116,17 +116,17 @@ export class StreamHistory {
 
   /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
   #fetch(reads: Iterable<Read>): void {
-    const { name, context, shared: log } = this.database
+    const { name, context, shared } = this.database
     for (const read of reads) {
       if (this.#pages.size >= historyLimits.pages) return
       const pages = [...this.#pages.values()]
       if (pages.some((page) => page.read === read)) continue
       for (const { payer } of read.polls.keys()) {
         if (payer !== undefined && pages.some((page) => page.payer === payer)) continue
-        const fetch = log.takeNumber()
+        const fetch = shared.takeNumber()
         const { range } = read
         this.#pages.set(fetch, { read, payer, until: range.until })
-        log.counters.stream_fetches++
+        shared.counters.stream_fetches++
         context.results.emit({ type: 'log', request: { type: 'fetch', database: name, fetch, ...range } })
         break
       }
@@ -250,15 +250,15 @@ class Read {
     private readonly start: ReadPosition,
     private readonly database: DatabaseContext,
   ) {
-    const { log: order, context, reader: follow } = database
+    const { log, context, reader } = database
     const { last, reported, recentMs } = start
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
-    this.tip = order.origin.committed
-    this.#origin = Math.max(order.reached(start), endOf(0))
+    this.tip = log.origin.committed
+    this.#origin = Math.max(log.reached(start), endOf(0))
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
-    this.#globs = order.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
+    this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
     this.#names = new Map(poll.channels.map((name) => [name, 0]))
     this.#retentionOf = createRetentionLookup(context.options)
     this.#gap = start.missed
@@ -268,7 +268,7 @@ class Read {
       high,
       this.#last && this.#globs.length === 0 ? historyLimits.window.first : Number.POSITIVE_INFINITY,
     )
-    if (recentMs !== undefined) this.#next = { sinceMs: Math.max(0, follow.serverMs - recentMs) }
+    if (recentMs !== undefined) this.#next = { sinceMs: Math.max(0, reader.serverMs - recentMs) }
   }
 
   /** Starts reading the window of `size` stream messages that ends at the place `high`. */
@@ -313,18 +313,18 @@ class Read {
 
   /** Processes one page fetched from the stream. Returns true if the read is finished and can be answered. */
   take(page: StreamPage): boolean {
-    const { log: order, context } = this.database
+    const { log, context } = this.database
     const isEmpty = this.#found.size === 0
     this.pageMs = context.results.nowMs
     // The stream may have dropped its oldest messages since this node last checked it.
-    const start = isEmpty || this.#last ? order.before(this.poll, page.stream.first) : this.start
+    const start = isEmpty || this.#last ? log.before(this.poll, page.stream.first) : this.start
     this.#gap ??= start?.missed
     if (!start) this.#inRings = 'all'
     if (!start || !this.#skipDeleted(endOf(page.start - 1)) || !this.#readMessages(page)) return true
-    if (this.#found.size === 0) this.tip = order.origin.committed
+    if (this.#found.size === 0) this.tip = log.origin.committed
     const isComplete = this.#place >= this.#end && !this.#widen(page.stream)
     const hasNothing = this.#found.size === 0 && (isComplete || !this.#last)
-    if (hasNothing && this.#place >= order.keptFrom(this.poll)) this.#inRings = 'rest'
+    if (hasNothing && this.#place >= log.keptFrom(this.poll)) this.#inRings = 'rest'
     if (isComplete || this.#inRings) return true
     return (
       this.hasAdvanced &&
@@ -337,14 +337,14 @@ class Read {
    * first.
    */
   #skipDeleted(place: number): boolean {
-    const { log: order } = this.database
+    const { log } = this.database
     const isExpected = this.#isFresh || this.#last !== undefined
     this.#isFresh = false
     if (place <= this.#place) return true
     // Answer the messages found so far first, because a gap always precedes the messages of its answer.
     if (!isExpected && this.#found.size > 0) return false
-    const to = Math.min(place, isExpected ? this.#end : Math.max(this.#place, order.keptFrom(this.poll)))
-    if (!isExpected && to > this.#place && this.start.lacks(order.origin, to)) this.#gap ??= 'evicted'
+    const to = Math.min(place, isExpected ? this.#end : Math.max(this.#place, log.keptFrom(this.poll)))
+    if (!isExpected && to > this.#place && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
     this.#place = to
     if (!isExpected && to < place) this.#inRings = 'rest'
     return !this.#inRings
@@ -381,12 +381,12 @@ class Read {
    * the others.
    */
   #select({ channel, ttlMs }: OwnedMessage, place: number, { storedMs }: StreamMessage): readonly string[] {
-    const { log: order, reader: follow, context } = this.database
+    const { log, reader, context } = this.database
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
-    if (ttlMs !== undefined && storedMs + ttlMs <= follow.serverMs) return []
+    if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
     // Skip old member lists: only a room's current list may be read, and every node keeps that one in memory.
-    if (isPresenceName(channel) && !order.origin.at(place)) return []
+    if (isPresenceName(channel) && !log.origin.at(place)) return []
     return names.filter((name) => this.#names.has(name) || this.#globs.some((glob) => glob.matches(name)))
   }
 
@@ -419,7 +419,7 @@ class Read {
 
   /** Adds a message to the answer. Returns false if the answer has no room for it. */
   #add(found: Found): boolean {
-    const { name: database, log: order } = this.database
+    const { name: database, log } = this.database
     const bytes = bytesOf(found.message)
     const isFull = this.#found.size >= this.poll.limit || this.#bytes + bytes > this.#bytesMax
     const countOf = (name: string): number | undefined =>
@@ -434,7 +434,7 @@ class Read {
       if (count === undefined) continue
       const newest = this.#newest.get(name) ?? []
       this.#newest.set(name, newest)
-      const channel = order.store.channels.find(database, name)
+      const channel = log.store.channels.find(database, name)
       if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
       else if (newest.push(found) + (this.#names.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
     }
@@ -464,12 +464,12 @@ class Read {
 
   /** Builds the answer from the messages found, or returns undefined if the rings should answer the poll instead. */
   makeAnswer(): Answer | undefined {
-    const { log: order, context } = this.database
+    const { log, context } = this.database
     if (this.#inRings) return undefined
     const cursorAt = (place: number, count = 0, upTo = 0): string =>
       place < upTo
-        ? withReported(order.idAt(place), { time: count, origins: [order.origin.id], seqs: [upTo] })
-        : order.idAt(place)
+        ? withReported(log.idAt(place), { time: count, origins: [log.origin.id], seqs: [upTo] })
+        : log.idAt(place)
     const { count = 0, upTo = 0 } = this.#last ?? {}
     if (this.#isSearching)
       return {
@@ -487,7 +487,7 @@ class Read {
     const isCut = page.length < this.#found.size
     const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
     const messages = page.map(({ message: { channel, head, tail, attributes }, place, channels }) =>
-      onChannels({ channel, head, tail, id: order.idAt(place), late: false, attributes }, channels),
+      onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes }, channels),
     )
     // With a single channel, every later message is also among its last N, so the following pages need no backward
     // search.
@@ -506,8 +506,8 @@ class Read {
    * start, so that the rings report the gap.
    */
   continueInRings(poll: Poll): Poll {
-    const { log: order, context } = this.database
-    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: order.idAt(this.#place) }
+    const { log, context } = this.database
+    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: log.idAt(this.#place) }
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
 }

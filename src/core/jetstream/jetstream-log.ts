@@ -66,15 +66,15 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   constructor(readonly context: LogContext) {
     this.now = context.now
-    this.#away = { reason: 'it has not been reached yet', sinceMs: Number.NEGATIVE_INFINITY }
+    this.#away = { reason: 'no connection has succeeded yet', sinceMs: Number.NEGATIVE_INFINITY }
   }
 
   get stores(): readonly MessageStore[] {
-    return [...this.#databases.values()].map(({ log: order }) => order.store)
+    return [...this.#databases.values()].map(({ log }) => log.store)
   }
 
   get touchedStores(): readonly MessageStore[] {
-    return this.#touched.map(({ log: order }) => order.store)
+    return this.#touched.map(({ log }) => log.store)
   }
 
   storeOf(database: string, open = false, payer?: string): MessageStore | undefined {
@@ -110,7 +110,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   /** The refusal that every publish gets while NATS is unreachable. Undefined while this node is connected. */
   get away(): Refusal | undefined {
-    return this.#away && { code: 'not_ready', reason: `the log is away: ${this.#away.reason}` }
+    return this.#away && { code: 'not_ready', reason: `NATS is unreachable: ${this.#away.reason}` }
   }
 
   /** Size of the messages of all databases that wait to be stored. */
@@ -220,17 +220,17 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
         this.#away = undefined
         this.#wasConnected = true
         this.#nodes.announce(this.now.ms)
-        for (const { reader: follow } of this.#touchAll()) follow.open()
+        for (const { reader } of this.#touchAll()) reader.open()
         break
       case 'away':
         this.#away = { reason: event.reason, sinceMs: this.#away?.sinceMs ?? this.now.ms }
-        for (const { reader: follow } of this.#touchAll()) follow.lose(event.reason)
+        for (const { reader } of this.#touchAll()) reader.lose(event.reason)
         break
       case 'heard':
         this.#nodes.heard(event.announcement, this.now.ms)
         for (const { name, hasStream } of event.announcement.databases) {
-          const follow = this.#databases.get(name)?.reader
-          if (hasStream && follow?.state === 'absent') follow.check()
+          const reader = this.#databases.get(name)?.reader
+          if (hasStream && reader?.state === 'absent') reader.check()
         }
         break
       default:
@@ -306,8 +306,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const { self, options } = this.context
     const { name, url } = options
     const ready = this.unready === undefined
-    const databases = this.#public.map(({ name, reader: follow, knowsLeases }) => {
-      return { name, hasStream: follow.stream !== undefined, knowsLeases }
+    const databases = this.#public.map(({ name, reader, knowsLeases }) => {
+      return { name, hasStream: reader.stream !== undefined, knowsLeases }
     })
     // If a proxy routes by database, announce the weight 0, so that this node neither moves subscribers nor counts as
     // unevenly loaded.

@@ -1,7 +1,7 @@
 // Follows the stream of one database, and knows how current this node's copy of it is. `Database` feeds it the events
 // from NATS and asks it whether subscribers may be served. It passes on every stream message exactly once and in order,
 // or reports the message as deleted.
-import { isLeaseDatabase } from '../channels/names.js'
+import { describeDatabase, isLeaseDatabase } from '../channels/names.js'
 import {
   type DatabaseEvent,
   type Delivery,
@@ -168,7 +168,7 @@ export class StreamReader {
 
   lose(reason: string): void {
     const { name, context } = this.database
-    if (this.state !== 'lost') context.results.report('stream_lost', { database: name, why: reason })
+    if (this.state !== 'lost') context.results.report('stream_lost', { database: describeDatabase(name), why: reason })
     this.state = 'lost'
     this.reason = reason
     this.#openingMs = undefined
@@ -256,7 +256,10 @@ export class StreamReader {
   }
 
   #forget({ name }: StreamDescription): void {
-    this.database.context.results.report('stream_replaced', { database: this.database.name, stream: name })
+    this.database.context.results.report('stream_replaced', {
+      database: describeDatabase(this.database.name),
+      stream: name,
+    })
     this.stream = undefined
     this.isLoaded = false
     this.next = 0

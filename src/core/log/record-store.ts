@@ -369,8 +369,8 @@ export class Entry {
     return this.slab.batchRemainders[this.index] ?? 0
   }
 
-  set batchRemaining(more: number) {
-    this.slab.batchRemainders[this.index] = more
+  set batchRemaining(count: number) {
+    this.slab.batchRemainders[this.index] = count
   }
 
   /** Adopts the position and the decision about duplicates from another node that has committed this record. */
@@ -427,14 +427,14 @@ export class Entry {
   }
 
   borrow(): BorrowedRecord {
-    const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining: more, slab, index } = this
+    const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
     const record: Mutable<BorrowedRecord> = { database, channel, head, tail, seq, time }
     if (claim) record.claim = claim
     if (claim && claim.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
-    if (more > 0) record.batchRemaining = more
+    if (batchRemaining > 0) record.batchRemaining = batchRemaining
     return record
   }
 
@@ -467,20 +467,10 @@ export const storeRecord = (
   slab.bornMs[index] = Math.floor(bornMs)
   slab.sizes[index] = sizeOf(message)
   slab.channelRefs[index] = channelRef
-  const {
-    head,
-    tail,
-    claim,
-    number = 0,
-    since = number,
-    run = 0,
-    attributes,
-    ttlMs = -1,
-    batchRemaining: more = 0,
-  } = message
+  const { head, tail, claim, number = 0, since = number, run = 0, attributes, ttlMs = -1, batchRemaining = 0 } = message
   slab.headLengths[index] = head.length
   slab.ttls[index] = ttlMs
-  slab.batchRemainders[index] = more
+  slab.batchRemainders[index] = batchRemaining
   slab.claims[index] = claim
   if (number > 0) slab.numbers ??= new Float64Array(3 * slabCells)
   if (slab.numbers) slab.numbers[3 * index] = number
@@ -584,8 +574,8 @@ export class OriginLog {
    * this was delivered.
    */
   get completeUpTo(): number {
-    for (const { seq, batchRemaining: more } of this.between(this.committed))
-      if (seq + more > this.received) return seq - 1
+    for (const { seq, batchRemaining } of this.between(this.committed))
+      if (seq + batchRemaining > this.received) return seq - 1
     return this.received
   }
 

@@ -116,9 +116,9 @@ export class CatchUp {
    * copy.
    */
   prefetch(): void {
-    const { staging, detector: members, options, viewChange, isCaughtUp, now } = this.#mesh
+    const { staging, detector, options, viewChange, isCaughtUp, now } = this.#mesh
     if (now.ms - this.#askedMs < patienceMs || staging.bytes > options.retentionBytes) return
-    const outsiders = members.reachable(now.ms).filter((peer) => !sameView(peer.state.view, viewChange.view.id))
+    const outsiders = detector.reachable(now.ms).filter((peer) => !sameView(peer.state.view, viewChange.view.id))
     // A joining node copies only from ready nodes, because another joining node holds only a part of the records.
     const sources = outsiders.filter((peer) => isCaughtUp || peer.state.ready)
     const best = sources.map((peer) => ({ peer, wants: this.#wants(peer) })).filter(({ wants }) => wants.length > 0)
@@ -142,9 +142,9 @@ export class CatchUp {
    * sent.
    */
   take(from: NodeId, copies: FetchResponse): boolean {
-    const { staging, tombstones, detector: members, self, now } = this.#mesh
+    const { staging, tombstones, detector, self, now } = this.#mesh
     if (!this.#expected.has(from)) return false
-    const view = members.get(from)?.state.members ?? []
+    const view = detector.get(from)?.state.members ?? []
     this.#committedBy = this.#committedBy?.filter((id) => view.includes(id)) ?? view
     this.#settle(copies)
     if (copies.origin !== self) staging.add(copies, tombstones.held(copies.origin), now.ms, from)

@@ -44,8 +44,8 @@ export class Gossip {
   }
 
   receive(from: NodeId, heartbeat: Heartbeat): void {
-    const { detector: members, options, results, clocks, now, self } = this.#mesh
-    const { fresh, replaced } = members.learn(heartbeat, now.ms)
+    const { detector, options, results, clocks, now, self } = this.#mesh
+    const { fresh, replaced } = detector.learn(heartbeat, now.ms)
     for (const { state, id } of fresh) results.emit({ type: 'dial', peer: id, address: state.address })
     for (const { state, id } of replaced) results.emit({ type: 'forget', peer: id, address: state.address })
     // Trust only the state that the sender gives of itself. Other nodes may still be describing an incarnation that has
@@ -53,21 +53,21 @@ export class Gossip {
     const own = heartbeat.states.find(({ id }) => id === from)
     if (own) clocks.heard(own)
     if (own && own.name === options.name && own.id !== self && !own.leaving) this.#mesh.resolveDuplicateName(own)
-    if (fresh.length > 0 || members.heard(now.ms).join() !== this.#sentHears) this.touch()
+    if (fresh.length > 0 || detector.heard(now.ms).join() !== this.#sentHears) this.touch()
   }
 
   /** Sends a heartbeat if one is due, and returns whether it did. */
   tick(): boolean {
-    const { detector: members, now, results } = this.#mesh
+    const { detector, now, results } = this.#mesh
     if (now.ms < this.nextMs) return false
-    const hears = members.heard(now.ms)
+    const hears = detector.heard(now.ms)
     this.#sentHears = hears.join()
     this.#sentMs = now.ms
-    const whole = this.#news || ++this.#count % wholeEvery === 0 || members.hasBrokenLinks(now.ms)
+    const whole = this.#news || ++this.#count % wholeEvery === 0 || detector.hasBrokenLinks(now.ms)
     this.#news = false
     const own = memberState(this.#mesh, hears, ++this.#counter)
-    const message: Heartbeat = { type: 'heartbeat', states: whole ? [own, ...members.gossip(now.ms)] : [own] }
-    if (members.links.length > 0) results.emit({ type: 'send', to: members.links, message })
+    const message: Heartbeat = { type: 'heartbeat', states: whole ? [own, ...detector.gossip(now.ms)] : [own] }
+    if (detector.links.length > 0) results.emit({ type: 'send', to: detector.links, message })
     return true
   }
 }
@@ -121,8 +121,8 @@ export class Clocks {
 
   /** Takes the wall clock and the cluster's clock that a peer has reported over its direct link. */
   heard({ clocks, ready, id }: MemberState): void {
-    const { lamport, detector: members, now, isCaughtUp } = this.#mesh
-    const peer = members.get(id)
+    const { lamport, detector, now, isCaughtUp } = this.#mesh
+    const peer = detector.get(id)
     if (!peer) return
     peer.wallAheadMs = clocks.wallMs - now.wall
     if (!ready) return
@@ -177,7 +177,7 @@ export class Clocks {
 
   /** For each live peer, the milliseconds by which its wall clock is ahead of this node's. */
   get #differences(): readonly number[] {
-    const { detector: members, now } = this.#mesh
-    return members.living(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])
+    const { detector, now } = this.#mesh
+    return detector.living(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])
   }
 }

@@ -136,8 +136,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
    * is no unknown member while all members keep reporting the current view.
    */
   get currentMs(): number {
-    const { viewChange, detector: members, options, now, self } = this
-    const others = viewChange.view.members.filter((id) => id !== self).map((id) => members.get(id)?.aliveMs ?? 0)
+    const { viewChange, detector, options, now, self } = this
+    const others = viewChange.view.members.filter((id) => id !== self).map((id) => detector.get(id)?.aliveMs ?? 0)
     return viewChange.busy ? Number.NEGATIVE_INFINITY : Math.min(now.ms, ...others) - 2 * options.heartbeatMs
   }
 
@@ -239,15 +239,15 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
    * this node forwards it only if the peer on this link is its author.
    */
   #dispatch(from: NodeId, message: MemberMessage): void {
-    const { detector: members, now, results, self } = this
-    members.heardFrom(from, now.ms)
+    const { detector, now, results, self } = this
+    detector.heardFrom(from, now.ms)
     if (message.type !== 'relay') {
-      if (message.type !== 'heartbeat') members.noteRoute(from, true, now.ms)
+      if (message.type !== 'heartbeat') detector.noteRoute(from, true, now.ms)
       this.#take(from, message)
     } else if (message.to === self) {
-      members.noteRoute(message.from, false, now.ms)
+      detector.noteRoute(message.from, false, now.ms)
       this.#take(message.from, message.message)
-    } else if (message.from === from && members.get(message.to)?.linked)
+    } else if (message.from === from && detector.get(message.to)?.linked)
       results.emit({ type: 'send', to: [message.to], message })
   }
 
@@ -303,8 +303,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #takeCopies(from: NodeId, copies: FetchResponse): void {
-    const { catchUp, viewChange, lamport, detector: members, now, results } = this
-    const peerClockMs = members.get(from)?.state.clocks.clusterMs
+    const { catchUp, viewChange, lamport, detector, now, results } = this
+    const peerClockMs = detector.get(from)?.state.clocks.clusterMs
     if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
       results.hangup(from, 'copies out of order')
       return
@@ -318,8 +318,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #takeLeave(from: NodeId, view: ViewId): void {
-    const { detector: members, gossip, viewChange, now } = this
-    const peer = members.get(from)
+    const { detector, gossip, viewChange, now } = this
+    const peer = detector.get(from)
     peer?.update({ ...peer.state, leaving: true, ready: false, view, counter: Number.MAX_SAFE_INTEGER }, now.ms)
     gossip.touch()
     viewChange.check()
@@ -343,10 +343,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   #check(nowMs: number): void {
     this.#checkedMs = nowMs
-    const { detector: members, replication, viewChange } = this
+    const { detector, replication, viewChange } = this
     const { replicator } = replication
-    for (const id of members.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
-    members.noteOtherViews(viewChange.view.members, nowMs)
+    for (const id of detector.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
+    detector.noteOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
     this.tombstones.findLaterRecords(nowMs)
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
@@ -360,12 +360,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
-    const { detector: members, results } = this
-    for (const { info } of [this, ...members.living(nowMs).map(({ state }) => state)])
-      members.remove(info.removed, nowMs)
-    for (const peer of members.all()) {
+    const { detector, results } = this
+    for (const { info } of [this, ...detector.living(nowMs).map(({ state }) => state)])
+      detector.remove(info.removed, nowMs)
+    for (const peer of detector.all()) {
       const { id, state, reported } = peer
-      if (reported === 'forgotten' || members.isAlive(peer, nowMs)) continue
+      if (reported === 'forgotten' || detector.isAlive(peer, nowMs)) continue
       peer.reported = 'lost'
       const why = peer.refused || peer.superseded ? 'its process ended unexpectedly' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
@@ -383,11 +383,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
    * Sends a message to each peer directly if the link works in both directions, and otherwise through one neighbour.
    */
   send(to: readonly NodeId[], message: Direct): void {
-    const { detector: members, self, results } = this
+    const { detector, self, results } = this
     const direct: NodeId[] = []
     for (const id of to) {
-      const peer = members.get(id)
-      const via = peer && members.neighbourFor(peer, this.now.ms)
+      const peer = detector.get(id)
+      const via = peer && detector.neighbourFor(peer, this.now.ms)
       if (via) results.emit({ type: 'send', to: [via.id], message: { type: 'relay', from: self, to: id, message } })
       else direct.push(id)
     }
@@ -404,9 +404,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   #sayGoodbye(): void {
-    const { viewChange, results, detector: members } = this
+    const { viewChange, results, detector } = this
     viewChange.isOut = true
-    results.emit({ type: 'send', to: members.links, message: { type: 'leave', promised: viewChange.promised } })
+    results.emit({ type: 'send', to: detector.links, message: { type: 'leave', promised: viewChange.promised } })
   }
 
   install(sync: Sync, decisions: readonly Decision[]): void {
@@ -469,11 +469,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   /** Returns the status of this node and of every peer that it knows, sorted by name. */
   #memberStatuses(nowMs: number): MemberStatus[] {
-    const { self, detector: members, viewChange, replication, serves: ready, info } = this
-    const alive = [self, ...members.living(nowMs).map((peer) => peer.id)]
+    const { self, detector, viewChange, replication, serves: ready, info } = this
+    const alive = [self, ...detector.living(nowMs).map((peer) => peer.id)]
     const unheardBy = (id: NodeId, hears: ReadonlySet<NodeId>): NodeId[] =>
       alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : []
-    const others = [...members.all()].filter((peer) => !peer.superseded && !members.isForgotten(peer, nowMs))
+    const others = [...detector.all()].filter((peer) => !peer.superseded && !detector.isForgotten(peer, nowMs))
     const statuses = others.map(
       (peer): MemberStatus => ({
         ...knownMember(peer.id, peer.state),
@@ -487,13 +487,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         unheard: unheardBy(peer.id, peer.hears),
       }),
     )
-    const unheard = unheardBy(self, new Set(members.heard(nowMs)))
+    const unheard = unheardBy(self, new Set(detector.heard(nowMs)))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
     // A node that started after a crash knows the crashed node only from a roster. Operators must be able to remove it.
     const all: MemberStatus[] = [own, ...statuses]
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, inView: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes])
-      if (!members.isGone(id, nowMs) && all.every((known) => known.name !== name))
+      if (!detector.isGone(id, nowMs) && all.every((known) => known.name !== name))
         all.push({ id, name, address: '', url: '', ...absent })
     return all.sort(byName)
   }

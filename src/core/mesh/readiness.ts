@@ -50,9 +50,9 @@ export class Readiness {
    * not sent its state yet, may belong to a running cluster, and there must not be two.
    */
   get #isAlone(): boolean {
-    const { detector: members } = this.#mesh
+    const { detector } = this.#mesh
     const { refusals, isUndecided } = this.dialled
-    return refusals.length === 0 && !isUndecided && members.links.every((id) => members.get(id))
+    return refusals.length === 0 && !isUndecided && detector.links.every((id) => detector.get(id))
   }
 
   /**
@@ -72,8 +72,8 @@ export class Readiness {
   }
 
   #explainLack(count: number): Refusal {
-    const { viewChange, detector: members, options, now, self } = this.#mesh
-    const reachable = [self, ...members.reachable(now.ms).map(({ id }) => id)]
+    const { viewChange, detector, options, now, self } = this.#mesh
+    const reachable = [self, ...detector.reachable(now.ms).map(({ id }) => id)]
     this.awaited = reachable.length < options.minMembers ? [] : viewChange.quorumWith(reachable).awaited
     return this.awaited.length > 0 ? awaiting(this.awaited) : tooFewMembers(count, options)
   }
@@ -81,15 +81,15 @@ export class Readiness {
   /** Updates the readiness of this node. Returns true if it has just founded a cluster, as its first ready node. */
   check(): boolean {
     this.checkService()
-    const { detector: members, options, viewChange, now, self } = this.#mesh
+    const { detector, options, viewChange, now, self } = this.#mesh
     if (this.#mesh.isCaughtUp || viewChange.frozen) return false
     const { view } = viewChange
-    const alive = members.living(now.ms)
+    const alive = detector.living(now.ms)
     const ready = alive.filter((peer) => peer.state.ready)
     // A ready node that has fallen silent may still be running. Founding a cluster without it could create a second
     // one.
-    const mayReturn = [...members.all()].some(
-      (peer) => peer.state.ready && !peer.superseded && members.showsLife(peer, now.ms, silences * options.suspectMs),
+    const mayReturn = [...detector.all()].some(
+      (peer) => peer.state.ready && !peer.superseded && detector.showsLife(peer, now.ms, silences * options.suspectMs),
     )
     if (ready.length > 0 || mayReturn)
       this.#mesh.isCaughtUp = ready.some(({ id, state }) => view.members.includes(id) && sameView(state.view, view.id))

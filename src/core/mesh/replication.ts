@@ -302,8 +302,8 @@ export class Replication {
    * True if every member holds this record. The first record of a batch waits until they hold the whole batch, which
    * keeps it atomic.
    */
-  #mayCommit({ origin, seq: first, batchRemaining: more }: Entry): boolean {
-    const seq = first + more
+  #mayCommit({ origin, seq: first, batchRemaining }: Entry): boolean {
+    const seq = first + batchRemaining
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
   }
 

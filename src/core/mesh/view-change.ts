@@ -146,13 +146,13 @@ export class ViewChange {
    * because other members may still need them.
    */
   #mayForget(): boolean {
-    const { options, tombstones, detector: members } = this.#mesh
+    const { options, tombstones, detector } = this.#mesh
     const ids = this.view.members
     // A removed node leaves the roster only through a view change. Until then, the quorum would be counted with the old
     // size of the cluster.
-    if (this.roster.nodes.some(({ id }) => members.isGone(id, this.#nowMs))) return true
+    if (this.roster.nodes.some(({ id }) => detector.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
-    return this.#nowMs - this.#installedMs > restMs && tombstones.expired(members, ids, ids, this.#nowMs).length > 0
+    return this.#nowMs - this.#installedMs > restMs && tombstones.expired(detector, ids, ids, this.#nowMs).length > 0
   }
 
   /**
@@ -191,21 +191,21 @@ export class ViewChange {
    * those, the states come from gossip, which may be one heartbeat old.
    */
   quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
-    const { self, options, detector: members } = this.#mesh
+    const { self, options, detector } = this.#mesh
     const { view, roster } = this
     const others = ids.flatMap((id) => {
-      const known = members.get(id)?.state
+      const known = detector.get(id)?.state
       return known ? { ...known, ...states?.get(id), id } : []
     })
     const staysInView = (id: NodeId): boolean => {
-      const known = members.get(id)?.state
+      const known = detector.get(id)?.state
       const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? known?.view)
       return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
       minMembers: options.minMembers,
       isHandedOver: view.members.length >= options.minMembers && view.members.every(staysInView),
-      isGone: (id) => members.isGone(id, this.#nowMs),
+      isGone: (id) => detector.isGone(id, this.#nowMs),
     })
   }
 
@@ -349,12 +349,12 @@ export class ViewChange {
   }
 
   #drive(proposal: Proposal): void {
-    const { options, detector: members } = this.#mesh
+    const { options, detector } = this.#mesh
     const isLivingMember = (id: NodeId): boolean =>
-      this.view.members.includes(id) && members.isAlive(members.get(id), this.#nowMs)
+      this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
     const overdue = proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
-      for (const id of overdue) members.get(id)?.exclude(this.#nowMs, excludeLeastMs, excludeLeastMs)
+      for (const id of overdue) detector.get(id)?.exclude(this.#nowMs, excludeLeastMs, excludeLeastMs)
       this.#mesh.results.report('view_abandoned', { view: proposal.id.ballot, silent: overdue })
       this.#abandon(20)
       return

@@ -28,7 +28,7 @@ export class FollowedLog {
    * Returns, for each origin, the sequence number up to which this observer needs no records: they are held, staged or
    * forgotten.
    */
-  reach(): LogEnd[] {
+  logEnds(): LogEnd[] {
     const { orderedLog, tombstones } = this.#log
     const ids = new Set([...orderedLog.ids, ...tombstones.forgotten.map(([id]) => id), ...this.#staging.ids()])
     return [...ids].map((id) => [id, this.#staging.reach(id, tombstones.held(id))])

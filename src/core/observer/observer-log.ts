@@ -373,7 +373,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   #follow(): void {
     this.source.isComplete = false
     this.#askedMs = this.now.ms
-    this.send({ type: 'follow', number: ++this.source.number, have: this.log.reach() })
+    this.send({ type: 'follow', number: ++this.source.number, have: this.log.logEnds() })
   }
 
   #begin(following: Following): void {

@@ -80,7 +80,7 @@ class _Sender:
         with self._condition:
             for message in messages:
                 if self._size + message.size > WAITING_SIZE:
-                    logger.error("bus: too much waits, a message is dropped")
+                    logger.error("bus: too many messages are waiting to be published, so one is dropped")
                     continue
                 self._waiting.append(message)
                 self._size += message.size

@@ -130,7 +130,7 @@ test('an attempt to connect that began before a secret was removed gives no last
   socket.send(handshake.hello)
   await nextFrame(socket)
   secrets.pop()
-  side.links.renew(undefined)
+  side.links.applyConfig(undefined)
   socket.send(handshake.proof())
   t.equal(await Promise.race([closeOf(socket), side.had('linked')]), closeCodes.tryLater)
 })

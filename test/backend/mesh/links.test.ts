@@ -198,7 +198,7 @@ test('after a secret is removed, the link of a member stays until a new one repl
     other.links.seeds([side.address])
     await Promise.all([side.linkedTo(other), other.linkedTo(side)])
     secrets.pop()
-    side.links.renew(undefined)
+    side.links.applyConfig(undefined)
     side.links.send([other.id], heartbeat)
     await other.had('message')
     await Promise.all([side.had('linked', other.id, 2), other.had('linked', side.id, 2)])

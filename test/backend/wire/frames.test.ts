@@ -17,12 +17,18 @@ const attributes = ',"traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa
 const keyed = {
   ...plain,
   head: '"a":1,',
-  claim: { subject: 'alice', key: 'k', digest: 7, seen: 90, holdMs: 5000 },
+  claim: { subject: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, holdMs: 5000 },
   attributes,
 }
 const records = [
-  { ...keyed, seq: 4, time: 100, more: 1 },
-  { ...plain, claim: { subject: '', key: 'p', settled: 2, seen: 90, holdMs: 5000 }, number: 3, seq: 5, time: 101 },
+  { ...keyed, seq: 4, time: 100, batchRemaining: 1 },
+  {
+    ...plain,
+    claim: { subject: '', key: 'p', settled: 2, keyCheckedUpTo: 90, holdMs: 5000 },
+    number: 3,
+    seq: 5,
+    time: 101,
+  },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const pulse = { member: a, counter: 9 }

@@ -74,14 +74,14 @@ const message = fc.record(
     tail: content,
     attributes: content,
     ttlMs: fc.nat(86_400_000),
-    more: fc.nat(999),
+    batchRemaining: fc.nat(999),
   },
   { requiredKeys: ['database', 'channel', 'head', 'tail'] },
 )
 
 /** A record has no claim, a key, a new producer, or the claim of the record before. */
 const claim = fc.record(
-  { subject: text, key: name, digest: fc.nat(2 ** 31 - 1), settled: small, seen: small, holdMs: small },
+  { subject: text, key: name, digest: fc.nat(2 ** 31 - 1), settled: small, keyCheckedUpTo: small, holdMs: small },
   { requiredKeys: ['subject', 'key'] },
 )
 const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)

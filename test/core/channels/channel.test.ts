@@ -17,11 +17,11 @@ const moves = fc.array(
 )
 
 test('a ring is a sorted list, however it is filled and emptied', (t) => {
-  const slabs = new RecordStore()
-  const origins = [new OriginLog(nodeId(1), slabs), new OriginLog(nodeId(2), slabs)]
+  const records = new RecordStore()
+  const origins = [new OriginLog(nodeId(1), records), new OriginLog(nodeId(2), records)]
   fc.assert(
     fc.property(moves, (list: readonly Move[]) => {
-      const ring = new Ring(slabs)
+      const ring = new Ring(records)
       const twin: Entry[] = []
       let seq = 0
       for (const move of list) {
@@ -48,9 +48,9 @@ test('a ring is a sorted list, however it is filled and emptied', (t) => {
 })
 
 test('where a time begins', (t) => {
-  const slabs = new RecordStore()
-  const ring = new Ring(slabs)
-  const origin = new OriginLog(nodeId(1), slabs)
+  const records = new RecordStore()
+  const ring = new Ring(records)
+  const origin = new OriginLog(nodeId(1), records)
   const entries = [10, 20, 30].map((time) => entry(origin, time, time))
   for (const each of entries) ring.insert(each)
   t.same(

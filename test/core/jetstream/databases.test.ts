@@ -135,6 +135,7 @@ test('a database that is opened shows no member whose lease has ended meanwhile'
   const watcher = two.poll({ last: 1 }, [room])
   site.pass(2000)
   t.same(countsIn([two.answers.get(watcher)]), [0])
+  t.same(two.databases, ['main', 'main (presence)'], 'the leases have no leases of their own')
   t.end()
 })
 
@@ -210,7 +211,7 @@ test('a node serves subscribers during an election, and refuses them when the st
   t.ok(node.engine.ready, 'it has another database')
   site.log.leaderless.add('other')
   site.pass(outageMs + 1000)
-  t.match(node.engine.status(node.now), { ready: false, unready: /does not answer/ })
+  t.match(node.engine.status(node.now), { ready: false, unready: /does not respond/ })
   site.log.leaderless.clear()
   site.pass(5000)
   t.same([node.engine.ready, node.texts()], [true, [1]])

@@ -68,7 +68,7 @@ test('a reload takes a new file of credentials, and refuses half of one', async 
   const file = join(t.testdir({ creds: credentialsOf(old) }), 'creds')
   const options = { jetstream: server.url, jetstreamCredentials: file }
   const node = await startNode(t, options)
-  await until('it is refused', () => /no connection to NATS/.test(JSON.stringify(node.status().log)))
+  await until('it is refused', () => /there is no connection/.test(JSON.stringify(node.status().log)))
   writeFileSync(file, jwt)
   await t.rejects(reload(node, options), /holds no NATS credentials/)
   writeFileSync(file, credentialsOf(young))

@@ -79,7 +79,7 @@ test('continues after the servers were away', async (t) => {
   await server.end('SIGKILL')
   await until('it is not ready', () => !node.ready)
   const readiness = await ask(node.url, 'GET', '/readyz')
-  t.match([readiness.status, readiness.text], [503, /the log is away/], 'it says why')
+  t.match([readiness.status, readiness.text], [503, /NATS is unreachable/], 'it says why')
   t.notMatch((await publish(node, 'a', {})).text, /127\.0\.0\.1|localhost/, 'clients learn no address')
   t.match(await send(node, 'refused'), { code: 'not_ready', unknown: false })
   t.same((await read(node, cursor)).texts, [2], 'what is kept is still given')

@@ -191,7 +191,7 @@ test('a message that can’t be delivered is dropped after a time limit', async 
   t.match(server.asked.at(-1)?.body, /"n":1/)
   await python.end()
   t.match(python.stderr, /1 messages are lost.*401/)
-  t.match(python.stderr, /too much waits/)
+  t.match(python.stderr, /too many messages are waiting/)
 })
 
 test('a refused token is read again until the nodes accept it', async (t) => {

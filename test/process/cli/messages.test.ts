@@ -119,11 +119,10 @@ test('presence prints the members once, or after each change', async (t) => {
   const other = new Cli(['presence', 'room', '--member', 'ann', '--state', '{"status":"busy"}'], env, 'detached')
   t.teardown(() => other.kill())
   await watcher.shows(/"state":\{"status":"busy"\}/)
-  // No lease ends during this test, so Ctrl-C must send a leave.
-  for (const each of [member, other]) {
-    each.interrupt()
-    t.equal((await each.ended).code, 130)
-  }
+  // No lease ends during this test, so both Ctrl-C and SIGTERM must send a leave.
+  member.interrupt()
+  other.process.kill('SIGTERM')
+  t.same([(await member.ended).code, (await other.ended).code], [130, 143])
   t.match(await run(['presence', 'room', '--state', '{}'], '', env), { code: 2, stderr: /--state needs --member/ })
   await watcher.shows(/^\{"count":0,"members":\[\],"joined":\[\],"left":\["ann"\]\}$/m)
   const refused = await run(['presence', 'room', '--member', 'x'.repeat(200)], '', env)
