@@ -24,7 +24,7 @@ const simulate = (members: number, observers: number, options: Partial<CoreOptio
   const network = new SimulatedNetwork()
   const nodes = network.start([...'abcdefghijklmno'].slice(0, members), options)
   for (let i = 1; i <= observers; i++) network.observe(`observer-${i}`, nodes, options)
-  network.until(() => network.boxes.every(({ engine }) => engine.ready))
+  network.until(() => network.nodes.every(({ engine }) => engine.ready))
   let published = 0
   /** Publishes messages of 200 bytes through the first node, to the channels in turn. */
   const publish = (count: number, channels: number, perMs: number): void => {

@@ -1,5 +1,5 @@
 // Network faults for `carillon verify`, without root rights. Each member is reached through a TCP proxy in this
-// process, which can reset, hold back or delay the traffic of chosen links in either direction. `Faults` in faults.ts
+// process, which can reset, hold back or delay the traffic of chosen links in either direction. `FaultInjector` in faults.ts
 // calls it. Data is never dropped or reordered within a connection, just as with real TCP.
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'

@@ -118,18 +118,20 @@ export class Chain {
     for (const [origin, seq] of reported)
       if (this.#based && !answer.gap && seq > (this.#reported.get(origin) ?? 0))
         this.#fail('gap', `passes losses of ${origin} without a gap`)
-    const given = answer.messages.slice(0, taken).map((shown) => ({ shown, attempt: this.#facts.truth.of(shown) }))
+    const given = answer.messages
+      .slice(0, taken)
+      .map((delivered) => ({ delivered, attempt: this.#facts.truth.of(delivered) }))
     if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)
     if (answer.gap && kept) this.#noteEvicted(vector, kept)
     const fresh = new Set(given.map(({ attempt }) => attempt))
-    for (const { shown, attempt } of given) {
-      if (!this.#channels.has(shown.channel) || attempt.payload.channel !== shown.channel)
-        this.#fail('C2', `${attempt} on ${shown.channel}`)
+    for (const { delivered, attempt } of given) {
+      if (!this.#channels.has(delivered.channel) || attempt.payload.channel !== delivered.channel)
+        this.#fail('C2', `${attempt} on ${delivered.channel}`)
       // After a restart of all nodes with clocks that were set back, the cursor says that its gap is about to come.
       const hasGap = this.gaps > 0 || cursor.includes('~~')
       if (this.#facts.minMembers > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
         this.#fail('majority', `is given ${attempt} after ${this.#last}, without a gap`)
-      this.#give(attempt, shown.late, answer.gap !== undefined)
+      this.#give(attempt, delivered.late, answer.gap !== undefined)
     }
     this.#grow(vector, fresh, answer.gap !== undefined)
     if (this.#based && !answer.gap && answer.messages.length === 0 && !answer.more) this.#forgotten(vector, by, atMs)

@@ -146,7 +146,7 @@ export class Truth {
   readonly #logs = new Map<NodeId, Attempt[]>()
   readonly #given = new Map<number, number>()
   /** By node: the tries that it has shown, in the order of time. */
-  readonly #shown = new Map<NodeId, { readonly attempt: Attempt; readonly atMs: number }[]>()
+  readonly #delivered = new Map<NodeId, { readonly attempt: Attempt; readonly atMs: number }[]>()
 
   constructor(readonly repeatMs: number) {}
 
@@ -217,17 +217,17 @@ export class Truth {
   show(attempt: Attempt, by: NodeId, nowMs: number): void {
     if (attempt.shownBy.has(by)) return
     attempt.shownBy.set(by, nowMs)
-    const shown = this.#shown.get(by)
-    if (shown) shown.push({ attempt, atMs: nowMs })
-    else this.#shown.set(by, [{ attempt, atMs: nowMs }])
+    const delivered = this.#delivered.get(by)
+    if (delivered) delivered.push({ attempt, atMs: nowMs })
+    else this.#delivered.set(by, [{ attempt, atMs: nowMs }])
   }
 
   /** The tries that a node has first shown between these moments. */
   shownBetween(by: NodeId, fromMs: number, toMs: number): Attempt[] {
-    const shown = this.#shown.get(by) ?? []
-    let from = shown.length
-    while (from > 0 && (shown[from - 1]?.atMs ?? 0) > fromMs) from--
-    return shown.slice(from).flatMap(({ attempt, atMs }) => (atMs < toMs ? attempt : []))
+    const delivered = this.#delivered.get(by) ?? []
+    let from = delivered.length
+    while (from > 0 && (delivered[from - 1]?.atMs ?? 0) > fromMs) from--
+    return delivered.slice(from).flatMap(({ attempt, atMs }) => (atMs < toMs ? attempt : []))
   }
 
   place(attempt: Attempt, origin: NodeId, seq: number, time: number): void {

@@ -213,8 +213,8 @@ export class Run {
   /** Checks that every member of the view holds each delivered message (promise 4). */
   vouch(life: Life, answer: Answer): Given {
     const { members } = this.views.of(life)
-    for (const shown of answer.messages) {
-      const attempt = this.truth.of(shown)
+    for (const delivered of answer.messages) {
+      const attempt = this.truth.of(delivered)
       if (attempt.origin === undefined) this.locate(life, attempt)
       if (!life.host.isObserver) attempt.state(members)
       this.truth.show(attempt, life.id, this.world.nowMs)
@@ -236,7 +236,7 @@ export class Run {
     const kept: Kept[] = []
     let answer = this.ask(life, 'earliest', 1_000_000)
     while (answer.messages.length > 0) {
-      for (const shown of answer.messages) kept.push({ attempt: this.truth.of(shown), id: shown.id })
+      for (const delivered of answer.messages) kept.push({ attempt: this.truth.of(delivered), id: delivered.id })
       answer = this.ask(life, { cursor: answer.cursor }, 1_000_000)
     }
     return kept

@@ -101,7 +101,7 @@ export class SimulatedNetwork {
   ms = 1000
   /** The wall clock at time 0. */
   wallMs = Date.UTC(2026, 0, 1)
-  readonly boxes: SimulatedNode[] = []
+  readonly nodes: SimulatedNode[] = []
   /** Decides which messages get lost. */
   lose: (from: SimulatedNode, to: SimulatedNode, message: PeerMessage) => boolean = () => false
   /** How much longer than usual a message takes. It must not shrink, or messages would pass each other. */
@@ -122,14 +122,14 @@ export class SimulatedNetwork {
 
   add(name: string, options: Partial<CoreOptions> = {}, aheadMs = 0): SimulatedNode {
     const node = new SimulatedNode(this, name, options, aheadMs)
-    this.boxes.push(node)
+    this.nodes.push(node)
     return node
   }
 
   /** Starts an observer that may follow these nodes. */
   observe(name: string, sources: readonly SimulatedNode[], options: Partial<CoreOptions> = {}): SimulatedNode {
     const node = new SimulatedNode(this, name, options, 0, ObserverLog)
-    this.boxes.push(node)
+    this.nodes.push(node)
     for (const source of sources) this.offer(node, source)
     return node
   }
@@ -142,11 +142,11 @@ export class SimulatedNetwork {
 
   /** Starts nodes in one view. The first one is the founder. */
   start(names: readonly string[], options: Partial<CoreOptions> = {}): SimulatedNode[] {
-    const boxes = names.map((name, i) => this.add(name, { founder: i === 0, ...options }))
-    const [first] = boxes
-    if (first) for (const node of boxes.slice(1)) this.link(first, node)
-    this.until(() => boxes.every((node) => node.engine.ready && node.view === [...names].sort().join('')))
-    return boxes
+    const nodes = names.map((name, i) => this.add(name, { founder: i === 0, ...options }))
+    const [first] = nodes
+    if (first) for (const node of nodes.slice(1)) this.link(first, node)
+    this.until(() => nodes.every((node) => node.engine.ready && node.view === [...names].sort().join('')))
+    return nodes
   }
 
   link(a: SimulatedNode, b: SimulatedNode): void {
@@ -185,18 +185,18 @@ export class SimulatedNetwork {
   /** Suspends the machine: it receives nothing, and its monotonic clock stops. */
   suspend(node: SimulatedNode): void {
     node.isAsleep = true
-    for (const other of this.boxes) this.cut(node, other)
+    for (const other of this.nodes) this.cut(node, other)
   }
 
   wake(node: SimulatedNode): void {
     node.isAsleep = false
-    for (const other of this.boxes) this.mend(node, other)
+    for (const other of this.nodes) this.mend(node, other)
   }
 
   /** Ends the process: its sockets close, and its port refuses connections. */
   kill(node: SimulatedNode): void {
     node.up = false
-    for (const other of this.boxes) {
+    for (const other of this.nodes) {
       if (!this.#lines.delete(node.id + other.id)) continue
       this.#lines.delete(other.id + node.id)
       this.#refuse(other, node)
@@ -223,13 +223,13 @@ export class SimulatedNetwork {
   }
 
   #post(from: SimulatedNode, id: NodeId, message: PeerMessage): void {
-    const to = this.boxes.find((node) => node.id === id)
+    const to = this.nodes.find((node) => node.id === id)
     if (to && this.#lines.has(from.id + id) && !this.lose(from, to, message))
       this.#send(to, { type: 'received', from: from.id, message }, this.delay(from, to))
   }
 
   #dial(node: SimulatedNode, id: NodeId): void {
-    const other = this.boxes.find((each) => each.id === id)
+    const other = this.nodes.find((each) => each.id === id)
     if (other) this.link(node, other)
   }
 
@@ -248,7 +248,7 @@ export class SimulatedNetwork {
     const due = this.#parcels.filter(({ atMs }) => atMs <= this.ms)
     this.#parcels = this.#parcels.filter(({ atMs }) => atMs > this.ms)
     for (const { to, input } of due) if (to.up) this.step(to, input)
-    for (const node of this.boxes) {
+    for (const node of this.nodes) {
       if (node.isAsleep) node.sleptMs++
       else if (node.up && node.engine.wakeAt <= node.now.ms) this.step(node, { type: 'tick' })
     }

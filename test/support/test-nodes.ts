@@ -62,14 +62,14 @@ export interface Batch {
   readonly gap?: boolean
 }
 
-export interface Wish {
+export interface PublishRequest {
   readonly channels: readonly string[]
   readonly cursor?: string
   readonly limit?: number
   readonly timeout?: number
 }
 
-export const poll = async (node: NodeRuntime, request: Wish): Promise<Batch> => {
+export const poll = async (node: NodeRuntime, request: PublishRequest): Promise<Batch> => {
   const reply = await ask(node.url, 'POST', '/main/bus/poll', request, 20_000)
   if (reply.status !== 200) throw new Error(`${reply.status} ${reply.text}`)
   return JSON.parse(reply.text)

@@ -32,23 +32,23 @@ export const randomStory = (prng: Prng): readonly HistoryRecord[] => {
     next: 0,
   }))
   for (const { name, channels: own } of subscribers) story.subscriber(name, ...own)
-  const shown: Course[] = []
+  const delivered: Course[] = []
   const give = (subscriber: (typeof subscribers)[number], count: number): void => {
-    for (const course of shown.slice(subscriber.next, subscriber.next + count)) {
+    for (const course of delivered.slice(subscriber.next, subscriber.next + count)) {
       const { name, channel } = course
       const at = { channel, node: prng.pick(nodes), transport: prng.pick(['poll', 'sse', 'ws']) }
       if (subscriber.channels.some((each) => each === channel)) story.give(subscriber.name, name, at)
     }
-    subscriber.next = Math.min(shown.length, subscriber.next + count)
+    subscriber.next = Math.min(delivered.length, subscriber.next + count)
   }
   const count = prng.whole(5, 40)
   for (let i = 0; i < count; i++) {
     const course = publish(story, `p${prng.below(3)}-${i}`, prng)
-    if (course.isShown) shown.push(course)
+    if (course.isShown) delivered.push(course)
     if (prng.chance(0.1)) story.fault('kill', prng.pick(nodes), prng.pick(['begin', 'end']))
     give(prng.pick(subscribers), prng.below(6))
   }
-  for (const subscriber of subscribers) give(subscriber, shown.length)
+  for (const subscriber of subscribers) give(subscriber, delivered.length)
   return story.end(...subscribers.map(({ name }) => name)).lines
 }
 

@@ -1,5 +1,5 @@
 // The part of the client's core that keeps all subscriptions supplied from one connection: a WebSocket, an event stream
-// or a series of long polls. `Machine` calls it on each step. It reconnects, fails over, renews tokens and changes
+// or a series of long polls. `ClientMachine` calls it on each step. It reconnects, fails over, renews tokens and changes
 // transports, and always resumes each subscription from its own cursor, so that no message is lost or delivered twice.
 import type { Backlog } from './backlog.js'
 import { type CarillonError, RefusedError } from './errors.js'

@@ -1,6 +1,6 @@
 // The publishing side of the client's core. It batches messages, keeps their order, and retries them at other nodes
 // until they are confirmed or time out. Retries never duplicate a message, because the client numbers its messages like
-// Kafka's idempotent producer (KIP-98). `Machine` calls it on each step.
+// Kafka's idempotent producer (KIP-98). `ClientMachine` calls it on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { Failover } from './failover.js'
 import { type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'

@@ -1,4 +1,4 @@
-// Follows the stream of one database, and knows how current this node's copy of it is. `Database` feeds it the events
+// Follows the stream of one database, and knows how current this node's copy of it is. `StreamDatabase` feeds it the events
 // from NATS and asks it whether subscribers may be served. It passes on every stream message exactly once and in order,
 // or reports the message as deleted.
 import { describeDatabase, isLeaseDatabase } from '../channels/names.js'

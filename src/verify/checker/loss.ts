@@ -99,12 +99,16 @@ export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boole
 }
 
 /** True if every node that delivered this message was killed afterwards. They may have held the only copies. */
-const diedWithShowers = (index: HistoryIndex, shown: readonly Deliver[]): boolean =>
-  shown.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
+const diedWithItsNodes = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
+  delivered.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
 
-const describeLoss = (message: CheckedMessage, progress: SubscriberProgress, shown: readonly Deliver[]): Violation => {
+const describeLoss = (
+  message: CheckedMessage,
+  progress: SubscriberProgress,
+  delivered: readonly Deliver[],
+): Violation => {
   const { name } = progress.chain
-  const [first] = shown
+  const [first] = delivered
   const others = first ? `, which ${first.subscriber} got from ${first.node} at ${formatSeconds(first.at)}` : ''
   const [attempt] = message.acknowledged
   const acknowledged = attempt
@@ -129,9 +133,9 @@ export const losses = (index: HistoryIndex): Finding => {
   let reported = 0
   let evicted = 0
   for (const message of index.messages.values()) {
-    const shown = progresses.flatMap(({ chain }) => chain.of.get(message.name)?.[0] ?? [])
+    const delivered = progresses.flatMap(({ chain }) => chain.of.get(message.name)?.[0] ?? [])
     const { acknowledged } = message
-    if (acknowledged.length === 0 && shown.length === 0) continue
+    if (acknowledged.length === 0 && delivered.length === 0) continue
     const covering = progresses.filter((progress) => progress.covers(message))
     checked += covering.length
     const missing = covering.filter(({ chain }) => !chain.of.has(message.name))
@@ -140,12 +144,12 @@ export const losses = (index: HistoryIndex): Finding => {
     reported += missing.length - unreported.length
     evicted += unreported.length - silent.length
     if (silent.length === 0) continue
-    const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithShowers(index, shown)
+    const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithItsNodes(index, delivered)
     // When all members have died, no old cursor is valid any more, so every subscriber must receive a gap and the loss
     // is not excused.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
     if (hasDied && !isWiped && !index.start.hasMajority) died++
-    else violations.push(...silent.map((progress) => describeLoss(message, progress, shown)))
+    else violations.push(...silent.map((progress) => describeLoss(message, progress, delivered)))
   }
   return {
     checked,

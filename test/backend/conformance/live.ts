@@ -2,7 +2,7 @@ import type { NodeRuntime } from '../../../src/node/node.js'
 import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 import { ask, type Reply } from '../../support/request.js'
 import { message, SingleNode } from '../../support/single-node.js'
-import type { Page, Published, Refused, Wish } from './world.js'
+import type { Page, Published, PublishRequest, Refused } from './world.js'
 
 /** A cursor of another mesh. */
 export const ofAnotherMesh = (): string => {
@@ -41,7 +41,7 @@ const post = async (url: string, path: string, body: object): Promise<Reply> => 
 export const publishTo = async (
   { url }: NodeRuntime,
   database: string,
-  wishes: readonly Wish[],
+  wishes: readonly PublishRequest[],
   minCopies = 1,
 ): Promise<Published> => {
   const messages = wishes.map(({ channel, text, key }) => ({ channel, message: { text }, ...(key && { key }) }))

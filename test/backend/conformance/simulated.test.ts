@@ -14,15 +14,15 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 /** The mesh in virtual time, which passes while a request waits. */
 const mesh = (): World => {
   const net = new SimulatedNetwork()
-  const boxes = net.start(names, { retentionCount })
-  const boxOf = (node: number) => boxes[node] ?? net.add('none')
-  const agreed = () => boxes.every((node) => node.engine.ready && node.view === names.join(''))
+  const nodes = net.start(names, { retentionCount })
+  const findNode = (node: number) => nodes[node] ?? net.add('none')
+  const agreed = () => nodes.every((node) => node.engine.ready && node.view === names.join(''))
   const restart = async (node: number): Promise<void> => {
     await turn()
     const name = names[node] ?? ''
-    net.kill(boxOf(node))
-    boxes[node] = net.add(name, { founder: false, retentionCount })
-    for (const other of boxes) net.link(boxOf(node), other)
+    net.kill(findNode(node))
+    nodes[node] = net.add(name, { founder: false, retentionCount })
+    for (const other of nodes) net.link(findNode(node), other)
     net.until(agreed)
   }
   return {
@@ -30,14 +30,14 @@ const mesh = (): World => {
     keepsHistory: false,
     publish: async (node, database, wishes, minCopies = 1) => {
       await turn()
-      const simulated = boxOf(node)
+      const simulated = findNode(node)
       const publisher = simulated.publish(toNewMessages(database, wishes), { minCopies })
       net.until(() => simulated.outcomes.has(publisher))
       return publishedOf(simulated, publisher)
     },
     poll: async (node, database, channels, from, limit = 1000) => {
       await turn()
-      const simulated = boxOf(node)
+      const simulated = findNode(node)
       const subscriber = simulated.poll(fromOf(from), channels, { database, limit })
       net.pass(1)
       const answer = simulated.answers.get(subscriber)

@@ -1,10 +1,10 @@
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Answer, From } from '../../../src/core/step.js'
 import { message, textsOf } from '../../support/single-node.js'
-import type { Page, Published, Refused, Wish } from './world.js'
+import type { Page, Published, PublishRequest, Refused } from './world.js'
 
 /** A request in the form that the core takes. */
-export const toNewMessages = (database: string, wishes: readonly Wish[]): NewMessage[] =>
+export const toNewMessages = (database: string, wishes: readonly PublishRequest[]): NewMessage[] =>
   wishes.map(({ channel, text, key }) => {
     const keyed = key === undefined ? {} : { key, digest: JSON.stringify([channel, text]) }
     return message(channel, text, { database, ...keyed })

@@ -1,8 +1,9 @@
 import type { Test } from 'tap'
 import { until } from '../../support/until.js'
-import { type Page, type Published, type Refused, retentionCount, type Wish, type World } from './world.js'
+import { type Page, type Published, type PublishRequest, type Refused, retentionCount, type World } from './world.js'
 
-const request = (text: unknown, channel = 'a', key?: string): Wish => (key ? { channel, text, key } : { channel, text })
+const request = (text: unknown, channel = 'a', key?: string): PublishRequest =>
+  key ? { channel, text, key } : { channel, text }
 
 const isDone = (published: Published): published is Exclude<Published, { code: string }> => 'ids' in published
 
@@ -18,14 +19,14 @@ class Desk {
     readonly database: string,
   ) {}
 
-  async publish(node: number, ...wishes: readonly Wish[]): Promise<readonly string[]> {
+  async publish(node: number, ...wishes: readonly PublishRequest[]): Promise<readonly string[]> {
     const published = await this.world.publish(node, this.database, wishes)
     if (!isDone(published)) throw new Error(`refused: ${published.code}`)
     return published.ids
   }
 
   /** Repeats the publish until it is accepted, as clients do. */
-  insist(node: number, wanted: Wish): Promise<string> {
+  insist(node: number, wanted: PublishRequest): Promise<string> {
     const ask = async () => {
       const published = await this.world.publish(node, this.database, [wanted])
       return isDone(published) && published.ids[0]

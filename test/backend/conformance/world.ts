@@ -1,5 +1,5 @@
 /** A message to publish. */
-export interface Wish {
+export interface PublishRequest {
   readonly channel: string
   readonly text: unknown
   readonly key?: string
@@ -28,7 +28,7 @@ export interface World {
   readonly nodes: number
   /** True if subscribers also get messages that the log keeps and the nodes' rings don't. */
   readonly keepsHistory: boolean
-  publish(node: number, database: string, wishes: readonly Wish[], minCopies?: number): Promise<Published>
+  publish(node: number, database: string, wishes: readonly PublishRequest[], minCopies?: number): Promise<Published>
   /** A poll that does not wait. */
   poll(
     node: number,

@@ -125,7 +125,7 @@ test('changed frames between nodes make none of them fail', async (t) => {
     }
     net.lose = () => false
     bad += [a, b, c].reduce((sum, { hangups }) => sum + hangups.length, 0)
-    for (const node of net.boxes) {
+    for (const node of net.nodes) {
       const kept = node.gauge('unacknowledged_bytes') + node.gauge('staged_bytes') + node.gauge('queued_bytes')
       must(kept < 2 ** 20, 'too much is kept', kept)
       must(node.engine.audit().length === 0, 'broken', node.engine.audit())

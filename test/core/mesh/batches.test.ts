@@ -11,26 +11,26 @@ test('a batch whose node dies while it is on its way is kept by none', (t) => {
 })
 
 test('no part of a batch is shown before all members hold all of it', (t) => {
-  const { net, boxes } = sendHalf()
-  for (const node of boxes) t.same(node.texts(), [], node.name)
+  const { net, nodes } = sendHalf()
+  for (const node of nodes) t.same(node.texts(), [], node.name)
   net.lose = () => false
-  net.until(() => boxes.every((node) => node.texts().length > 0))
-  for (const node of boxes) t.same(node.texts(), all, node.name)
+  net.until(() => nodes.every((node) => node.texts().length > 0))
+  for (const node of nodes) t.same(node.texts(), all, node.name)
   t.end()
 })
 
 test('a node that was only cut off in the middle of a batch brings all of it', (t) => {
-  const { net, boxes } = sendHalf()
-  const [a, b, c] = boxes
+  const { net, nodes } = sendHalf()
+  const [a, b, c] = nodes
   net.lose = () => false
   for (const node of [a, b]) net.cut(node, c)
   net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
   t.same([a.texts(), b.texts(), c.texts()], [[], [], all])
   a.publish(message('a', 'meanwhile'))
   for (const node of [a, b]) net.mend(node, c)
-  net.until(() => boxes.every((node) => node.view === 'abc'))
+  net.until(() => nodes.every((node) => node.view === 'abc'))
   net.pass(100)
-  for (const node of boxes) {
+  for (const node of nodes) {
     t.same(node.texts(), [...all, 'meanwhile'], node.name)
     t.same(node.engine.audit(), [])
   }
@@ -38,8 +38,8 @@ test('a node that was only cut off in the middle of a batch brings all of it', (
 })
 
 test('publishing continues after a partial batch was dropped', (t) => {
-  const { net, boxes } = sendHalf()
-  const [a, b, c] = boxes
+  const { net, nodes } = sendHalf()
+  const [a, b, c] = nodes
   net.lose = () => false
   net.kill(c)
   const publisher = a.publish(message('a', 'next'))

@@ -19,7 +19,7 @@ test('a new node commits what it copies before it joins, so members wait for it 
     return false
   }
   const c = net.add('c', { founder: false })
-  for (const node of net.boxes) net.link(c, node)
+  for (const node of net.nodes) net.link(c, node)
   let committed = 0
   net.until(() => {
     if (c.view === 'c') committed = c.gauge('retained_messages')

@@ -12,18 +12,18 @@ const settled = (net: SimulatedNetwork, node: SimulatedNode, publisher: object):
 }
 
 /** Each node publishes, all of them hold it, and no link closes. */
-const agree = (t: Test, net: SimulatedNetwork, boxes: readonly SimulatedNode[], what: string): void => {
+const agree = (t: Test, net: SimulatedNetwork, nodes: readonly SimulatedNode[], what: string): void => {
   const channel = `${what}-${net.ms}`
-  for (const node of boxes) {
+  for (const node of nodes) {
     const outcome = settled(net, node, node.publish(message(channel, node.name)))
-    t.match(outcome, { ok: true, copies: boxes.length }, `${what}: published at ${node.name}`)
+    t.match(outcome, { ok: true, copies: nodes.length }, `${what}: published at ${node.name}`)
   }
   net.pass(200)
-  const [first] = boxes
-  for (const node of boxes) t.same(node.texts(channel), first?.texts(channel), `${what}: read at ${node.name}`)
-  t.same(first?.texts(channel).length, boxes.length)
+  const [first] = nodes
+  for (const node of nodes) t.same(node.texts(channel), first?.texts(channel), `${what}: read at ${node.name}`)
+  t.same(first?.texts(channel).length, nodes.length)
   t.same(
-    boxes.flatMap(({ hangups }) => hangups),
+    nodes.flatMap(({ hangups }) => hangups),
     [],
     `${what}: nobody hangs up`,
   )
@@ -35,22 +35,22 @@ const join = (net: SimulatedNetwork, name: string, others: readonly SimulatedNod
   return node
 }
 
-const together = (net: SimulatedNetwork, boxes: readonly SimulatedNode[]): void => {
-  const all = boxes.map(({ name }) => name).sort()
-  net.until(() => boxes.every((node) => node.engine.ready && node.view === all.join('')))
+const together = (net: SimulatedNetwork, nodes: readonly SimulatedNode[]): void => {
+  const all = nodes.map(({ name }) => name).sort()
+  net.until(() => nodes.every((node) => node.engine.ready && node.view === all.join('')))
 }
 
-const abandoned = (boxes: readonly SimulatedNode[]): number =>
-  boxes.flatMap(({ reports }) => reports).filter(({ event }) => event === 'view_abandoned').length
+const abandoned = (nodes: readonly SimulatedNode[]): number =>
+  nodes.flatMap(({ reports }) => reports).filter(({ event }) => event === 'view_abandoned').length
 
 for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * minute])
   test(`a node whose clock is off by ${aheadMs / hour} hours joins, and is heard by all`, (t) => {
     const net = new SimulatedNetwork()
     const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
     const c = join(net, 'c', [a, b], aheadMs)
-    const boxes = [a, b, c]
-    together(net, boxes)
-    agree(t, net, boxes, 'joined')
+    const nodes = [a, b, c]
+    together(net, nodes)
+    agree(t, net, nodes, 'joined')
     net.pass(5000)
     t.equal(c.status.clockAheadSeconds, aheadMs / 1000, 'it says that its clock is wrong')
     t.match(
@@ -68,31 +68,31 @@ for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * 
 test('after all clocks are set back by hours every node can be restarted', (t) => {
   const net = new SimulatedNetwork()
   net.wallMs += 2 * hour
-  let boxes = net.start(['a', 'b', 'c'])
-  agree(t, net, boxes, 'ahead')
+  let nodes = net.start(['a', 'b', 'c'])
+  agree(t, net, nodes, 'ahead')
   net.wallMs -= 2 * hour
-  agree(t, net, boxes, 'set right')
-  for (const old of [...boxes]) {
+  agree(t, net, nodes, 'set right')
+  for (const old of [...nodes]) {
     net.kill(old)
-    const others = boxes.filter((node) => node !== old)
-    boxes = [...others, join(net, old.name, others)]
-    together(net, boxes)
-    agree(t, net, boxes, `${old.name} restarted`)
+    const others = nodes.filter((node) => node !== old)
+    nodes = [...others, join(net, old.name, others)]
+    together(net, nodes)
+    agree(t, net, nodes, `${old.name} restarted`)
   }
-  t.equal(abandoned(boxes), 0, 'no view change failed')
-  for (const node of boxes) t.equal(node.status.clockAheadSeconds, undefined, 'all clocks are right by now')
+  t.equal(abandoned(nodes), 0, 'no view change failed')
+  for (const node of nodes) t.equal(node.status.clockAheadSeconds, undefined, 'all clocks are right by now')
   t.end()
 })
 
 test('a clock that jumps while its node runs changes neither the order nor the age of keys', (t) => {
   const net = new SimulatedNetwork()
-  const boxes = net.start(['a', 'b', 'c'])
-  const [a, b, c] = boxes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const nodes = net.start(['a', 'b', 'c'])
+  const [a, b, c] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   const keyed = (n: number) => message('keyed', n, { key: 'k', digest: 'd' })
   settled(net, a, a.publish(keyed(1)))
   for (const jumpMs of [10 * minute, 2 * hour, -5 * hour]) {
     b.aheadMs += jumpMs
-    agree(t, net, boxes, `after ${jumpMs / minute} minutes`)
+    agree(t, net, nodes, `after ${jumpMs / minute} minutes`)
     const other = message('keyed', 'other', { key: `other-${jumpMs}`, digest: 'd' })
     settled(net, b, b.publish(other))
     t.match(settled(net, c, c.publish(keyed(1))), { duplicates: [true] }, 'the key holds')
@@ -107,17 +107,17 @@ test('nodes that start together with different clocks begin with the middle one'
     [-2 * hour, 0, 2 * hour],
   ]) {
     const net = new SimulatedNetwork()
-    const boxes = skews.map((aheadMs, i) => net.add('abc'.charAt(i), { founder: false }, aheadMs))
-    const [a, b, c] = boxes as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const nodes = skews.map((aheadMs, i) => net.add('abc'.charAt(i), { founder: false }, aheadMs))
+    const [a, b, c] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
     net.link(a, b)
     net.link(b, c)
     net.link(a, c)
-    together(net, boxes)
-    agree(t, net, boxes, `clocks ${skews}`)
+    together(net, nodes)
+    agree(t, net, nodes, `clocks ${skews}`)
     const middle = skews.toSorted((x, y) => x - y)[1] ?? 0
-    const wrong = boxes.filter(({ aheadMs }) => aheadMs !== middle)
+    const wrong = nodes.filter(({ aheadMs }) => aheadMs !== middle)
     net.pass(5000)
-    for (const node of boxes)
+    for (const node of nodes)
       t.equal(node.status.clockAheadSeconds !== undefined, wrong.includes(node) || new Set(skews).size === 3, node.name)
   }
   t.end()
@@ -144,15 +144,15 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
   const before = first.answers.get(first.poll('now', ['news']))
   for (const node of old) net.kill(node)
   net.wallMs -= 2 * hour
-  const boxes = net.start(['a', 'b'])
+  const nodes = net.start(['a', 'b'])
   const seen: unknown[] = []
   let cursor = before?.cursor ?? ''
   const gaps: unknown[] = []
-  for (const node of [...boxes, ...boxes]) {
+  for (const node of [...nodes, ...nodes]) {
     settled(net, node, node.publish(message('news', seen.length)))
     // Nodes that seem to be younger than the view may be news that is on its way: that is no gap for some seconds.
     net.pass(2000)
-    const answer = boxes[1]?.answers.get(boxes[1].poll({ cursor }, ['news']))
+    const answer = nodes[1]?.answers.get(nodes[1].poll({ cursor }, ['news']))
     if (!answer) break
     cursor = answer.cursor
     seen.push(...textsOf(answer))

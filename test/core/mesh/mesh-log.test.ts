@@ -6,7 +6,7 @@ import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-ne
 import { message, textsOf } from '../../support/single-node.js'
 
 const broken = (net: SimulatedNetwork): unknown[] =>
-  net.boxes.flatMap((node) => [
+  net.nodes.flatMap((node) => [
     ...(node.up ? node.engine.audit() : []),
     ...node.reports.filter(({ event }) => event === 'invariant_broken'),
   ])
@@ -26,7 +26,7 @@ test('three nodes: published on one, read on another, the same order and ids on 
   const waiting = b.poll('now', ['a'], { waitMs: 5000 })
   const publishers = [a, b, c, a, b, c].map((node, i) => node.publish(message('a', i)))
   net.pass(20)
-  const outcomes = publishers.map((publisher, i) => net.boxes[i % 3]?.outcomes.get(publisher))
+  const outcomes = publishers.map((publisher, i) => net.nodes[i % 3]?.outcomes.get(publisher))
   t.ok(outcomes.every((outcome) => outcome?.ok && outcome.copies === 3))
   t.ok(b.answers.get(waiting)?.messages.length)
   t.equal(a.texts().length, 6)
@@ -165,7 +165,7 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   t.ok(first?.ok && second?.ok && first.ids[0] === second.ids[0])
   t.same(first?.ok && second?.ok && [first.duplicates, second.duplicates].flat().sort(), [false, true])
   t.match(c.outcomes.get(other), { ok: false, code: 'key_conflict', unknown: false })
-  for (const node of net.boxes) t.same(node.texts(), [1])
+  for (const node of net.nodes) t.same(node.texts(), [1])
   t.end()
 })
 
@@ -262,10 +262,10 @@ test('membersMax limits the members of a cluster', (t) => {
   net.start(['a', 'b'], { membersMax: 2 })
   for (const name of ['c', 'd', 'e']) {
     const node = net.add(name, { founder: false, membersMax: 2 })
-    for (const other of net.boxes) net.link(node, other)
+    for (const other of net.nodes) net.link(node, other)
   }
   net.pass(8000)
-  for (const node of net.boxes) t.ok(node.engine.status(net.now).members.length <= 3, node.name)
+  for (const node of net.nodes) t.ok(node.engine.status(net.now).members.length <= 3, node.name)
   t.same(broken(net), [])
   t.end()
 })

@@ -15,7 +15,7 @@ const restart = (old: SimulatedNode, minMembers = 2, cutOff?: SimulatedNode): Si
   const { net } = old
   const node = net.add(old.name, { minMembers, founder: false })
   if (cutOff) net.cut(node, cutOff)
-  for (const other of net.boxes) net.link(node, other)
+  for (const other of net.nodes) net.link(node, other)
   return node
 }
 

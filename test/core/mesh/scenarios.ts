@@ -11,12 +11,12 @@ const publishEveryMs = 300
 /** Lets time pass while every node publishes. */
 export const busy = (net: SimulatedNetwork, ms: number): void => {
   for (const end = net.ms + ms; net.ms < end; net.pass(publishEveryMs))
-    for (const node of net.boxes) if (node.up) node.publish(message('a', net.ms))
+    for (const node of net.nodes) if (node.up) node.publish(message('a', net.ms))
 }
 
 const viewsOf = (node: SimulatedNode): number => node.engine.status(node.net.now).counters['views'] ?? 0
 
-const viewsOfAll = (net: SimulatedNetwork): number => net.boxes.reduce((sum, node) => sum + viewsOf(node), 0)
+const viewsOfAll = (net: SimulatedNetwork): number => net.nodes.reduce((sum, node) => sum + viewsOf(node), 0)
 
 type Cut = 'silent' | 'one way' | 'refused'
 
@@ -25,9 +25,9 @@ const cutOneCable =
   (cable: readonly [number, number], how: Cut): Scenario =>
   () => {
     const net = new SimulatedNetwork()
-    const boxes = net.start(['a', 'b', 'c'])
+    const nodes = net.start(['a', 'b', 'c'])
     busy(net, 2000)
-    const [from, to] = cable.map((i) => boxes[i]) as [SimulatedNode, SimulatedNode]
+    const [from, to] = cable.map((i) => nodes[i]) as [SimulatedNode, SimulatedNode]
     const before = viewsOfAll(net)
     const cutMs = net.ms
     if (how === 'one way') net.lose = (sender, receiver) => sender === from && receiver === to
@@ -39,7 +39,7 @@ const cutOneCable =
     busy(net, 5000)
     const changes = viewsOfAll(net) - before
     if (changes > 0) return `${changes} changes of view after a cut at ${cutMs} ms, though all are in reach`
-    return boxes.every((node) => node.texts().length === boxes[0]?.texts().length) ? undefined : 'messages are missing'
+    return nodes.every((node) => node.texts().length === nodes[0]?.texts().length) ? undefined : 'messages are missing'
   }
 
 const cables = [
@@ -64,7 +64,7 @@ export const memberReturns: Scenario = () => {
   net.lose = (from, to, { type }) => from === a && to === c && type === 'batch'
   busy(net, 40_000)
   net.lose = () => false
-  net.until(() => net.boxes.every((node) => node.view === 'abc'))
+  net.until(() => net.nodes.every((node) => node.view === 'abc'))
   const before = viewsOfAll(net)
   busy(net, 40_000)
   const changes = viewsOfAll(net) - before
@@ -102,7 +102,7 @@ export const silentNodeReturns: Scenario = () => {
   const cursors = [a, b].map(tipOf)
   const waiting = [a, b].map((node) => node.poll('now', ['quiet'], { waitMs: 20_000 }))
   for (const node of [a, b]) net.mend(node, c)
-  net.until(() => net.boxes.every((node) => node.view === 'abc'))
+  net.until(() => net.nodes.every((node) => node.view === 'abc'))
   for (const [i, node] of [a, b].entries()) {
     if (node.answers.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
     for (const cursor of cursors) {
@@ -335,10 +335,10 @@ export const dieOftenApart: Scenario = () => {
   }
   const cursors = [before, tipOf(a), tipOf(c)]
   for (const one of [a, left]) for (const other of [c, right]) net.mend(one, other)
-  const boxes = [a, left, c, right]
-  net.until(() => boxes.every((node) => node.view === 'abcd'))
+  const nodes = [a, left, c, right]
+  net.until(() => nodes.every((node) => node.view === 'abcd'))
   for (const settled of [false, true]) {
-    for (const node of boxes) {
+    for (const node of nodes) {
       if (!say(net, node)) return `${node.name} takes no publishes`
       for (const cursor of [...cursors, tipOf(node)]) {
         const { cursor: next, gap, texts } = read(node, cursor)
@@ -360,7 +360,7 @@ export const wrongClock: Scenario = () => {
   for (const node of [a, b]) net.link(c, node)
   net.until(() => c.engine.ready && a.view === 'abc')
   busy(net, 5000)
-  const hangups = net.boxes.flatMap((node) => node.hangups)
+  const hangups = net.nodes.flatMap((node) => node.hangups)
   if (hangups.length > 0) return 'a node is cut off for its clock'
   const { time = 0 } = parseCursor(tipOf(a), cursorOriginsMax) ?? {}
   return time / ticksPerMs > net.now.wall + 60_000 ? 'one node moves the clock of the cluster' : undefined
