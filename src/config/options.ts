@@ -154,7 +154,7 @@ const access = {
   jwtCookie: { kind: 'text', default: 'carillon', blank: true, max: 128,
     advanced: true, help: 'Cookie that may carry the token; empty turns cookies off.' },
   authCache: { kind: 'seconds', default: 30, min: 0, max: 300,
-    advanced: true, help: 'How long a confirmed Tryton session is trusted without asking trytond again.' },
+    advanced: true, help: 'How long a confirmed session is trusted before trytond, or the function authenticate of an embedded node, is asked again.' },
   token: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 16, max: 4096,
     help: 'API key for trusted backends, which may publish and read everything (Authorization: Bearer).' },
   tokenFile: { kind: 'text', reload: true, default: '', blank: true,

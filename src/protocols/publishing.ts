@@ -37,7 +37,7 @@ const readOwnId = (reader: JsonReader): string | undefined => {
   if (isNull(reader)) return undefined
   if (reader.kind === 'string') return reader.string()
   reader.skip()
-  throw new BusError('bad_key', 'message_id is an idempotency key, so it must be a string')
+  throw new BusError('bad_key', 'message_id is reserved: give your own id another name, or make it a string')
 }
 
 /**

@@ -56,7 +56,11 @@ test('a refused origin is logged once, with the option that allows it', async (t
     t.equal(await from(origin), undefined, origin)
   const told = server.bus.reports.filter(({ event }) => event === 'origin_refused').map(({ detail }) => detail)
   t.match(told, [
-    { origin: 'https://b.example', advice: 'allow it with --cors-origin https://b.example' },
+    {
+      origin: 'https://b.example',
+      advice:
+        "allow it with --cors-origin https://b.example; if it is the site's own, have the proxy pass on Host and X-Forwarded-Proto",
+    },
     { origin: 'https://localhost:1' },
     { origin: 'http://localhost:1.example' },
     { origin: 'null', advice: 'open the page over HTTP, not as a file' },

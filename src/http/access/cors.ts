@@ -199,7 +199,9 @@ export class Cors {
     if (this.#reported.size >= reportedMax || this.#reported.has(origin) || isSameOrigin(origin, asking, true)) return
     this.#reported.add(origin)
     const advice =
-      origin === 'null' ? 'open the page over HTTP, not as a file' : `allow it with --cors-origin ${origin}`
+      origin === 'null'
+        ? 'open the page over HTTP, not as a file'
+        : `allow it with --cors-origin ${origin}; if it is the site's own, have the proxy pass on Host and X-Forwarded-Proto`
     this.bus.report({ event: 'origin_refused', detail: { origin, advice } })
   }
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
-from typing import Any, AsyncIterator, Callable, Generator, Iterable, TypeVar
+from typing import Any, AsyncIterator, Awaitable, Callable, Generator, Iterable, TypeVar
 
 import aiohttp
 
@@ -156,8 +156,8 @@ class _Iterator(Reader[Item]):
                 timer.cancel()
         return item
 
-    def close(self) -> None:
-        """End the iteration. Call this in the thread of the event loop."""
+    def close(self) -> Awaitable[None]:
+        """End the iteration immediately. Call this in the thread of the event loop; awaiting the result is optional."""
         self._closed, source, self._source = True, self._source, None
         if self._arrived:
             self._arrived.set()
@@ -166,6 +166,7 @@ class _Iterator(Reader[Item]):
             source.remove(self)
         elif source:
             source.cancel()
+        return _Done()
 
     async def _open(self) -> asyncio.Event:
         if not self._arrived:
@@ -224,11 +225,11 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
         """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
         self._state = await self._send(b'state', state, timeout), self._client._to_plain(state)
 
-    def close(self) -> None:
+    def close(self) -> Awaitable[None]:
         """End the iteration, and leave the room in the background. Closing the client waits for that."""
         if 'member' in self._interest and self._arrived and not self._closed:
             self._send_quietly(b'leave', True)
-        super().close()
+        return super().close()
 
     async def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
         call, read_results = self._client._prepare_presence(self._interest, field, value, timeout, version)
@@ -237,6 +238,13 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         task = self._session.spawn(self._send(field, value, LEAVE_SECONDS, version))
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+
+class _Done:
+    """An awaitable that is already finished. Unlike a coroutine, it causes no warning if nobody awaits it."""
+
+    def __await__(self) -> Generator[Any, None, None]:
+        yield from ()
 
 
 class _Session:
