@@ -77,7 +77,8 @@ class Pipe {
     if (this.#from.isPaused() && this.#size <= queueMax) this.#from.resume()
     const [next] = this.#queue
     if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
-    else if (this.#isEnded) this.#to.destroySoon()
+    // Each call of `destroySoon` adds a listener, and every mended fault flushes all pipes again.
+    else if (this.#isEnded && this.#to.writable) this.#to.destroySoon()
   }
 }
 
