@@ -1,6 +1,6 @@
 // The presence workload of `carillon verify`: members that come and go, and watchers that record the lists.
 import { once } from 'node:events'
-import { type Client, connect, type Presence, type TransportName } from '../client/index.js'
+import { type Client, connect, type Presence, type Status, type TransportName } from '../client/index.js'
 import { presenceTimes } from './checker/presence.js'
 import { attemptMs, type RunContext, sleep } from './context.js'
 import type { Prng } from './prng.js'
@@ -11,12 +11,16 @@ const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
 const seats = 6
 const stayMs = { least: 1000, most: 6000 }
 const reloadMaxMs = 3000
+/** A tab that sends a leave overlaps with the next one, because a busy machine can hold up a join as a fault does. */
+const overlapMs = 1000
 
 /** One connection of a member, like the tab of a browser. */
 interface Tab {
   readonly client: Client
   readonly room: Presence
   readonly transport: TransportName
+  /** The URLs of all nodes that its client has used or tried. */
+  readonly servers: ReadonlySet<string>
 }
 
 /**
@@ -71,7 +75,7 @@ export class CheckedRoom {
 
   /** When the member of a seat leaves, a new one takes it. */
   async #seat(seat: string, random: Prng, leaveByMs: number): Promise<void> {
-    const { recorder } = this.context
+    const { recorder, targets } = this.context
     const { signal } = this.#stop
     let count = 1
     let tab = await this.#open(`${seat}-${count}`, random)
@@ -81,12 +85,15 @@ export class CheckedRoom {
       const member = `${seat}-${count}`
       const action = random.pick(['reload', 'change tabs', 'leave'] as const)
       const next = action === 'change tabs' ? await this.#open(member, random) : undefined
-      if (signal.aborted) return
       const leaves = action === 'leave' && performance.now() < leaveByMs
-      recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport: tab.transport })
+      const sendsLeave = (leaves || next !== undefined) && random.chance(0.5)
+      if (next && sendsLeave) await sleep(overlapMs, signal)
+      if (signal.aborted) return
+      const { transport, servers } = tab
+      const node = targets.find(({ url }) => servers.size === 1 && servers.has(url))?.name
+      recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport, sendsLeave, node })
       if (next) recorder.add({ type: 'member', member, phase: 'connected', transport: next.transport })
-      // Half of those who leave say so. A tab that is replaced does not, because a fault may delay the next one's join.
-      void tab.room.close({ grace: !leaves || random.chance(0.5) })
+      void tab.room.close({ grace: !sendsLeave })
       this.#clients.delete(tab.client)
       await tab.client.close()
       if (leaves) {
@@ -105,14 +112,16 @@ export class CheckedRoom {
       targets.map(({ url }) => url),
       transport,
     )
-    const room = client.presence(this.context.room, { member })
+    const servers = new Set<string>()
+    const onStatus = (status: Status): unknown => status.type !== 'ended' && servers.add(status.server)
+    const room = client.presence(this.context.room, { member, onStatus })
     const connected = room.ready.then(() => {
       this.#present.add(member)
       recorder.add({ type: 'member', member, phase: 'connected', transport })
     })
     // The client reports a refusal itself.
     await Promise.race([connected.catch(() => {}), this.#stopped])
-    return { client, room, transport }
+    return { client, room, transport, servers }
   }
 
   #connect(servers: readonly string[], transport: TransportName): Client {

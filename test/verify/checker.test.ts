@@ -355,6 +355,21 @@ test('a member that has left must vanish in time', (t) => {
   t.end()
 })
 
+test('a leave must be seen sooner than a close, and only a fault of its own node may hide a close', (t) => {
+  const killed = () => room().fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
+  const left = (story: Story, ms: number, more: object, transport = 'ws') =>
+    story.member('ann', 'left', transport, more).wait(ms).list().end().found
+  const leave = { sendsLeave: true }
+  t.same([left(room(), 6000, leave, 'poll'), left(room(), 8000, leave, 'poll')], [{}, { ghost: 1 }])
+  t.same(left(killed(), 60_000, leave, 'poll'), {}, 'a fault may lose a leave')
+  const closedAt = (node: string) => left(killed(), 30_000, { node })
+  t.same(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { ghost: 1 }, {}])
+  const changesTabs = (story: Story) =>
+    story.member('ann', 'closed', 'ws', leave).member('ann', 'connected').list().wait(1000).list('ann').end().found
+  t.same([room(), killed()].map(changesTabs), [{ 'false leave': 1 }, {}], 'only a fault may hold up the next tab')
+  t.end()
+})
+
 test('a present member must be listed without a break', (t) => {
   const blinks = (story: Story) => story.list().wait(1000).list('ann').end().found
   const reloaded = (ms: number) => room().member('ann', 'closed').wait(ms).member('ann', 'connected')

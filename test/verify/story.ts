@@ -93,8 +93,8 @@ export class Story {
     return this.add({ type: 'gap', subscriber, node: 'node-1', transport: 'poll', reason })
   }
 
-  member(member: string, phase: MemberChange['phase'], transport = 'ws'): this {
-    return this.add({ type: 'member', member, phase, transport })
+  member(member: string, phase: MemberChange['phase'], transport = 'ws', more: Partial<MemberChange> = {}): this {
+    return this.add({ type: 'member', member, phase, transport, ...more })
   }
 
   /** The one watcher sees these members. */

@@ -55,6 +55,7 @@ export class ConnectedPeriods {
   readonly #whole: readonly Span[]
   readonly #splits: readonly Span[]
   readonly #hasMajority: boolean
+  readonly #views: readonly ViewEvent[]
 
   constructor(lines: readonly HistoryRecord[], { nodes, hasMajority }: Start) {
     const views = lines.filter((line) => line.type === 'view')
@@ -68,6 +69,18 @@ export class ConnectedPeriods {
     this.disturbances = [...changes, ...faults].sort((a, b) => a.from - b.from)
     this.#splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
     this.#hasMajority = hasMajority === true
+    this.#views = views
+  }
+
+  /**
+   * True if this node has certainly served its clients throughout a period. An observer reports no views, and a node
+   * may have lacked a majority between two of its reports.
+   */
+  hasWorked(node: string | undefined, { from, to }: Span): boolean {
+    const own = this.#views.filter((view) => view.node === node)
+    const hasFault = this.faults.some((fault) => fault.begin.node === node && meets(fault, from, to))
+    const wasUnready = own.some(({ ready, since, at }) => !ready && meets({ from: since, to: at }, from, to))
+    return own.length > 0 && !this.#hasMajority && !hasFault && !wasUnready
   }
 
   /** True if the cluster was certainly not split between these times, or if only a majority can have continued. */

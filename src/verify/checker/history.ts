@@ -160,6 +160,10 @@ export interface MemberChange extends Timed {
   readonly member: string
   readonly phase: 'connected' | 'closed' | 'left'
   readonly transport: string
+  /** True if the connection that closes has sent a leave for its session. */
+  readonly sendsLeave?: boolean
+  /** The node of the connection that closes, unless its client has also used another one. */
+  readonly node?: string | undefined
 }
 
 /** The members of the room that a watcher sees from now on. */

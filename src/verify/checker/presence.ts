@@ -1,11 +1,12 @@
 // Checks the member lists in a history for ghosts, false leaves and missing members.
-import type { ConnectedPeriods } from './connected-periods.js'
+import type { ConnectedPeriods, Span } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'
 import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
 
 /** What nodes with the default options promise about presence, in milliseconds. */
 export const presenceTimes = {
+  /** Until a join is seen, or a leave that the member has sent. */
   join: 2000,
   /**
    * The longest time until a member is removed from the lists: after its connection has closed, and after its last poll
@@ -39,7 +40,7 @@ class RoomHistory {
   readonly #closed = new Map<string, MemberChange>()
   /** When the last lease of each member's closed connections ends. */
   readonly #goneAt = new Map<string, number>()
-  /** When each member last reconnected later than it may. */
+  /** When each member last reconnected later than it may, or until when a fault may have held up its next tab. */
   readonly #lateAt = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
@@ -49,12 +50,13 @@ class RoomHistory {
   change(change: MemberChange): void {
     const { member, phase, at } = change
     if (phase === 'connected') {
-      if (this.#isAway(member, at)) this.#lateAt.set(member, at)
+      if (this.#isAway(member, at)) this.#noteLate(member, at)
       this.#closed.delete(member)
       if (!this.#present.has(member)) this.#present.set(member, at)
     } else {
       this.#closed.set(member, change)
       this.#goneAt.set(member, Math.max(this.#goneAt.get(member) ?? 0, this.#leaseEndOf(change)))
+      if (change.sendsLeave) for (const { to } of this.#disturbancesAt(at)) this.#noteLate(member, to)
     }
     if (phase === 'left') this.#present.delete(member)
   }
@@ -69,6 +71,14 @@ class RoomHistory {
 
   end(at: number): void {
     for (const list of this.#lists.values()) this.#checkUntil(list, at)
+  }
+
+  #noteLate(member: string, at: number): void {
+    this.#lateAt.set(member, Math.max(at, this.#lateAt.get(member) ?? at))
+  }
+
+  #disturbancesAt(at: number): readonly Span[] {
+    return this.periods.disturbances.filter(({ from, to }) => from <= at + presenceTimes.join && to >= at - slack)
   }
 
   #isAway(member: string, at: number): boolean {
@@ -98,10 +108,11 @@ class RoomHistory {
         this.#report('false leave', at, watcher, member, `as absent, although it joined at ${formatSeconds(joinedAt)}`)
   }
 
-  /** The lease of a connection lasts longer if its node may have missed the close. */
-  #leaseEndOf({ at, transport }: MemberChange): number {
-    const isDisturbed = this.periods.disturbances.some(({ from, to }) => from <= at + 1000 && to >= at - slack)
-    const isNoticed = transport !== 'poll' && !isDisturbed
+  /** Any fault may lose a leave. A close takes the whole timeout only if the connection's own node may have missed it. */
+  #leaseEndOf({ at, transport, sendsLeave, node }: MemberChange): number {
+    const disturbances = this.#disturbancesAt(at)
+    if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
+    const isNoticed = transport !== 'poll' && disturbances.every((span) => this.periods.hasWorked(node, span))
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
   }
 
@@ -132,5 +143,5 @@ export const presence = ({ presenceLines, periods, end }: HistoryIndex): Finding
   }
   if (end?.complete) rooms.end(end.at)
   const { violations, checked, excused } = rooms
-  return { violations, checked, excused: { 'leaves around a split or a late reconnect': excused } }
+  return { violations, checked, excused: { 'leaves around a split, or a late reconnect or join': excused } }
 }
