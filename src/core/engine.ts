@@ -147,6 +147,7 @@ export class Engine {
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
     this.#log = new Log({ self: this.id, options, random, now, ...shared })
+    if (this.#log.announces) this.#rooms.startComplete(now.ms)
   }
 
   /** True if this node has all messages that it should have, and takes requests. */
@@ -248,7 +249,8 @@ export class Engine {
   #publish(publish: Publish): void {
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
     if (refusal) this.#results.refuse(publish, refusal)
-    else this.#log.publish(publish)
+    else if (!isLeaseDatabase(publish.messages[0]?.database ?? '')) this.#log.publish(publish)
+    else this.#log.publish({ ...publish, messages: publish.messages.map((each) => this.#leases.keepLaterCopy(each)) })
   }
 
   /**

@@ -47,7 +47,7 @@ export class ForwardedPublisher {
 
 /** Stands for the publisher when the core itself publishes presence leases and lists. */
 export class OwnPublisher {
-  constructor(readonly settle: () => void) {}
+  constructor(readonly settle: (isStored: boolean) => void) {}
 }
 
 /** Turns the results of polls and publishes into effects, and counts them. */
@@ -107,7 +107,7 @@ export class Results {
   /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */
   published(publisher: Publisher, outcome: Outcome, sinceMs = this.nowMs): void {
     if (publisher instanceof OwnPublisher) {
-      publisher.settle()
+      publisher.settle(outcome.ok)
       return
     }
     if (outcome.ok) {

@@ -594,8 +594,13 @@ export const mutants = {
   },
   /** A copy never replaces a newer update. */
   copiesHaveVersions: {
-    edits: [['Number.parseInt(tail, 10)', 'time']],
+    edits: [['Number.parseInt(tail, 10)', 'version']],
     caughtBy: 'copyCrossesUpdate',
+  },
+  /** A repeated state never replaces the copy of a later update. */
+  repeatsKeepLaterCopies: {
+    edits: [['if (!kept?.text ||', 'if (true ||']],
+    caughtBy: 'repeatIsOutdated',
   },
   /** A list with members is published again before it expires. */
   refreshLists: {

@@ -39,11 +39,11 @@ export const leaseDatabaseOf = (database: string): string => `${database}\u0001`
 
 export const isLeaseDatabase = (database: string): boolean => database.endsWith('\u0001')
 
-/** Returns the name of the database that clients see, for either that database or its internal lease database. */
 /** Returns the name of a database for the status and the log, in which that of a lease database would be unreadable. */
 export const describeDatabase = (database: string): string =>
   isLeaseDatabase(database) ? `${publicDatabaseOf(database)} (presence)` : database
 
+/** Returns the name of the database that clients see, for either that database or its internal lease database. */
 export const publicDatabaseOf = (database: string): string =>
   isLeaseDatabase(database) ? database.slice(0, -1) : database
 

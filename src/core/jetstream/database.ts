@@ -20,7 +20,7 @@ import type { StreamStatus } from '../status.js'
 import type { Outcome, Poll, Publish, Subscriber } from '../step.js'
 import { type SharedState, StreamHistory } from './history.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
-import { outageMs, StreamReader } from './stream-reader.js'
+import { interruption, outageMs, StreamReader } from './stream-reader.js'
 
 /**
  * After a presence lease could not be written to NATS, new members are refused for this long. The first join after that
@@ -65,6 +65,8 @@ export class StreamDatabase {
    * database had no lists.
    */
   #correctedMs = 0
+  /** Until this time, this node publishes no lists, because it has opened the leases just after an interruption. */
+  #settledMs = 0
 
   constructor(
     readonly name: string,
@@ -116,6 +118,7 @@ export class StreamDatabase {
   /** True if this node could publish the lists of presence. */
   get knowsLeases(): boolean {
     const { isLoaded, state, failure } = this.reader
+    if (this.context.results.nowMs < this.#settledMs) return false
     return isLoaded && state !== 'lost' && failure === undefined && this.leases?.reader.isSteady === true
   }
 
@@ -280,8 +283,12 @@ export class StreamDatabase {
    * their room memberships are charged and renewed.
    */
   changed(): void {
-    if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases))
-      this.#correctedMs = this.context.results.nowMs + correctionMs
+    if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases)) {
+      // The other nodes may still be storing delayed leases, so this node must wait as long as they do.
+      const waitMs = this.shared.isInterrupted(this.name) ? interruption.settleMs : 0
+      this.#settledMs = this.context.results.nowMs + waitMs
+      this.#correctedMs = this.#settledMs + correctionMs
+    }
     for (const { request, sinceMs } of this.publishing.queue.takeAll())
       if (request.type === 'poll') this.context.resume(request)
       else this.publish(request, sinceMs)

@@ -41,6 +41,8 @@ export interface SharedState {
    * necessary.
    */
   announces(database: string): boolean
+  /** True if other nodes have a database open, and none of them knows its leases, as just after an election in NATS. */
+  isInterrupted(database: string): boolean
   /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
   chargeStream(database: string, payer: string | undefined): Refusal | undefined
 }

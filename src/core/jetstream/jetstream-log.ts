@@ -92,6 +92,10 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return database?.knowsLeases === true && this.#nodes.isOldest(name, this.now.ms)
   }
 
+  isInterrupted(name: string): boolean {
+    return this.#nodes.isInterrupted(name, this.now.ms)
+  }
+
   /**
    * Why the node is not ready, or undefined. It stays ready during a short reconnection to NATS, and as long as it can
    * serve one of its databases.
@@ -422,8 +426,11 @@ class KnownNodes {
         this.#others.delete(id)
       }
     const databases = new Map(announcement.databases.map((database) => [database.name, database]))
-    if (this.#others.size < othersMax || this.#others.has(announcement.id))
-      this.#others.set(announcement.id, { announcement, databases, heardMs: nowMs })
+    const isNew = !this.#others.has(announcement.id)
+    if (isNew && this.#others.size >= othersMax) return
+    this.#others.set(announcement.id, { announcement, databases, heardMs: nowMs })
+    // Until a new node has heard of the older ones, it takes itself for the announcer of every database that it opens.
+    if (isNew) this.announceSoon()
   }
 
   /** True if no older node is ready and knows the leases of this database. */
@@ -433,6 +440,12 @@ class KnownNodes {
       if (id < this.log.context.self && isAble && this.#isAlive(other, nowMs)) return false
     }
     return true
+  }
+
+  isInterrupted(database: string, nowMs: number): boolean {
+    const alive = [...this.#others.values()].filter((other) => this.#isAlive(other, nowMs))
+    const open = alive.flatMap(({ databases }) => databases.get(database) ?? [])
+    return open.length > 0 && !open.some(({ knowsLeases }) => knowsLeases)
   }
 
   /**

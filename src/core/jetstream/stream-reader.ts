@@ -29,7 +29,7 @@ const pauseMs = { first: 250, most: 1000 }
  * A check of the stream that takes longer than `afterMs` reveals an interruption. Requests that it has delayed are
  * assumed to be stored within `settleMs`.
  */
-const interruption = { afterMs: 1000, settleMs: 3000 }
+export const interruption = { afterMs: 1000, settleMs: 3000 }
 /** How long a node serves subscribers while it cannot read their stream. NATS elects a new leader in less time. */
 export const outageMs = 15_000
 /**

@@ -44,6 +44,6 @@ export const isStreamId = (id: NodeId): boolean => id.startsWith(streamMark)
 export const parseNodeId = (text: unknown): NodeId | undefined =>
   typeof text === 'string' && form.test(text) ? (text as NodeId) : undefined
 
-/** Returns when the node with this id started, in milliseconds by its own wall clock. */
+/** Returns when the node with this id started, or the stream was created, in milliseconds by its own wall clock. */
 export const bornAt = (id: NodeId): number =>
-  [...id.slice(0, 8)].reduce((ms, digit) => ms * 64 + alphabet.indexOf(digit), 0)
+  [...id.slice(isStreamId(id) ? 1 : 0, 8)].reduce((ms, digit) => ms * 64 + alphabet.indexOf(digit), 0)

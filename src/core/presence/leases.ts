@@ -1,9 +1,11 @@
 import type { Channel } from '../channels/channel.js'
-import { leaseDatabaseOf, leaseName, siblingName } from '../channels/names.js'
+import { leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from '../channels/names.js'
+import type { NewMessage } from '../log/record.js'
 import { detachString } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Membership, Poll, Subscriber } from '../step.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
+import { readState } from './states.js'
 
 /** A lease is renewed when less than this part of its time is left. */
 const renewedBelow = 0.75
@@ -22,8 +24,8 @@ interface Seat extends Writer {
   readonly name: string
   entry: string
   readonly subscribers: Set<Subscriber>
-  /** What its subscribers did last, until the lease reflects it. */
-  news: 'asked' | 'closed' | undefined
+  /** What its subscribers did last, until the lease reflects it. `shortened`: the lease of a close is under way. */
+  news: 'asked' | 'closed' | 'shortened' | undefined
   /** When it is checked next. */
   dueMs: number
 }
@@ -58,6 +60,19 @@ export class Leases {
   /** True if the session of this lease has left. That is final, whatever the order of its leases and its tombstone. */
   hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
     return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
+  }
+
+  /**
+   * Returns the message to publish in place of a client's. A repeated state replaces the member's copy, which after two
+   * timeouts is all that is left of an update. So if that copy has a later state, it is published again instead.
+   */
+  keepLaterCopy(message: NewMessage): NewMessage {
+    const { database, channel, tail } = message
+    const record = splitPresenceName(channel)[3] === 'copy' ? this.find(database, channel)?.ring.at(0) : undefined
+    const kept = record && readState(record, true)
+    // An erased state does not count, because a member that returns may repeat any state that it knows.
+    if (!kept?.text || kept.version <= Number.parseInt(tail as string, 10)) return message
+    return { ...message, tail: `${kept.version} ${kept.text}` }
   }
 
   /** Some node has written this lease, or it is gone. */
@@ -128,7 +143,8 @@ export class Leases {
 
   #check(seat: Seat, nowMs: number, out: OwnPublishes): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
-    const { database, name, subscribers, news } = seat
+    const { database, name, subscribers } = seat
+    const news = seat.news === 'shortened' && seat.hasFailed ? 'closed' : seat.news
     // A poll that has its answer is not cancelled.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(database, name)?.ring.at(0)
@@ -148,10 +164,11 @@ export class Leases {
       // A new token may carry new `info`, which others should see before the lease is due for renewal.
       if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
-    } else {
-      // A close only shortens the lease. A node that has another subscriber of this session then renews it.
-      if (news === 'closed' && leftMs > presenceGraceMs) write(presenceGraceMs)
-      this.#seats.delete(seat.key)
-    }
+    } else if (news === 'closed' && leftMs > presenceGraceMs) {
+      // A close only shortens the lease. A node that has another subscriber of this session then renews it. The seat
+      // stays until the write has succeeded, or a fault would keep the member for the rest of its timeout.
+      write(presenceGraceMs)
+      seat.news = 'shortened'
+    } else this.#seats.delete(seat.key)
   }
 }

@@ -18,6 +18,8 @@ interface OwnBatch {
 /** A lease or a room. It has at most one message under way, and `isWriting` is true until that has an outcome. */
 export interface Writer {
   isWriting: boolean
+  /** True if its last message was refused, or has an unknown outcome. */
+  hasFailed?: boolean
 }
 
 /**
@@ -47,8 +49,11 @@ export class OwnPublishes {
     this.#batches = []
     this.#open.clear()
     return batches.map(({ messages, writers }) => {
-      const publisher = new OwnPublisher(() => {
-        for (const writer of writers) writer.isWriting = false
+      const publisher = new OwnPublisher((isStored) => {
+        for (const writer of writers) {
+          writer.isWriting = false
+          writer.hasFailed = !isStored
+        }
       })
       return { type: 'publish', publisher, messages, ack: 'all', minCopies: 1 }
     })

@@ -5,6 +5,7 @@ import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import { type Leases, settleMs } from './leases.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
+import { readState, type State } from './states.js'
 
 /** Minimum time between two lists of a room. */
 const listPauseMs = 1000
@@ -35,15 +36,6 @@ interface RoomState extends Writer {
 interface RoomList {
   readonly count: number
   readonly members?: readonly { readonly id: string; readonly info?: unknown }[]
-}
-
-/** The latest state of a member. */
-interface State {
-  /** The Lamport time of its update. */
-  readonly version: number
-  /** A JSON object. It is empty once the member has left. */
-  readonly text: string
-  readonly record: Entry
 }
 
 /**
@@ -80,6 +72,15 @@ export class Rooms {
     /** On JetStream, each database has its own announcer. */
     private readonly announces: (database: string) => boolean = () => true,
   ) {}
+
+  /**
+   * Tells a new node that its log has all earlier leases, as JetStream does. Those that ended before this time are then
+   * over. On the mesh, a new node must assume that it has missed their renewals.
+   */
+  startComplete(nowMs: number): void {
+    this.#awakeMs = nowMs
+    this.#announcedMs = nowMs
+  }
 
   changed(channel: Channel, isKept: boolean): void {
     const isLease = isLeaseDatabase(channel.database)
@@ -214,14 +215,9 @@ export class Rooms {
       const [, id, , kind] = splitPresenceName(channel.name)
       if (!record) continue
       if (kind === 'update' || kind === 'copy') {
-        // An update holds only the state, and its Lamport time is its version. A copy begins with the version of its
-        // update and a space. A client may send a copy, so its version is capped: later updates must be able to win.
-        const { tail, time } = record
         const isCopy = kind === 'copy'
-        const [version, text] = isCopy
-          ? [Math.min(Number.parseInt(tail, 10), time), tail.slice(tail.indexOf(' ') + 1)]
-          : [time, tail]
-        if (version + (isCopy ? 0.5 : 0) > (states.get(id)?.version ?? -1)) states.set(id, { version, text, record })
+        const state = readState(record, isCopy)
+        if (state.version + (isCopy ? 0.5 : 0) > (states.get(id)?.version ?? -1)) states.set(id, state)
         continue
       }
       const isHandover = kind === 'left' && nowMs < record.bornMs + handoverMs

@@ -4,6 +4,7 @@ import { isLeaseDatabase, isPresenceName, joinPresenceName, leaseDatabaseOf } fr
 import { BusError } from '../../core/errors.js'
 import { parseCursor } from '../../core/log/cursor.js'
 import type { NewMessage } from '../../core/log/record.js'
+import { versionOf } from '../../core/presence/states.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
@@ -109,8 +110,10 @@ const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
 /** Nobody can subscribe to states and leaves, so their ids are not cursors but the versions that lists show. */
 const withVersions =
   (format: PublishFormat): PublishFormat =>
-  (outcome) =>
-    format({ ...outcome, ids: outcome.ids.map((id) => `${parseCursor(id, Number.POSITIVE_INFINITY)?.time ?? 0}`) })
+  (outcome) => {
+    const cursors = outcome.ids.map((id) => parseCursor(id, Number.POSITIVE_INFINITY))
+    return format({ ...outcome, ids: cursors.map((cursor) => `${versionOf(cursor?.origins[0], cursor?.time ?? 0)}`) })
+  }
 
 /**
  * Handles `POST /{database}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the

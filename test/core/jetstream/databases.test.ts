@@ -139,6 +139,46 @@ test('a database that is opened shows no member whose lease has ended meanwhile'
   t.end()
 })
 
+test('a node that has just started shows no member whose lease has ended before', (t) => {
+  const counts = [61_000, 65_000, 75_000, 110_000, 200_000].flatMap((downMs) => {
+    const site = new SimulatedCluster()
+    const one = site.seat('one')
+    join(one, 'ann')
+    site.pass(2000)
+    site.kill(one)
+    site.pass(downMs, 500)
+    const two = site.seat('two')
+    const watcher = two.poll({ last: 1 }, [room])
+    site.pass(2000)
+    return countsIn([two.answers.get(watcher)])
+  })
+  t.same(counts, [0, 0, 0, 0, 0])
+  t.end()
+})
+
+test('a node that opens a database just after an election waits for the leases that it has delayed', (t) => {
+  for (const isNew of [false, true])
+    for (let leaderlessMs = 12_000; leaderlessMs < 16_000; leaderlessMs += 700) {
+      const site = new SimulatedCluster()
+      const [idle, node] = [site.seat('idle'), site.seat('one')]
+      const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
+      site.pass(15_000, 250)
+      node.hear({ type: 'cancel', subscriber: member })
+      site.pass(1000)
+      site.log.leaderless.add(leaseDatabaseOf('main'))
+      join(node, 'ann')
+      site.pass(leaderlessMs)
+      site.log.leaderless.clear()
+      const opener = isNew ? site.seat('new') : idle
+      site.pass(100)
+      const late = opener.poll({ last: 1 }, [room])
+      site.pass(20_000)
+      const counts = countsIn([...(node.told.get(watcher) ?? []), opener.answers.get(late)])
+      t.same(counts, [1, 1], `${isNew ? 'a new' : 'an idle'} node after ${leaderlessMs} ms`)
+    }
+  t.end()
+})
+
 test('a node that only announces closes the database', (t) => {
   const site = new SimulatedCluster()
   const one = site.start('one')
@@ -191,6 +231,20 @@ test('nobody leaves while the leases have no leader', (t) => {
   site.log.leaderless.clear()
   site.pass(20_000, 250)
   t.same([...new Set(countsIn(node.told.get(watcher)))], [1])
+  t.end()
+})
+
+test('a close during an election removes the member long before its lease would end', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
+  site.pass(2000)
+  site.log.leaderless.add(leaseDatabaseOf('main'))
+  node.hear({ type: 'cancel', subscriber: member })
+  site.pass(12_000)
+  site.log.leaderless.clear()
+  site.pass(15_000)
+  t.same(countsIn(node.told.get(watcher)), [1, 0])
   t.end()
 })
 

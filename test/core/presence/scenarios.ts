@@ -214,6 +214,24 @@ export const copyCrossesUpdate: Scenario = () => {
   return shows(node, { n: 2 })
 }
 
+/** The update has expired, so only the announcer's copy holds the state when a tab repeats an older one. */
+export const repeatIsOutdated: Scenario = () => {
+  const [node] = withAnn()
+  node.publish(stateOf('ann', { n: 2 }))
+  node.pass(200_000)
+  const repeat = (version: number) => {
+    node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), `${version} {"n":1}`))
+    node.pass(2000)
+  }
+  repeat(1)
+  const replaced = shows(node, { n: 2 })
+  // A version from the future must not win a second time.
+  repeat(Number.MAX_SAFE_INTEGER)
+  node.publish(stateOf('ann', { n: 3 }))
+  repeat(1)
+  return replaced ?? shows(node, { n: 3 })
+}
+
 /** Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her. */
 const clusterWithAnn = () => {
   const net = new SimulatedNetwork()

@@ -98,6 +98,24 @@ test('a connected subscriber gets a burst that is larger than its ring', async (
   t.same(numbersOf(events), range(3000))
 })
 
+test('a new status is not replaced by an old one after the stream of the leases was lost', async (t) => {
+  const servers = await startNats(t)
+  const bus = clientOf(t, await start(t, servers))
+  const room = bus.presence('room', { member: 'ann' })
+  // Versions are places in the stream, so those of the next stream are lower than these.
+  for (const n of range(20)) await room.update({ n })
+  await until('the old status is listed', () => room.members[0]?.state?.['n'] === 19)
+  const { streams } = await manage(t, servers)
+  for (const name of await streams.names().next()) if (name !== 'carillon_main') await streams.delete(name)
+  await room.update({ n: 'new' })
+  // Each list gives the library a chance to repeat what it takes for the latest status.
+  for (const count of [2, 3, 4]) {
+    bus.presence('room', { member: `guest ${count}` })
+    await until('the next list', () => room.count === count, 60_000)
+  }
+  t.same(room.members[0], { id: 'ann', state: { n: 'new' } })
+})
+
 test('leases need little room, and a member is refused if there is none', async (t) => {
   const servers = await startNats(t)
   const options = { jetstreamStorage: 'memory', jetstreamRetentionBytes: 118 * 2 ** 20 } as const

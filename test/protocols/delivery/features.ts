@@ -182,6 +182,21 @@ export const hasFeatures = (ground: Ground): void => {
     t.pass('no lease has ended, so the leaves have removed the member')
   })
 
+  test('the id of a state is the version that lists show', async (t) => {
+    const [first, second] = (await ground.startNodes(t, 2, {})) as [NodeRuntime, NodeRuntime]
+    const channel = 'presence:desk'
+    const members = ['ann', 'bo']
+    for (const member of members) await poll(first, { channels: [channel], member })
+    const messages = members.map((member) => ({ channel, member, state: {} }))
+    const { text } = await ask(second.url, 'POST', '/main/bus/publish', { messages })
+    const versions = await until('both states', async () => {
+      const list = (await poll(first, { channels: [channel] })).messages[0]?.message['members'] ?? []
+      const shown = (list as { state_version?: number }[]).flatMap(({ state_version }) => state_version ?? [])
+      return shown.length === 2 && shown
+    })
+    t.same(JSON.parse(text).message_ids.map(Number), versions)
+  })
+
   test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {
     const jwtSecret = 'k'.repeat(32)
     const [one, two] = (await ground.startNodes(t, 2, { auth: 'jwt', jwtSecret })) as [NodeRuntime, NodeRuntime]
