@@ -126,7 +126,7 @@ test('leases need little room, and a member is refused if there is none', async 
   const body = JSON.stringify({ channels: ['presence:room'], member: 'bob', timeout: 0 })
   const headers = { 'content-type': 'application/json' }
   const response = await fetch(`${node.url}/second/bus/poll`, { method: 'POST', headers, body })
-  t.match([response.status, await response.text()], [503, /leases of presence: insufficient/])
+  t.match([response.status, await response.text()], [503, /presence leases: insufficient/])
   t.ok(node.ready)
   t.equal((await poll(await start(t, servers, { name: 'later' }), { channels: ['presence:room'] })).messages.length, 1)
 })
