@@ -1,3 +1,5 @@
+// `Presence`, the result of `Client.presence`: follows the member lists of one room, turns them into join, leave and
+// update events, and sends this client's own state and leave.
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
@@ -8,7 +10,7 @@ import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscri
 export interface Member<Info = Content> {
   readonly id: string
   readonly info?: Info
-  /** What the member has last set with `update`. Unlike `info`, it is the member's own word. */
+  /** What the member has last set with `update`. Unlike `info`, it is not verified by a token. */
   readonly state?: Content
 }
 
@@ -42,7 +44,10 @@ type ListedMember<Info> = Member<Info> & { readonly state_version?: number }
 
 type SubscribeFunction = (handler: Handler, options: SubscribeOptions) => Subscription
 
-/** A room that is opened again within this time is not left, as when React runs an effect again. */
+/**
+ * A leave is delayed by this time, and cancelled if the room is opened again meanwhile, as when React runs an effect
+ * twice.
+ */
 const leaveDelayMs = 100
 /** How long a leave tries to reach a node. After that, the member is removed as after a lost connection. */
 const leaveTimeoutMs = 3000
@@ -53,7 +58,10 @@ const leaveTimeoutMs = 3000
  */
 export interface Session {
   readonly id: string
-  /** The `Presence` objects of one client that share it. Once the last one is gone, the session is never used again. */
+  /**
+   * The number of open `Presence` objects that share this session. Once it reaches zero, the session is never used
+   * again.
+   */
   users: number
   send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Published>
   forget(): void
@@ -71,9 +79,9 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #done = deferred()
   readonly #subscription: Subscription
   #room: Room<Info> = { count: 0, members: [] }
-  /** The JSON of `#room`, once there is a list. Nodes repeat lists that have not changed. */
+  /** The current list as JSON, which is used to ignore the unchanged lists that nodes repeat from time to time. */
   #text = ''
-  /** The members of the last list that named them. */
+  /** The members by id, as of the last list that named them. The list of a large room has only a count. */
   #known = new Map<string, Member<Info>>()
   /** The latest state of the own member that this client knows of, from any tab. */
   #state: { readonly json: string; readonly version: number } | undefined
@@ -86,7 +94,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     this.#owner = owner
     this.#options = options
     this.#session = session
-    // A gap comes without a later list only if the node has none, and then the room is empty.
+    // A gap without an `oldest` message means that the node has no list at all, so the room is empty.
     const handler = (event: Event): void => {
       if (event.type === 'message') this.#show(event.message as Content as ListMessage<Info>)
       else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
@@ -186,7 +194,10 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     else this.#session?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 
-  /** Does not wait for the listener, because a paused subscription would make its member leave. */
+  /**
+   * Calls one of the program's listeners without awaiting it, because pausing the subscription would make the member
+   * leave.
+   */
   #call<Value>(listener: ((value: Value) => unknown) | undefined, value: Value): void {
     const call = async (): Promise<unknown> => this.#isClosed || (await listener?.(value))
     call().catch((cause) => {

@@ -7,7 +7,7 @@ import type { Prng } from './prng.js'
 
 const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
 
-/** Members that are present at the same time. */
+/** The number of members that are in the room at the same time. */
 const seats = 6
 const stayMs = { least: 1000, most: 6000 }
 const reloadMaxMs = 3000
@@ -73,7 +73,7 @@ export class CheckedRoom {
     await Promise.all([...this.#clients].map((client) => client.close()))
   }
 
-  /** When the member of a seat leaves, a new one takes it. */
+  /** Keeps one member after another in the room until the run ends. Each reloads, changes tabs and finally leaves. */
   async #seat(seat: string, random: Prng, leaveByMs: number): Promise<void> {
     const { recorder, targets } = this.context
     const { signal } = this.#stop
@@ -119,7 +119,7 @@ export class CheckedRoom {
       this.#present.add(member)
       recorder.add({ type: 'member', member, phase: 'connected', transport })
     })
-    // The client reports a refusal itself.
+    // Ignore a failure here, because the client's error handler has already recorded it.
     await Promise.race([connected.catch(() => {}), this.#stopped])
     return { client, room, transport, servers }
   }

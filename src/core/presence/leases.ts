@@ -1,3 +1,6 @@
+// Keeps the room members among this node's subscribers present, by writing and renewing their leases. `Engine` calls it
+// when a subscriber comes or goes, and several times a second. A member's lease runs for as long as any node serves it,
+// and ends within a bounded time after that, even if its node dies.
 import type { Channel } from '../channels/channel.js'
 import { leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from '../channels/names.js'
 import type { NewMessage } from '../log/record.js'
@@ -7,33 +10,36 @@ import type { Membership, Poll, Subscriber } from '../step.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 import { readState } from './states.js'
 
-/** A lease is renewed when less than this part of its time is left. */
+/** A lease is renewed when less than this fraction of its lifetime is left. */
 const renewedBelow = 0.75
 
 /**
- * A node that takes no step for this long was paused. The same time after a pause or a view change is enough to read
- * the requests that have waited, and to get the leases of other nodes into the order.
+ * A node that has taken no step for this long considers itself to have been paused. It is also the time that a node
+ * allows, after a pause or a view change, for waiting requests and the leases of other nodes to arrive.
  */
 export const settleMs = 1500
 
-/** A session in one presence channel that has subscribers on this node. */
+/** One session of a room member that has subscribers on this node, and whose lease this node therefore renews. */
 interface Seat extends Writer {
   readonly key: string
-  /** The channel of its lease. */
+  /** The database and the name of the channel that holds the session's lease. */
   readonly database: string
   readonly name: string
   entry: string
   readonly subscribers: Set<Subscriber>
-  /** What its subscribers did last, until the lease reflects it. `shortened`: the lease of a close is under way. */
+  /**
+   * The latest event that the lease does not reflect yet: a subscriber of the session has polled or connected
+   * (`asked`), or has disconnected (`closed`).
+   */
   news: 'asked' | 'closed' | 'shortened' | undefined
-  /** When it is checked next. */
+  /** When the lease is next checked for renewal. */
   dueMs: number
 }
 
 /**
- * Keeps the members of this node's subscribers present. A lease is a message with a time to live, on a channel of its
- * own. It belongs to a session and not to a node or connection, so it needs no cleanup after a crash, and follows its
- * client to another node. The last lease in the order counts.
+ * The leases that this node renews. A lease is a message with a time to live, on a channel of its own. It belongs to a
+ * session and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
+ * node. If several nodes write it, the last write in the total order counts.
  */
 export class Leases {
   readonly #seats = new Map<string, Seat>()
@@ -46,18 +52,26 @@ export class Leases {
     private readonly find: (database: string, name: string) => Channel | undefined,
   ) {}
 
-  /** How long a request may have waited: in its socket while the node was paused, or in a seat while it was not ready. */
+  /**
+   * Returns how long a request that is being processed now may have waited, because the node was paused or not ready. A
+   * lease is shortened by that time.
+   */
   #requestAgeMs(nowMs: number): number {
     if (nowMs - this.#checkedMs > settleMs) return nowMs - this.#checkedMs
     return nowMs < this.#lastPause.settledMs ? nowMs - this.#lastPause.fromMs : 0
   }
 
-  /** True just after a long pause. Requests may then come from members that have since left at another node. */
+  /**
+   * True just after a long pause of this node. The requests that it reads then may come from members that have since
+   * left through another node.
+   */
   mayBeOutdated(nowMs: number): boolean {
     return this.#requestAgeMs(nowMs) > Math.min(this.options.presenceGraceMs, this.options.presenceTimeoutMs / 2)
   }
 
-  /** True if the session of this lease has left. That is final, whatever the order of its leases and its tombstone. */
+  /**
+   * True if this lease's session has sent a leave. That is final, even if a renewal of the lease is ordered after it.
+   */
   hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
     return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
   }
@@ -75,7 +89,10 @@ export class Leases {
     return { ...message, tail: `${kept.version} ${kept.text}` }
   }
 
-  /** Some node has written this lease, or it is gone. */
+  /**
+   * Is called when any node has written this lease, or it has expired. If this node serves its session, the lease is
+   * checked again.
+   */
   changed({ database, name }: Channel): void {
     const seat = this.#seats.get(`${database}\0${name}`)
     if (seat) seat.dueMs = 0
@@ -89,7 +106,7 @@ export class Leases {
     }).length
   }
 
-  /** The subscriber is a member of these channels now, and of no others. */
+  /** Records that a subscriber is now a member of the rooms in its poll, and of no others. */
   hold({ subscriber, database, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
@@ -119,7 +136,10 @@ export class Leases {
     return seat
   }
 
-  /** `hasLeft`: the client went away. Otherwise this node sends it away, and it will return at another one. */
+  /**
+   * Ends a subscriber's memberships. `hasLeft` is true if the client disconnected, which shortens its leases. It is
+   * false if this node is sending the client to another node.
+   */
   release(subscriber: Subscriber, hasLeft: boolean): void {
     const seats = this.#seats.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
     if (!seats) return
@@ -145,7 +165,7 @@ export class Leases {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { database, name, subscribers } = seat
     const news = seat.news === 'shortened' && seat.hasFailed ? 'closed' : seat.news
-    // A poll that has its answer is not cancelled.
+    // Remove polls that were answered, because no `cancel` input reports their end.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(database, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
@@ -155,7 +175,8 @@ export class Leases {
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#seats.delete(seat.key)
     } else if (this.hasLeft(seat)) {
-      // A proxy may keep the connection open. After a network split, its last lease could outlive the tombstone.
+      // The session has left, although a proxy may keep its connection open. End its lease, because after a network
+      // split the lease could outlive the record of the leave.
       if (leftMs > 0) write(1)
       this.#seats.delete(seat.key)
     } else if (subscribers.size > 0 || news === 'asked') {
@@ -165,8 +186,8 @@ export class Leases {
       if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {
-      // A close only shortens the lease. A node that has another subscriber of this session then renews it. The seat
-      // stays until the write has succeeded, or a fault would keep the member for the rest of its timeout.
+      // A disconnect shortens the lease to the grace period instead of ending it. If the session is still connected to
+      // another node, that node renews it.
       write(presenceGraceMs)
       seat.news = 'shortened'
     } else this.#seats.delete(seat.key)

@@ -1,3 +1,6 @@
+// Turns presence leases into the member lists that subscribers receive. `Engine` reports every change of a lease, and
+// calls `announce` several times a second. All nodes track the rooms, but only one of them, the announcer, publishes
+// lists. A member with a running lease is always listed, and no series of faults can keep a member listed for ever.
 import type { Channel } from '../channels/channel.js'
 import { isLeaseDatabase, publicDatabaseOf, siblingName, splitPresenceName } from '../channels/names.js'
 import type { Entry } from '../log/record-store.js'
@@ -9,11 +12,17 @@ import { readState, type State } from './states.js'
 
 /** Minimum time between two lists of a room. */
 const listPauseMs = 1000
-/** A member stays listed this long after a leave, because the first lease of another tab may still be on its way. */
+/**
+ * A member stays listed for this long after a leave, because another of its tabs may have just joined, and that lease
+ * may still be on its way.
+ */
 const handoverMs = 400
-/** Leases and listed members that one step looks at. Other rooms wait for the next step. */
+/** The most leases and listed members that one step examines. The remaining rooms wait for the next step. */
 const checkedMax = 20_000
-/** Larger members are replaced by their count, because NATS refuses a message above 1 MiB by default. */
+/**
+ * A list whose members take more bytes than this gives only their count, because NATS refuses a message above 1 MiB by
+ * default.
+ */
 export const listBytesMax = 750_000
 
 const never = Number.NEGATIVE_INFINITY
@@ -25,42 +34,47 @@ interface RoomState extends Writer {
   list: Channel | undefined
   /** The room's channels in the database of leases. A lease that was running at the last check maps to its content. */
   readonly records: Map<Channel, string | undefined>
-  /** When its list may have become wrong. */
+  /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
   dueMs: number
   listedMs: number
-  /** A list that is not newer than this time must be published again. */
+  /**
+   * If the room's last list was published at or before this time, it must be published again even if nothing has
+   * changed.
+   */
   staleMs: number
 }
 
-/** A message of a presence channel. */
+/** A member list, as it is published on a room's presence channel. */
 interface RoomList {
   readonly count: number
   readonly members?: readonly { readonly id: string; readonly info?: unknown }[]
 }
 
 /**
- * A time in which this node could not see the renewals of other nodes. A lease that was still running at `fromMs`
- * counts until `untilMs`. One that had ended before is over, so faults in a row cannot keep a member for ever.
+ * A period in which this node could not see the lease renewals of other nodes. A lease that was still running at
+ * `fromMs` is treated as running until `untilMs`. Leases that had already ended are not extended, so repeated faults
+ * cannot keep a member listed for ever.
  */
 interface Outage {
   readonly fromMs: number
   readonly untilMs: number
 }
 
-// Messages have one character for each byte.
+// Payloads are stored as UTF-8 with one character for each byte, so JSON is converted through latin1.
 const parse = <Value>(bytes: string): Value => JSON.parse(Buffer.from(bytes, 'latin1').toString())
 const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('latin1')
 
 /**
- * Turns leases into lists of members. Every node knows the rooms, and one of them is the announcer: it publishes a list
- * whenever the leases differ from the last one. A whole list repairs every earlier mistake, so nothing is handed over.
+ * All rooms that this node knows. The announcer publishes a room's list whenever its leases differ from the last list.
+ * Each list is complete and so repairs any earlier mistake, which is why a new announcer needs no state from the old
+ * one.
  */
 export class Rooms {
   readonly #rooms = new Map<string, RoomState>()
-  /** The rooms that the current round has yet to look at. */
+  /** The rooms that the current pass over all rooms has yet to examine. A pass may take several steps. */
   #round: Iterator<RoomState> | undefined
   #term: string | undefined
-  /** When `announce` was last called, and when it was last called with a term. */
+  /** When `announce` was last called, and when it was last called while this node was the announcer. */
   #awakeMs: number | undefined
   #announcedMs = never
   #outages: readonly Outage[] = []
@@ -69,7 +83,7 @@ export class Rooms {
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
-    /** On JetStream, each database has its own announcer. */
+    /** True if this node is the announcer of a database. Only on JetStream does that differ between databases. */
     private readonly announces: (database: string) => boolean = () => true,
   ) {}
 
@@ -108,15 +122,20 @@ export class Rooms {
     else this.#rooms.delete(key)
   }
 
-  /** Is called while this node is ready. `term` is undefined unless this node is the announcer. It changes when other nodes may have announced. */
+  /**
+   * Publishes the lists that are due. It is called only while this node is ready. `term` is undefined unless this node
+   * is the announcer, and changes whenever another node may have published lists in between.
+   */
   announce(term: string | undefined, nowMs: number, out: OwnPublishes): void {
     const { presenceGraceMs, presenceTimeoutMs } = this.options
     const awakeMs = this.#awakeMs ?? nowMs - presenceGraceMs
     this.#awakeMs = nowMs
-    // This node is new, was paused, or was cut off from its log. Clients need time to return, too.
+    // If this node has just started, was paused or was cut off, it has missed renewals. Give those members time to
+    // reconnect.
     if (nowMs - awakeMs > settleMs) this.#addOutage(awakeMs, Math.min(presenceGraceMs, nowMs - awakeMs + settleMs))
     if (term === undefined) return
-    // The order has stood still, or another node was the announcer.
+    // If this node was not the announcer just before, renewals may have been held up by the view change. Wait for them
+    // to arrive.
     if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), settleMs)
     this.#announcedMs = nowMs
     if (term !== this.#term) this.#repeatAll(nowMs)
@@ -137,7 +156,8 @@ export class Rooms {
         this.results.contain(error)
       }
       left -= room.records.size + 4
-      // Updates in a very large room change no list, and would otherwise have it read in every round.
+      // Pause after checking a very large room. State updates do not change its count, so it would otherwise be read in
+      // full in every pass.
       if (room.records.size > checkedMax / 10) room.listedMs = nowMs
     }
   }
@@ -147,7 +167,10 @@ export class Rooms {
     this.#outages = [...this.#outages.filter(({ untilMs }) => untilMs > nowMs), { fromMs, untilMs: nowMs + forMs }]
   }
 
-  /** After a split, subscribers have the list of one side. Those of the other side come late and are not delivered. */
+  /**
+   * Marks all lists to be published again. After a network split, subscribers have only the list of their own side,
+   * because the other side's lists arrive late and are not delivered.
+   */
   #repeatAll(nowMs: number): void {
     for (const room of this.#rooms.values()) {
       room.staleMs = Math.floor(nowMs) - 1
@@ -165,12 +188,14 @@ export class Rooms {
     const last = room.list?.ring.at(0)
     const before = last ? parse<RoomList>(`{${last.tail}`) : { count: 0 }
     const { leases, ends, states } = this.#takeCensus(room, nowMs)
-    // A lease is dropped one timeout after its end at the earliest.
+    // A member without any lease record is assumed to have ended at this time, because an ended lease is kept for at
+    // least one timeout.
     const forgottenMs = nowMs - presenceTimeoutMs - settleMs
     const isSpared = (id: string): boolean => !leases.has(id) && this.#spares(room, ends.get(id) ?? forgottenMs, nowMs)
     const earlier = new Map(before.members?.map((member) => [member.id, member]))
     const spared = [...(before.members ? earlier : ends).keys()].filter(isSpared)
-    // Without names, nobody knows which of the spared members the last count included.
+    // If the last list gave only a count, it is unknown which expired members it included. So they must not raise the
+    // count.
     const most = before.members ? Number.POSITIVE_INFINITY : Math.max(before.count, leases.size)
     const count = Math.min(leases.size + spared.length, most)
     for (const [id, state] of states)
@@ -196,7 +221,10 @@ export class Rooms {
     room.dueMs = nowMs
   }
 
-  /** True if a member without a running lease still counts. The room is then checked again when that is over. */
+  /**
+   * True if a member whose lease ended at `endMs` must still be listed, because its renewal may have been missed in an
+   * outage. The room is then checked again when that allowance ends.
+   */
   #spares(room: RoomState, endMs: number, nowMs: number): boolean {
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
     if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
@@ -231,14 +259,15 @@ export class Rooms {
   }
 
   /**
-   * Copies the state of a present member before it expires, and erases that of a member that has left. Copies have a
-   * channel of their own and name their version, so a copy never overwrites an update that it has crossed.
+   * Rewrites the state of a present member before it expires, and erases the state of a member that has left. The copy
+   * goes to a separate channel and names the version that it copies, so it cannot overwrite a concurrent update.
    */
   #keepState(room: RoomState, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
     const { database, channel, bornMs, ttlMs = 0 } = record
     if (text === '') return
-    // The update of an absent member may have overtaken its first lease.
+    // Keep the state of an unlisted member for the grace period, because an update may arrive before the member's first
+    // lease.
     const dueMs = bornMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return
@@ -247,7 +276,7 @@ export class Rooms {
   }
 }
 
-/** Returns the end of a list: who has joined and left since the previous one. */
+/** Returns the end of a list's JSON, which names the members that have joined and left since the previous list. */
 const changesText = (ids: readonly string[], earlier: ReadonlyMap<string, unknown>): string => {
   const present = new Set(ids)
   const joined = stringify(ids.filter((id) => !earlier.has(id)))

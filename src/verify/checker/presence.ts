@@ -40,7 +40,7 @@ class RoomHistory {
   readonly #closed = new Map<string, MemberChange>()
   /** When the last lease of each member's closed connections ends. */
   readonly #goneAt = new Map<string, number>()
-  /** When each member last reconnected later than it may, or until when a fault may have held up its next tab. */
+  /** When each member last took too long to reconnect, so that a leave was allowed. */
   readonly #lateAt = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
@@ -85,7 +85,10 @@ class RoomHistory {
     return at > (this.#closed.get(member)?.at ?? at) + presenceTimes.reconnect
   }
 
-  /** A list that arrives late is older than `at`, so a member that is still present belongs in it. */
+  /**
+   * Reports a false leave if a watcher's list has dropped a member that was present all along. A list may be delayed,
+   * but that cannot explain the absence of a member that is still present.
+   */
   #checkLeave({ watcher, at }: MemberList, member: string): void {
     if (!this.#present.has(member)) return
     const from = at - presenceTimes.heal - slack
@@ -95,7 +98,7 @@ class RoomHistory {
     else this.#report('false leave', at, watcher, member, 'leave, although it was present')
   }
 
-  /** Checks a list that its watcher has shown until `at`. */
+  /** Checks a list for ghosts and missing members, given that its watcher kept showing it until `at`. */
   #checkUntil({ watcher, members, at: since }: MemberList, at: number): void {
     this.checked++
     for (const member of members) {
@@ -117,8 +120,8 @@ class RoomHistory {
   }
 
   /**
-   * True if `at` is too late for a change that was due at `dueAt`. The disturbance at that time delays the change, and
-   * one more may keep the watcher from receiving it. Further ones are no excuse.
+   * True if a change that was due at `dueAt` should have been seen by `at`. A fault at `dueAt` may delay the change,
+   * and one more fault may keep the watcher from receiving it. Further faults excuse nothing.
    */
   #isOverdue(dueAt: number, at: number): boolean {
     const after = (due: number, ms: number): number =>
