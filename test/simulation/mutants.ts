@@ -311,6 +311,11 @@ export const mutants = {
     edits: [['merge(mesh, open)', 'merge(mesh, decisions)']],
     caughtBy: 'memberReturnsDuringPublish',
   },
+  /** Records that the previous view has committed get their ids without the holes that another view has left. */
+  holesOfMembersOnly: {
+    edits: [['commit(entry, ofMembers)', 'commit(entry)']],
+    caughtBy: 'droppedRecordMeetsOldView',
+  },
   /** R10: records stay if a view that the majority does not know may have acknowledged them. */
   keepOtherViews: {
     edits: [['compareViews(view, before.view) <= 0', 'true']],
@@ -565,7 +570,7 @@ export const mutants = {
   /** The same as the simulator sees it. */
   outagesDoNotAddUpInClusters: {
     edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
-    caughtBy: ['ghosts', 3],
+    caughtBy: ['ghosts', 4],
   },
   /** Requests that have waited through a long pause make nobody present. */
   oldRequests: {

@@ -9,7 +9,7 @@ import type { PeerState } from '../cluster/failure-detector.js'
 import type { HeldFloors } from '../cluster/state-transfer.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
-import { type FetchRequest, type FetchResponse, type Sync, sameView, type ViewId } from '../peer-messages.js'
+import { type FetchRequest, type FetchResponse, type Sync, sameView, type View } from '../peer-messages.js'
 
 /** What a view change has decided about the log of one origin, from the point of view of this node. */
 export interface Decision {
@@ -29,15 +29,18 @@ export interface Decision {
    * order from its own records, and need not fetch their positions.
    */
   readonly ours: boolean
+  /** True if the origin was a member of this node's previous view, so that its log could grow in that view. */
+  readonly wasMember?: boolean
 }
 
-export const collectDecisions = (sync: Sync, view: ViewId): Decision[] => {
+export const collectDecisions = (sync: Sync, view: View): Decision[] => {
   const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
   return sync.target.map(([id, to], i) => {
     const decider = sync.deciders[i] ?? id
     const theirs = views.get(decider)
-    const ours = theirs !== undefined && sameView(theirs, view)
-    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours }
+    const ours = theirs !== undefined && sameView(theirs, view.id)
+    const wasMember = view.members.includes(id)
+    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours, wasMember }
   })
 }
 

@@ -109,15 +109,18 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   const confirm = (entry: Entry, first: Repeat | undefined): void => {
     if (entry.origin === mesh.origin) mesh.own.committed(entry, first)
   }
-  const commit = (entry: Entry): void => {
+  const commit = (entry: Entry, logs = decisions): void => {
     const inOrder = orderedLog.inOrder(entry)
-    if (inOrder) for (const { id, to } of decisions) passHoles(orderedLog, id, to, entry.time)
+    if (inOrder) for (const { id, to } of logs) passHoles(orderedLog, id, to, entry.time)
     orderedLog.advance(entry)
     entry.positionSource = inOrder ? orderedLog.positionSourceOf(entry) : orderedLog.cut(entry)
     confirm(entry, store.commit(entry))
   }
   const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
-  for (const entry of entries.filter(isOurs)) commit(entry)
+  // The ids of the previous view count only the records of its own members. Another view may have left holes in other
+  // logs, and passing those here would give a message a different id than it has at the member that committed it first.
+  const ofMembers = decisions.filter(({ wasMember }) => wasMember)
+  for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
   for (const entry of decided) {
     if (entry.position) entry.positionSource = intern(entry.position, orderedLog.ids)
     orderedLog.advance(entry)

@@ -293,7 +293,7 @@ export class ViewChange {
     if (!sync.members.includes(this.#mesh.self) || !sync.members.includes(from)) return
     if (!this.#sync) {
       this.#sync = sync
-      this.#decisions = collectDecisions(sync, this.view.id)
+      this.#decisions = collectDecisions(sync, this.view)
     }
     this.#progress()
   }

@@ -4,7 +4,7 @@ import { isLeaseDatabase, isPresenceName, joinPresenceName, leaseDatabaseOf } fr
 import { BusError } from '../../core/errors.js'
 import { parseCursor } from '../../core/log/cursor.js'
 import type { NewMessage } from '../../core/log/record.js'
-import { versionOf } from '../../core/presence/states.js'
+import { computeVersion } from '../../core/presence/states.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
@@ -112,7 +112,10 @@ const withVersions =
   (format: PublishFormat): PublishFormat =>
   (outcome) => {
     const cursors = outcome.ids.map((id) => parseCursor(id, Number.POSITIVE_INFINITY))
-    return format({ ...outcome, ids: cursors.map((cursor) => `${versionOf(cursor?.origins[0], cursor?.time ?? 0)}`) })
+    return format({
+      ...outcome,
+      ids: cursors.map((cursor) => `${computeVersion(cursor?.origins[0], cursor?.time ?? 0)}`),
+    })
   }
 
 /**

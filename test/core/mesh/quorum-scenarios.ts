@@ -135,3 +135,37 @@ export const removalKeepsMinMembers: Scenario = () => {
   net.until(() => node.engine.ready)
   return read(node, cursor).gap ? 'the remaining two nodes do not recover like a cluster of two' : undefined
 }
+
+/**
+ * b accepts a record while it is cut off. a and c go on, and only c commits the next message. Then b installs a view
+ * with c alone, in which it drops its record. When all meet again, a must not count that record in the message's id.
+ */
+export const droppedRecordMeetsOldView: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  for (const other of [a, c]) net.cut(b, other)
+  b.publish(message('a', 'dropped'))
+  net.until(() => a.view === 'ac' && c.view === 'ac')
+  net.pass(100)
+  net.lose = (from, to) => from === c && to === a
+  a.publish(message('a', 'kept'))
+  net.pass(100)
+  net.cut(a, c)
+  net.lose = (from, _, { type }) => from === b && (type === 'install' || type === 'batch')
+  net.mend(b, c)
+  net.until(() => b.view === 'bc')
+  // Until all three form a view, c must not learn that b has installed one, nor a that c holds its message.
+  net.lose = (_, to, each) =>
+    each.type === 'propose' ? each.members.length < 3 : to.view !== 'abc' && /batch|relay/.test(each.type)
+  net.delay = (from) => (from === b ? 20 : 0)
+  for (const other of [c, b]) net.mend(a, other)
+  net.until(() => net.nodes.every((node) => node.view === 'abc'))
+  net.pass(1000)
+  const ids = net.nodes.map((node) =>
+    node.answers
+      .get(node.poll('earliest', ['a']))
+      ?.messages.map(({ id }) => id)
+      .join(),
+  )
+  return new Set(ids).size === 1 ? undefined : `the message has different ids: ${ids.join(' ')}`
+}

@@ -355,6 +355,11 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         await self.bus.close()
         self.assertEqual((await reading, asyncio.all_tasks() - before), ([], set()))
 
+    async def test_the_close_of_a_subscription_or_a_room_may_be_awaited(self):
+        for reader in await self.bus.subscribe('quiet'), await self.bus.presence('quiet'):
+            await reader.close()
+            self.assertIsNone(await reader.get())
+
     async def test_a_token_function_that_hangs_cannot_outlast_the_time_limit(self):
         async with AsyncClient(SERVERS, token=asyncio.Event().wait) as bus:
             with self.assertRaisesRegex(carillon.UnreachableError, 'token'):
