@@ -1,4 +1,5 @@
 // The trouble of one subscription or publish must not touch the others of its client, or a token that is still good.
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { type Client, type ConnectOptions, connect, type Room, type Status } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
@@ -58,6 +59,18 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
     const [{ ready }, published] = [bus.subscribe('document'), bus.publish('document', {})]
     await checkBystander().then(returnOldToken, returnOldToken)
     await Promise.all([refused, ready, published])
+  })
+
+  test(`a subscription beyond the limit does not displace an older one: ${transport}`, async (t) => {
+    const { url } = await startNode(t, { limits: { http: { subscriptionsPerConnection: 2 } } })
+    const bus = open(t, { servers: [url], transport })
+    const checkBystander = await addBystander(t, bus)
+    const first = bus.subscribe('a')
+    // This one arrives while the request for the first is on its way.
+    await nextTurn()
+    await t.rejects(bus.subscribe('b').ready, /at most 2 subscriptions/)
+    await first.ready
+    await checkBystander()
   })
 
   test(`an invalid subscription ends alone: ${transport}`, async (t) => {

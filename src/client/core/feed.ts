@@ -433,12 +433,12 @@ export class Feed {
     this.#receive(connection, extractElements(reply.text, 'frames'))
     if (this.#connection !== connection) return
     // Move the subscriptions that were served to the back of the queue, so that those left out of a full response come
-    // first next time.
-    for (const { subscription = -1 } of frames as readonly Frame[]) {
-      const entry = connection.entries.get(subscription)
+    // first next time. Those that were not requested go behind them: a node refuses the last ones of too many, and a new
+    // subscription must not displace an established one.
+    const served = (frames as readonly Frame[]).map(({ subscription = -1 }) => connection.entries.get(subscription))
+    for (const entry of [...served, ...[...this.#entries.values()].filter(({ state }) => state === 'off')])
       if (entry && this.#entries.get(entry.subscriber) === entry && this.#entries.delete(entry.subscriber))
         this.#entries.set(entry.subscriber, entry)
-    }
     if (moved) this.#move(connection.server)
     else this.#disconnect(connection.server)
   }
