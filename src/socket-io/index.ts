@@ -2,6 +2,7 @@
 // Carillon channel.
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import type { Adapter } from 'socket.io-adapter'
+import { checkOptions } from '../client/core/options.js'
 import type { Bus } from '../client/public.js'
 import type { Node } from '../node/embedded.js'
 import { CarillonAdapter, type Shared } from './adapter.js'
@@ -22,7 +23,7 @@ export interface AdapterOptions {
 }
 
 /** A client or an embedded node. An embedded node also emits an event when another node joins or leaves the cluster. */
-type AnyBus = Bus & Partial<Pick<Node, 'name' | 'on' | 'off'>>
+type AnyBus = Bus & Partial<Pick<Node, 'name' | 'address' | 'on' | 'off'>>
 
 /** How long `io.close()` waits for a bus that does not respond. */
 const closeMs = 5000
@@ -72,7 +73,9 @@ class SocketIoServer implements Shared {
     this.writer = new Writer(io)
     this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
     this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
-    bus.on?.('memberLeft', this.#memberLeft)
+    // Only a node with peers can tell that another has gone. On JetStream, all others seem to leave while NATS is down,
+    // and a returning client would then be recovered without waiting for its latest `socket.data`.
+    if (bus.address) bus.on?.('memberLeft', this.#memberLeft)
     bus.on?.('memberJoined', this.peers.beat)
   }
 
@@ -145,15 +148,20 @@ export const createAdapter = <Channels extends object>(
 ): ((namespace: object) => Adapter) => {
   if (typeof bus?.subscribe !== 'function')
     throw new TypeError('bus must be a client, or the awaited result of createNode')
+  checkOptions('createAdapter', options, ['channel', 'batchMs', 'onError'])
   const servers = new WeakMap<object, SocketIoServer>()
   // Socket.IO calls this with `new`, which an arrow function does not allow.
   return function adapterFor(namespace) {
     const nsp = namespace as Namespace
     const known = servers.get(nsp.server)
-    const server = known?.adapters.size ? known : new SocketIoServer(bus as unknown as AnyBus, options, nsp.server)
+    const isClosed = known?.adapters.size === 0
+    const isNew = !known || (isClosed && nsp.name === '/')
+    const server = isNew ? new SocketIoServer(bus as unknown as AnyBus, options, nsp.server) : known
     const adapter = new CarillonAdapter(nsp, server)
     servers.set(nsp.server, server)
     server.adapters.set(nsp.name, adapter)
+    // A client may ask for a dynamic namespace while `io.close()` waits for the bus. Nobody else would close that one.
+    if (isClosed && !isNew) void adapter.close()
     return adapter
   }
 }

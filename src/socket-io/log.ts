@@ -66,7 +66,7 @@ export const logLimits = {
   /** The most characters of a batch that go into one message. Escaped as JSON, they take at most 384 KiB. */
   partSize: 2 ** 17,
   /**
-   * A server that has been silent for this long no longer contributes to batch keys. Running servers write every 5 s.
+   * A server that has been silent for this long no longer contributes to batch keys. Running servers write every 3 s.
    */
   activeMs: 60_000,
   /** How long to wait before retrying after the bus has refused a publish or the subscription. */

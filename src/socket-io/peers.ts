@@ -8,7 +8,11 @@ import { type AdapterEntry, randomId } from './entry.js'
 import type { EntryBatch, Log } from './log.js'
 
 export const peerLimits = {
-  heartbeatMs: 5000,
+  /**
+   * Two of these and `greetingMs` must be less than `silenceMs`. A server then notices an outage of the bus before any
+   * other server seems dead, even one whose next heartbeat was just due.
+   */
+  heartbeatMs: 3000,
   /** A server that has been silent for this long counts as dead. */
   silenceMs: 10_000,
   /** How long a new server waits for a sign of life from a server that it knows only from the history. */

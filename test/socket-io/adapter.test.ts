@@ -1,5 +1,6 @@
 import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
+import { createAdapter } from '../../src/socket-io/index.js'
 import { logLimits } from '../../src/socket-io/log.js'
 import { embed, embedCluster } from '../support/embedded.js'
 import { Inbox } from '../support/stream-clients.js'
@@ -255,6 +256,11 @@ test('a listener that throws is reported, and keeps no event from others', async
   first.io.emit('e', 1)
   t.same(await visitor.upTo(1), [1])
   t.match(second.errors, [{ message: 'typo' }])
+})
+
+test('an unknown option is an error', async (t) => {
+  const node = await embed(t)
+  t.throws(() => createAdapter(node, { key: 'shop' } as never), /createAdapter has no option key: it has channel/)
 })
 
 test('Socket.IO still has the private members that the adapter uses', async (t) => {

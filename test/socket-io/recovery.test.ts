@@ -1,4 +1,5 @@
 import { createServer, request } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import type { Bus } from '../../src/index.js'
@@ -95,6 +96,24 @@ test('a returning client waits for a slow server, which has the logout', async (
   brake.release()
   await returned
   t.match(visitor.socket, { recovered: true, data: { user: null } })
+})
+
+test('an outage of the bus does not make servers take each other for dead', async (t) => {
+  const fast = Object.entries(peerLimits).map(([name, ms]) => [name, ms / 10])
+  withLimit(t, peerLimits, Object.fromEntries(fast))
+  const node = await embed(t)
+  const [first, second] = [withBrake(t, node), withBrake(t, node)]
+  const [a] = await startServers(t, [first.bus, second.bus])
+  // In the worst case, the outage begins just after an own batch, and just before the other server's next heartbeat.
+  await settled(a)
+  second.hold()
+  await sleep(0.9 * peerLimits.heartbeatMs)
+  a.io.emit('e', 'the last batch')
+  await sleep(10)
+  first.hold()
+  await sleep(peerLimits.silenceMs)
+  t.equal(await a.io.sockets.adapter.serverCount(), 2)
+  for (const brake of [first, second]) brake.release()
 })
 
 test('a client of a dead server recovers the data of the last check', async (t) => {

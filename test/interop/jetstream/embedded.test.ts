@@ -1,0 +1,17 @@
+import { test } from 'tap'
+import { checkTwoNodes, nodeOptions } from '../../socket-io/two-nodes.js'
+import { embed } from '../../support/embedded.js'
+import { until } from '../../support/until.js'
+import { startNats, urlsOf } from './nats.js'
+
+test('the Socket.IO adapter and attach outlast a restart of NATS', async (t) => {
+  const servers = await startNats(t)
+  const start = (name: string) => embed(t, { ...nodeOptions, name, jetstream: urlsOf(servers) })
+  const nodes = [await start('a'), await start('b')] as const
+  await until('both nodes', () => nodes.every(({ ready, members }) => ready && members.length === 2))
+  await checkTwoNodes(t, nodes, async () => {
+    await servers[0]?.end()
+    await until('the nodes miss each other', () => nodes.every(({ members }) => members.length === 1))
+    return () => servers[0]?.start()
+  })
+})
