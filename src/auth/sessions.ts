@@ -38,7 +38,7 @@ class SessionPermissions extends Permissions {
    * The claims as JSON, without those that may differ on each call, such as `exp`. If this text changes, the session's
    * rights have changed.
    */
-  readonly text: string
+  readonly sessionText: string
 
   /** Throws BusError if a claim has the wrong type. */
   constructor(
@@ -48,7 +48,7 @@ class SessionPermissions extends Permissions {
     super(claims)
     checkUserSubject(claims)
     this.untilMs = clockMs(readTimeClaim(claims, 'exp') ?? Number.POSITIVE_INFINITY)
-    this.text = JSON.stringify({ ...claims, exp: undefined, iat: undefined, nbf: undefined, jti: undefined })
+    this.sessionText = JSON.stringify({ ...claims, exp: undefined, iat: undefined, nbf: undefined, jti: undefined })
   }
 }
 
@@ -93,7 +93,7 @@ export class SessionAuthenticator implements Authenticator {
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { known, right } = caller
     if (!(known instanceof SessionPermissions) || right !== 'publish') return this.#lookUp(caller)
-    // A WebSocket's publishes use the known session. If each waited for `authenticate`, they could overtake each other.
+    // A WebSocket has just looked its session up. If each publish waited for that again, they could overtake each other.
     known.checkRequest(caller)
     return known
   }
@@ -106,7 +106,7 @@ export class SessionAuthenticator implements Authenticator {
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
     // End the connection if the rights have changed. The client reconnects and gets the channels that it may still
     // read.
-    if (caller.known instanceof SessionPermissions && caller.known.text !== session.text)
+    if (caller.known instanceof SessionPermissions && caller.known.sessionText !== session.sessionText)
       throw invalidToken('the rights of the session have changed')
     session.checkRequest(caller)
     return session

@@ -130,7 +130,11 @@ const servePort = (port: HttpServer): Serve => {
     if (rest) {
       unread(incoming, rest)
       port.adopt(socket, addressOf(socket))
-    } else openRelay(socket, output as ServerResponse).session?.take(incoming)
+    } else {
+      // The server has kept the socket, for example because of its `shouldUpgradeCallback`, so no WebSocket can open.
+      if (headers.upgrade) delete headers.upgrade
+      openRelay(socket, output as ServerResponse).session?.take(incoming)
+    }
   }
 }
 
@@ -164,7 +168,8 @@ const intercept = (server: Server): Map<string, Serve> => {
   server.emit = (event: string, ...given: unknown[]): boolean => {
     const [incoming, output, rest] = given as [IncomingMessage, ServerResponse | Socket, Buffer?]
     const url = requestEvents.has(event) ? (incoming.url ?? '') : ''
-    const prefix = url && [...mounts.keys()].findLast((each) => url.startsWith(`${each}/`))
+    // Of two nested paths, the longer one sorts last.
+    const prefix = url && [...mounts.keys()].sort().findLast((each) => url.startsWith(`${each}/`))
     if (!prefix) return emit(event, ...given)
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))

@@ -8,7 +8,7 @@ import { hostname } from 'node:os'
 import type { Authenticate } from '../auth/sessions.js'
 import { type AnyChannels, type Bus, Client } from '../client/client.js'
 import { CarillonError, ClosedError } from '../client/core/errors.js'
-import type { ConnectOptions } from '../client/core/options.js'
+import { type ConnectOptions, checkOptions } from '../client/core/options.js'
 import type { Options } from '../config/options.js'
 import { resolveOptions } from '../config/validate.js'
 import { BusError } from '../core/errors.js'
@@ -156,7 +156,9 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     return this
   }
 
-  attach(server: Server, { path = '/push' }: { readonly path?: string | undefined } = {}): void {
+  attach(server: Server, options: { readonly path?: string | undefined } = {}): void {
+    checkOptions('attach', options, ['path'])
+    const { path = '/push' } = options
     const { http, configuration } = this.#inner
     if (this.#closing) throw new ClosedError('the node is closed')
     if ('updateSettings' in Object(server))
@@ -204,6 +206,7 @@ const refuse = (message: string): never => {
 const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own: NodeOptions): Options => {
   const { listen, peerListen, join = [], auth = 'none' } = given
   if (given.workers) refuse('workers are processes: start them with carillon start')
+  if (own.authenticate && typeof own.authenticate !== 'function') refuse('authenticate must be a function')
   if (own.authenticate && auth !== 'none') refuse('authenticate and auth exclude each other')
   if (join.length > 0 && !peerListen) refuse('join needs peerListen: the other nodes must reach this one')
   const options = resolveOptions({

@@ -5,6 +5,7 @@ import { createServer as createHttp2Server } from 'node:http2'
 import { createConnection } from 'node:net'
 import { join } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
 import { Client } from '../../src/client/client.js'
@@ -89,6 +90,21 @@ test("the program's time limit and its listener for Expect do not apply to the n
   t.equal((await send({ port, method: 'POST', path: '/push/main/bus/publish', headers }, message)).statusCode, 200)
 })
 
+test('a request for a WebSocket that the server does not report as an upgrade is refused', async (t) => {
+  const { server, host } = await startProgram(t)
+  server.removeAllListeners('upgrade')
+  t.match(await once(new WebSocket(`ws://${host}/push/main/bus/socket`), 'error'), [{ message: /response: 426/ }])
+})
+
+test('the longest path wins, whichever node was attached first', async (t) => {
+  const { server, url } = await startProgram(t)
+  const node = await embed(t, { insecure: true })
+  node.attach(server, { path: '/a/b' })
+  ;(await embed(t, { insecure: true })).attach(server, { path: '/a' })
+  await node.whenReady()
+  t.equal((await fetch(new URL('/a/b/readyz', url))).status, 200)
+})
+
 test('a body may come in chunks, and is refused if it is too large', async (t) => {
   const { port } = await startProgram(t)
   const options = { port, method: 'POST', path: '/push/main/bus/publish', headers: json }
@@ -143,6 +159,55 @@ test('a WebSocket gets a channel that its session was just granted, without a ne
   t.match(await frames.first(3), [{ type: 'subscribed' }, { error: { code: 'forbidden' } }, { type: 'subscribed' }])
 })
 
+test('a new subscription on a WebSocket gets the current claims of its session', async (t) => {
+  const claims = { sub: 'ann', subscribe: ['news', 'document', 'presence:*'], publish: '*', info: { name: 'Ann' } }
+  const { url } = await startProgram(t, { authenticate: () => claims })
+  const bus = open(t, { servers: [url] })
+  await bus.subscribe('news').ready
+  claims.info = { name: 'Dr. Ann' }
+  const room = bus.presence('office', { member: 'ann' })
+  t.same((await until('the member', () => room.members[0])).info, claims.info)
+  claims.subscribe = ['news', 'presence:*']
+  await t.rejects(bus.subscribe('document').ready, { code: 'forbidden' })
+})
+
+test('publishes on a WebSocket follow the session, keep their order, and share its lookups', async (t) => {
+  let [claims, calls]: [TokenClaims | undefined, number] = [{ subscribe: 'old', publish: 'old' }, 0]
+  const authenticate = async () => {
+    calls++
+    await sleep(5)
+    return claims
+  }
+  const { node, host } = await startProgram(t, { authenticate })
+  const frames = new Inbox<{ type: string; id?: unknown }>()
+  const socket = new WebSocket(`ws://${host}/push/main/bus/socket`)
+  await once(
+    socket.on('message', (data) => frames.put(JSON.parse(String(data)))),
+    'open',
+  )
+  const publish = (id: string | number, channel: string) =>
+    socket.send(JSON.stringify({ type: 'publish', id, channel, message: { id } }))
+  socket.send('{"type":"subscribe","subscription":0,"channels":["old"]}')
+  await frames.nth(0)
+
+  claims = { publish: 'new' }
+  const ids = Array.from({ length: 50 }, (_, i) => i)
+  for (const id of ids) publish(id, 'new')
+  publish('withdrawn', 'old')
+  await frames.find(({ id }) => id === ids.at(-1))
+  t.match(await frames.find(({ id }) => id === 'withdrawn'), { error: { code: 'forbidden' } })
+  t.match(await frames.find((frame) => frame.type === 'error' && 'subscription' in frame), { subscription: 0 })
+  t.same(
+    (await node.history('new')).messages.map(({ message }) => message['id']),
+    ids,
+  )
+  t.ok(calls < 10, 'frames that arrive together need one lookup', { calls })
+
+  claims = undefined
+  publish('logged out', 'new')
+  t.match(await frames.find(({ id }) => id === 'logged out'), { error: { code: 'unauthorized' } })
+})
+
 test('a page that logs in without a reload gets the channels of its user', async (t) => {
   const sessions: { [cookie: string]: TokenClaims } = {
     guest: { subscribe: 'news' },
@@ -171,6 +236,22 @@ test('a session whose user has changed makes the client connect again', async (t
   await bus.subscribe('news').ready
   claims = { sub: 'ann', subscribe: '*' }
   await t.resolves(bus.subscribe('user:ann').ready)
+})
+
+test('claims that differ at every lookup do not keep a WebSocket from working', async (t) => {
+  let calls = 0
+  const rights = { subscribe: ['news', 'presence:*'], publish: '*' }
+  for (const differing of [() => ({ sub: `guest-${calls++}` }), () => ({ sub: 'ann', info: { seen: calls++ } })]) {
+    const { server, url } = await startProgram(t, { authenticate: () => ({ ...rights, ...differing() }) })
+    let sockets = 0
+    server.on('connection', () => sockets++)
+    const bus = open(t, { servers: [url], token: 'session-1', discover: false })
+    await bus.presence('office', differing().sub === 'ann' ? { member: 'ann' } : {}).ready
+    await bus.subscribe('news').ready
+    await t.rejects(bus.subscribe('secret').ready, { code: 'forbidden' })
+    t.equal(sockets, 1)
+    await bus.close()
+  }
 })
 
 test('authenticate gets all headers with a new token on a WebSocket', async (t) => {

@@ -110,12 +110,15 @@ test('invalid options are explained', async (t) => {
     [{ listen: '0.0.0.0:0' }, /open to other machines/],
     [{ retentionCont: 1 }, /did you mean retentionCount/],
     [{ database: '' }, /database/],
+    [{ authenticate: 'cookie' }, /authenticate must be a function/],
   ]
   for (const [options, words] of wrong) await t.rejects(createNode(options as NodeOptions), words)
   const { server } = await serve(t)
   const [open, closed] = [await embed(t, { insecure: true }), await embed(t)]
   t.throws(() => closed.attach(server), /give the node authenticate, auth or insecure/)
   t.throws(() => open.attach(server, { path: 'push' }), /such as \/push/)
+  t.throws(() => open.attach(server, '/live' as never), /options of attach must be an object/)
+  t.throws(() => open.attach(server, { prefix: '/live' } as never), /attach has no option prefix: it has path/)
   t.throws(() => open.attach((() => {}) as never), /app\.listen\(\)/)
 })
 

@@ -53,6 +53,8 @@ export interface Identity {
   readonly payer?: string | undefined
   /** The longest time that this client's poll may wait, so that its session is checked again with the next poll. */
   readonly waitMaxMs?: number
+  /** Set if the client's claims come from a session, and so may change at any time. It changes with them. */
+  readonly sessionText?: string
   /** Set if the client came with a ticket: the fingerprint of the key that signed it. */
   readonly ticketKey?: string | undefined
   /** True if the client may read the whole state of the node. */

@@ -206,11 +206,8 @@ export class Subscriptions {
     this.#allowance = new Allowance(parent.request)
   }
 
-  /**
-   * Starts a subscription, replacing any earlier one with the same number. A refusal is sent as an error frame, except
-   * that a missing right calls `onForbidden` if that is given.
-   */
-  add(wanted: Wanted, onForbidden?: () => void): void {
+  /** Starts a subscription, replacing any earlier one with the same number. A refusal is sent as an error frame. */
+  add(wanted: Wanted): void {
     const { streams, parent } = this
     const { subscription } = wanted
     if (parent.isClosed) return
@@ -222,9 +219,7 @@ export class Subscriptions {
       streams.add(stream)
       stream.follow(authorized, wanted.from)
     } catch (error) {
-      const refusal = parent.request.toRefusal(error)
-      if (refusal.code === 'forbidden' && onForbidden) onForbidden()
-      else this.#refuse(subscription, refusal)
+      this.#refuse(subscription, parent.request.toRefusal(error))
     }
   }
 

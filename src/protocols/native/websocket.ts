@@ -17,7 +17,7 @@ import { JsonReader } from '../../json/reader.js'
 import { authorize } from '../subscribing.js'
 import { publish } from './publish.js'
 import { readQuery, type StreamQuery } from './query.js'
-import { promisesToResume, readSubscriptionId, readWanted, Subscriptions, type Wanted } from './subscriptions.js'
+import { promisesToResume, readSubscriptionId, readWanted, Subscriptions } from './subscriptions.js'
 import { encodeFrame, type FrameListener, FrameReader, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
@@ -76,6 +76,8 @@ const readRequestType = (reader: JsonReader): (typeof types)[number] => {
 
 /** The fields that every request frame may have. Further fields depend on the request's type. */
 export const requestFields = new Fields({ id: readRequestId, type: readRequestType, subscription: readSubscriptionId })
+
+type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
 
 export const tokenFields = new Fields({ token: (reader: JsonReader) => readString(reader, 'token') })
 
@@ -148,6 +150,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
   #publishing = 0
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
+  /** How many bytes had arrived on the socket when the last lookup of the client's session began. */
+  #checkedBytes = -1
+  /** True once two lookups in a row have returned the same claims. */
+  #hasStableSession = false
 
   /** Creates the session of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(
@@ -241,7 +247,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
       return
     }
     this.#isResponsive = true
-    const fields: Partial<ReturnType<typeof requestFields.readBody>> = {}
+    const fields: FrameFields = {}
     try {
       requestFields.readBody(this.#read(data), undefined, fields)
       const { type = refuse('type is missing') } = fields
@@ -252,6 +258,15 @@ class WebSocketSession implements StreamTransport, FrameListener {
       this.#endWith(this.request.toRefusal(error), fields.id, closeCodes.malformed)
       return
     }
+    const { identity, connection } = this.request
+    // The rights in a token never change, but those of a session may. So a subscription or a publish looks the session
+    // up, as it would over HTTP. One lookup serves all frames that had arrived when it began.
+    const isCurrent = identity.sessionText === undefined || connection.socket.bytesRead <= this.#checkedBytes
+    if (isCurrent || (fields.type !== 'subscribe' && fields.type !== 'publish')) this.#handle(fields, data)
+    else void this.#handleWithCurrentSession(fields, data)
+  }
+
+  #handle(fields: FrameFields, data: Buffer): void {
     const { type, id = 0, subscription = 0 } = fields
     if (type !== 'publish' && !this.#isOpen) return
     try {
@@ -265,30 +280,32 @@ class WebSocketSession implements StreamTransport, FrameListener {
     }
   }
 
-  #addSubscription(data: Buffer): void {
-    this.#subscriptions ??= new Subscriptions(this.streams, this.#stream, frames)
-    const wanted = readWanted(this.#read(data))
-    // Check again before refusing, if the client has a session from `authenticate`. Unlike a token, a session may have
-    // gained rights since the last check.
-    const mayHaveGrown = Number.isFinite(this.request.context.authenticator?.validMs)
-    this.#subscriptions.add(wanted, mayHaveGrown ? () => void this.#addWithCurrentRights(wanted) : undefined)
-  }
-
-  /** Checks the client's session again before it refuses a subscription. Later frames wait for the result. */
-  async #addWithCurrentRights(wanted: Wanted): Promise<void> {
+  /** Looks the client's session up, and then handles the frame. Later frames wait for the result. */
+  async #handleWithCurrentSession(fields: FrameFields, data: Buffer): Promise<void> {
     const { request } = this
+    const { sessionText } = request.identity
+    this.#checkedBytes = request.connection.socket.bytesRead
     request.connection.pause()
     try {
       await request.readmit('connect', undefined, this.#stream)
-      this.#subscriptions?.add(wanted)
-      await this.#subscriptions?.authorize()
+      this.#handle(fields, data)
+      if (request.identity.sessionText === sessionText) this.#hasStableSession = true
+      else await this.#subscriptions?.authorize()
     } catch (error) {
-      // If the session now belongs to another user, send an error that makes the client reconnect rather than give up.
+      // If the session now has another user or `info`, send an error that makes the client reconnect rather than give
+      // up. But if every lookup differs, as with a random id for guests, the client would reconnect for ever. Then the
+      // old claims stay in effect until the periodic check.
       const refusal = request.toRefusal(error)
-      if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal)
+      if (refusal.code === 'forbidden' && !this.#hasStableSession) this.#handle(fields, data)
+      else if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal, fields.id)
     } finally {
       request.connection.resume()
     }
+  }
+
+  #addSubscription(data: Buffer): void {
+    this.#subscriptions ??= new Subscriptions(this.streams, this.#stream, frames)
+    this.#subscriptions.add(readWanted(this.#read(data)))
   }
 
   #removeSubscription(subscription: number): void {
